@@ -8,7 +8,6 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -16,10 +15,9 @@ use nix::unistd::Pid;
 use crate::orders::{Event, Order, Program};
 use crate::{frames, worker};
 
-/// A keeper that does not take an order for so long hangs.
-const PATIENCE: Duration = Duration::from_secs(5);
-
 /// A running keeper. Dropping it ends the keeper and all that it started.
+///
+/// An order waits for as long as the keeper takes none: after half of one, no other would be understood.
 #[derive(Debug)]
 pub struct Connection {
     socket: UnixStream,
@@ -34,7 +32,6 @@ impl Connection {
     pub fn start(command: &[OsString], held: Option<&File>, without: &[&str]) -> io::Result<Self> {
         let (program, arguments) = command.split_first().ok_or_else(|| io::Error::other("no command for a keeper"))?;
         let (ours, theirs) = UnixStream::pair()?;
-        ours.set_write_timeout(Some(PATIENCE))?;
         let output = held.map(File::try_clone).transpose()?.map_or_else(Stdio::null, Stdio::from);
         let mut guard = Command::new(program);
         for variable in without {

@@ -1,7 +1,10 @@
 //! The agent's side of its keeper: starts it, starts it again when it is gone, and tells each worker's task what becomes of
 //! its process.
 //!
-//! Invariant: whoever waits for a process hears of its end, whatever ended it, the keeper's end included.
+//! Invariants
+//! * whoever waits for a process hears of its end, whatever ended it, the keeper's end included;
+//! * orders are queued while the table is held, so none overtakes another, and none is lost while the keeper lives;
+//! * who gives an order does not wait for the keeper.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -9,7 +12,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -58,11 +61,31 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Table {
     connection: Option<Arc<Connection>>,
+    /// To the thread that gives orders. It holds a few for each process, and one lease.
+    queue: Option<mpsc::Sender<(Arc<Connection>, Queued)>>,
+    lease_is_queued: bool,
     /// On the keeper's clock, in milliseconds.
     lease: Option<u64>,
     processes: HashMap<u64, Process>,
     /// Numbers of processes that may still be started, and whether they are to be stopped before that.
     expected: HashMap<u64, bool>,
+}
+
+impl Table {
+    /// A keeper that is gone has killed everything, and needs no orders.
+    fn give(&self, order: Queued) {
+        if let (Some(queue), Some(connection)) = (&self.queue, &self.connection) {
+            drop(queue.send((Arc::clone(connection), order)));
+        }
+    }
+}
+
+/// An order that the keeper has not taken yet.
+enum Queued {
+    Start(u64, Program, [OwnedFd; 3]),
+    End(Order),
+    /// The newest one by the time that it is given.
+    Lease,
 }
 
 #[derive(Debug)]
@@ -91,11 +114,19 @@ impl Keeper {
     /// Starts a keeper with this command, and a thread that hears it until [`Keeper::end`].
     pub(crate) fn start(command: Vec<OsString>, held: Option<File>) -> io::Result<(Self, JoinHandle<()>)> {
         let connection = Arc::new(Connection::start(&command, held.as_ref(), &variables::ALL)?);
-        let table = Mutex::new(Table { connection: Some(Arc::clone(&connection)), ..Table::default() });
+        let (queue, queued) = mpsc::channel();
+        let table =
+            Mutex::new(Table { connection: Some(Arc::clone(&connection)), queue: Some(queue), ..Table::default() });
         let (numbers, stopping) = (AtomicU64::new(1), AtomicBool::new(false));
         let keeper = Keeper(Arc::new(Shared { command, held, table, numbers, stopping }));
-        let hearing = keeper.clone();
-        let thread = std::thread::Builder::new().name("keeper".to_owned()).spawn(move || hearing.hear(connection))?;
+        let (giving, hearing) = (keeper.clone(), keeper.clone());
+        let giving = std::thread::Builder::new().name("orders".to_owned()).spawn(move || giving.give(queued))?;
+        let hear = move || {
+            hearing.hear(connection);
+            // A panic in it has been reported by its hook.
+            drop(giving.join());
+        };
+        let thread = std::thread::Builder::new().name("keeper".to_owned()).spawn(hear).inspect_err(|_| keeper.end())?;
         Ok((keeper, thread))
     }
 
@@ -106,7 +137,7 @@ impl Keeper {
         number
     }
 
-    /// Starts a process. Waits for the keeper to take the order.
+    /// Starts a process.
     pub(crate) fn launch(&self, number: u64, program: Program) -> io::Result<Launched> {
         let (their_input, our_input) = io::pipe()?;
         let (our_output, their_output) = io::pipe()?;
@@ -114,48 +145,37 @@ impl Keeper {
         let (born, started) = oneshot::channel();
         let (dead, ended) = oneshot::channel();
         let (stuck, hangs) = oneshot::channel();
-        let connection = {
-            let mut table = self.table();
-            if table.expected.remove(&number) == Some(true) {
-                return Err(io::Error::other("it was stopped before it was started"));
-            }
-            let connection =
-                table.connection.clone().ok_or_else(|| io::Error::other("the keeper of this host is being started"))?;
-            let name = program.name.clone();
-            let process = Process { name, started: Some(born), ended: Some(dead), hangs: Some(stuck) };
-            table.processes.insert(number, process);
-            connection
-        };
-        let files = [OwnedFd::from(their_input), OwnedFd::from(their_output), OwnedFd::from(their_error)];
-        if let Err(error) = connection.launch(number, program, &files) {
-            self.table().processes.remove(&number);
-            return Err(error);
+        let mut table = self.table();
+        if table.expected.remove(&number) == Some(true) {
+            return Err(io::Error::other("it was stopped before it was started"));
         }
+        if table.connection.is_none() {
+            return Err(io::Error::other("the keeper of this host is being started"));
+        }
+        let name = program.name.clone();
+        table.processes.insert(number, Process { name, started: Some(born), ended: Some(dead), hangs: Some(stuck) });
+        table.give(Queued::Start(number, program, [their_input.into(), their_output.into(), their_error.into()]));
         let (stdin, stdout, stderr) = (our_input.into(), our_output.into(), our_error.into());
         Ok(Launched { stdin, stdout, stderr, started, ended, hangs })
     }
 
     /// Kills a process and all that it started. One that is not started yet never is.
     pub(crate) fn kill(&self, number: u64) {
-        self.tell(number, &Order::Kill { number });
+        self.tell(number, Order::Kill { number });
     }
 
     /// Asks a process and all that it started to end, and kills what is left after `grace`.
     pub(crate) fn stop(&self, number: u64, grace: Duration) {
-        self.tell(number, &Order::Stop { number, grace_ms: millis(grace) });
+        self.tell(number, Order::Stop { number, grace_ms: millis(grace) });
     }
 
-    fn tell(&self, number: u64, order: &Order) {
-        let connection = {
-            let mut table = self.table();
-            if !table.processes.contains_key(&number) {
-                table.expected.entry(number).and_modify(|doomed| *doomed = true);
-                return;
-            }
-            table.connection.clone()
-        };
-        // A keeper that is gone has killed everything.
-        drop(connection.map(|connection| connection.order(order)));
+    fn tell(&self, number: u64, order: Order) {
+        let mut table = self.table();
+        if table.processes.contains_key(&number) {
+            table.give(Queued::End(order));
+        } else {
+            table.expected.entry(number).and_modify(|doomed| *doomed = true);
+        }
     }
 
     /// A process that was not started before will not be: nobody has to remember that it was to be stopped.
@@ -165,13 +185,11 @@ impl Keeper {
 
     /// Lets all processes run until then, on the clock of [`rekindle_keeper::orders::since_boot`], and no longer.
     pub(crate) fn lease(&self, until: Duration) {
-        let until_ms = millis(until);
-        let connection = {
-            let mut table = self.table();
-            table.lease = Some(until_ms);
-            table.connection.clone()
-        };
-        drop(connection.map(|connection| connection.order(&Order::Lease { until_ms })));
+        let mut table = self.table();
+        table.lease = Some(millis(until));
+        if !std::mem::replace(&mut table.lease_is_queued, true) {
+            table.give(Queued::Lease);
+        }
     }
 
     /// The lease is over. Should somebody have stopped whoever stops the workers then, they are woken.
@@ -185,9 +203,36 @@ impl Keeper {
     /// Lets the keeper end with all that it started; the thread that hears it ends then.
     pub(crate) fn end(&self) {
         self.0.stopping.store(true, Ordering::Release);
-        let connection = self.table().connection.take();
+        let connection = {
+            let mut table = self.table();
+            table.queue = None;
+            table.connection.take()
+        };
         if let Some(connection) = connection {
             connection.hang_up();
+        }
+    }
+
+    fn give(&self, queued: mpsc::Receiver<(Arc<Connection>, Queued)>) {
+        for (connection, order) in queued {
+            let order = match order {
+                Queued::Start(number, program, files) => {
+                    if let Err(error) = connection.launch(number, program, &files) {
+                        self.take(Event::NotStarted { number, obstacle: Obstacle::passing(error.to_string()) });
+                    }
+                    continue;
+                }
+                Queued::End(order) => Some(order),
+                Queued::Lease => {
+                    let mut table = self.table();
+                    table.lease_is_queued = false;
+                    table.lease.map(|until_ms| Order::Lease { until_ms })
+                }
+            };
+            if order.is_some_and(|order| connection.order(&order).is_err()) {
+                // What was to end does so with its keeper.
+                connection.hang_up();
+            }
         }
     }
 
@@ -208,14 +253,17 @@ impl Keeper {
                     Ok(connection) => break Arc::new(connection),
                     Err(error) => tracing::error!(%error, "no keeper can be started"),
                 }
+                if self.0.stopping.load(Ordering::Acquire) {
+                    return;
+                }
                 std::thread::sleep(backoff.next_wait());
             };
-            let lease = {
-                let mut table = self.table();
-                table.connection = Some(Arc::clone(&connection));
-                table.lease
-            };
-            drop(lease.map(|until_ms| connection.order(&Order::Lease { until_ms })));
+            let mut table = self.table();
+            if self.0.stopping.load(Ordering::Acquire) {
+                return;
+            }
+            table.connection = Some(Arc::clone(&connection));
+            table.give(Queued::Lease);
         }
     }
 
@@ -267,4 +315,31 @@ impl Keeper {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_keeper_that_takes_no_orders_holds_nobody_up_and_misses_none() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (go, taken) = (folder.path().join("go"), folder.path().join("taken"));
+        // Takes nothing until it is told to, and then says when it has the last order.
+        let script = r#"until [ -e "$0" ] || [ ! -d "${0%/*}" ]; do sleep 0.01; done; grep -aq LAST && : > "$1"; cat"#;
+        let command = vec!["sh".into(), "-c".into(), script.into(), go.clone().into(), taken.clone().into()];
+        let (keeper, thread) = Keeper::start(command, None).expect("a keeper");
+        // Far more than a socket holds.
+        for name in ["x".repeat(4 << 20), "LAST\n".to_owned()] {
+            let number = keeper.number();
+            keeper.launch(number, Program { name, ..Program::default() }).expect("it is queued");
+            keeper.lease(Duration::from_secs(number));
+            keeper.kill(number);
+        }
+        std::fs::write(go, "").expect("writable");
+        let looks = (0..6_000).map(|_| std::thread::sleep(Duration::from_millis(10)));
+        assert!(looks.into_iter().any(|()| taken.exists()), "an order was lost");
+        keeper.end();
+        thread.join().expect("it ends");
+    }
 }

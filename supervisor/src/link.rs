@@ -340,7 +340,7 @@ impl Link {
                         self.go_on().await;
                     }
                 } else {
-                    self.belonging.settle(&granted.cluster);
+                    self.belonging.settle(&granted.cluster).await;
                     if let Some(blobs) = &self.blobs {
                         blobs.belong_to(&granted.cluster);
                     }

@@ -283,9 +283,7 @@ impl Attendant {
 
     async fn start(&self) -> Result<(Ends, Death), Obstacle> {
         let program = self.program().await?;
-        let (keeper, number) = (self.process.keeper.clone(), self.process.number);
-        // The keeper may not take the order at once.
-        let launched = blocking(move || keeper.launch(number, program)).await;
+        let launched = self.process.keeper.launch(self.process.number, program);
         let launched = launched.map_err(|error| Obstacle::passing(error.to_string()))?;
         let Launched { stdin, stdout, stderr, started, ended, hangs } = launched;
         let ends = |begun| {

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 
 use rekindle_files::Links;
 
+use crate::blocking::blocking;
+
 const FILE: &str = "cluster";
 /// Many times what it has.
 const BYTES: u64 = 1 << 10;
@@ -40,14 +42,14 @@ impl Belonging {
     }
 
     /// A cluster has granted the lease. One that a release without identities began has none.
-    pub(crate) fn settle(&mut self, cluster: &[u8]) {
+    pub(crate) async fn settle(&mut self, cluster: &[u8]) {
         if !self.cluster.is_empty() || cluster.is_empty() {
             return;
         }
         cluster.clone_into(&mut self.cluster);
         let text: String = cluster.iter().map(|byte| format!("{byte:02x}")).collect();
-        let written = self.file.as_ref().map_or(Ok(()), |file| rekindle_files::replace(file, text.as_bytes()));
-        if let Err(error) = written {
+        let Some(file) = self.file.clone() else { return };
+        if let Err(error) = blocking(move || rekindle_files::replace(&file, text.as_bytes())).await {
             tracing::warn!(%error, "which cluster this local supervisor belongs to is not written down");
         }
     }
@@ -62,15 +64,15 @@ fn decode(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_first_cluster_is_remembered() {
+    #[tokio::test]
+    async fn the_first_cluster_is_remembered() {
         let folder = tempfile::tempdir().expect("a folder");
         let open = || Belonging::open(Some(folder.path()));
         let mut belonging = open().expect("an empty folder");
         assert!(belonging.cluster().is_empty());
-        belonging.settle(&[]);
-        belonging.settle(&[0, 0xa5]);
-        belonging.settle(&[7]);
+        belonging.settle(&[]).await;
+        belonging.settle(&[0, 0xa5]).await;
+        belonging.settle(&[7]).await;
         assert_eq!(open().expect("it is written down").cluster(), [0, 0xa5]);
         std::fs::write(folder.path().join(FILE), "no").expect("written");
         assert!(open().expect_err("no cluster").to_string().contains("remove it"));
