@@ -24,7 +24,7 @@ use crate::family::{self, Process};
 use crate::frames;
 use crate::groups::Groups;
 use crate::launcher::Launcher;
-use crate::orders::{Event, Obstacle, Order, Program, since_boot};
+use crate::orders::{End, Event, Obstacle, Order, Program, since_boot};
 use crate::starvation::Starvation;
 use crate::worker::{self, Born, Start};
 
@@ -376,7 +376,13 @@ impl Keeper {
         if left.is_empty() {
             let Some(leader) = self.units.remove(&number).and_then(|unit| unit.leader) else { return };
             let (end, used) = leader.bury(starved);
-            return self.tell(Event::Ended { number, end, used });
+            let comes_again = end != End::Status(0);
+            self.tell(Event::Ended { number, end, used });
+            if comes_again && self.launchers.is_empty() && self.stopped.is_none() {
+                // It gets ready while the cluster decides.
+                self.launchers = self.launcher().into_iter().collect();
+            }
+            return;
         }
         if has_time {
             return self.bury_orphans();
