@@ -244,7 +244,7 @@ pub(crate) struct Monitoring {
 /// Whom nodes and local supervisors believe.
 #[derive(Args, Debug)]
 pub(crate) struct Trust {
-    /// Listen where other machines can reach it without a secret: whoever does can command the cluster
+    /// Listen where other machines can reach it without TLS, or without a secret. A secret that is given is still asked for
     #[arg(long)]
     pub(crate) insecure: bool,
 }

@@ -47,11 +47,18 @@ impl TlsFlags {
 
 impl Trust {
     /// The secret and the kind of connections, for one who listens at `address`. Refused if strangers can come in there and
-    /// there is no secret.
+    /// either is missing.
     pub(crate) fn settle(&self, global: &Global, address: SocketAddr) -> Result<(Option<ClusterSecret>, Transport)> {
         let (secret, transport) = (global.secret()?, global.tls.transport()?);
         check_exposure(address, secret.as_ref(), self.insecure).map_err(exit::usage)?;
         if !address.ip().is_loopback() && !transport.is_tls() {
+            if !self.insecure {
+                return Err(exit::usage(format!(
+                    "{address} can be reached from other machines, and whoever reads that network could read the secret\n\
+                     hint: --tls-dir encrypts connections (`rekindle tls create FOLDER --host HOSTS` makes what it needs); on a \
+                     network that nobody else reads, --insecure does without, and the secret is still asked for"
+                )));
+            }
             tracing::warn!(
                 %address,
                 "connections are not encrypted: whoever can read them can do what those can who make them; --tls-dir encrypts them"

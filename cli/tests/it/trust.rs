@@ -56,6 +56,19 @@ fn other_machines_are_not_listened_to_without_a_secret() {
 }
 
 #[test]
+fn other_machines_are_not_shown_the_secret_in_clear() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("secret");
+    let secret = file.to_str().expect("UTF-8");
+    assert!(finish(&mut rekindle(["cluster", "secret", secret])).status.success());
+    let agent = ["agent", "start", "--name", "a", "--listen", "0.0.0.0:0", "--secret-file", secret];
+    for refused in [node(folder.path(), "0.0.0.0:0", &["--secret-file", secret]), finish(&mut rekindle(agent))] {
+        assert_eq!(refused.status.code(), Some(2));
+        assert!(said(&refused).contains("--tls-dir") && said(&refused).contains("--insecure"), "{}", said(&refused));
+    }
+}
+
+#[test]
 fn a_node_that_has_no_more_descriptors_says_so_once_and_goes_on() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_port();

@@ -158,7 +158,8 @@ impl Site {
             let name = format!("n{id}");
             let disk = NodeDisk::new(kind, mounts, &name)?;
             let data = disk.data().to_string_lossy().into_owned();
-            let mut arguments = ["--data-dir", &data, "--secret-file", &secret_file].map(str::to_owned).to_vec();
+            let mut arguments =
+                ["--data-dir", &data, "--secret-file", &secret_file, "--insecure"].map(str::to_owned).to_vec();
             arguments.extend(layout.node_args.iter().cloned());
             let mut node = member(name, id, NODE_PORT, disk, arguments)?;
             node.identity = Mutex::new(vec![format!("--id={id}"), format!("--peers={}", peers.join(","))]);
@@ -189,6 +190,7 @@ impl Site {
                 &endpoints,
                 "--secret-file",
                 &secret_file,
+                "--insecure",
             ]
             .map(str::to_owned)
             .to_vec();
