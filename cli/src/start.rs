@@ -65,8 +65,7 @@ fn folder_of(file: &Path) -> Result<PathBuf> {
 
 /// An id that no other session has.
 pub(crate) fn random_session() -> String {
-    let id = rekindle_proto::client::new_request_id().to_string();
-    format!("s-{}", &id[..8])
+    format!("s-{:08x}", rand::random::<u32>())
 }
 
 impl DeploymentFile {

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::Stream;
 use rekindle_statemachine::ids::RequestId;
@@ -87,9 +87,11 @@ enum Doubt {
     MayHaveHappened,
 }
 
-/// A fresh request id.
+/// A fresh request id: 32 bits of the time in milliseconds, then 96 random ones. Nothing depends on that time, but ids that come
+/// together stand together in the table of answers, which keeps it in the processor's cache.
 pub fn new_request_id() -> RequestId {
-    RequestId(rand::random())
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+    RequestId((now << 96 | rand::random::<u128>() >> 32).to_be_bytes())
 }
 
 impl Client {

@@ -72,7 +72,7 @@ impl Clients {
     }
 
     fn oldest(&self) -> Option<(EntryTime, RequestId)> {
-        self.order.values().next().copied()
+        self.order.first().copied()
     }
 
     fn forget_oldest(&mut self) {

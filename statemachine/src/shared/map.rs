@@ -77,6 +77,13 @@ impl<K, V> SharedMap<K, V> {
         self.len
     }
 
+    /// The value of the least key.
+    pub(crate) fn first(&self) -> Option<&V> {
+        cost::look();
+        let least = std::iter::successors(self.root.as_ref(), |node| node.below[LESS].as_ref()).last()?;
+        Some(&least.value)
+    }
+
     /// Every pair, by key.
     pub(crate) fn iter(&self) -> Iter<'_, K, V> {
         let mut iter = Iter { above: Vec::new(), left: self.len };
@@ -136,15 +143,21 @@ fn insert<K: Ord + Clone, V: Clone>(link: &mut Link<K, V>, key: K, value: V) -> 
     };
     let node = Arc::make_mut(node);
     let Some(side) = side(key.cmp(&node.key)) else { return Some(std::mem::replace(&mut node.value, value)) };
-    let before = insert(&mut node.below[side], key, value);
-    balance(link);
+    let (before, grew) = changing(&mut node.below[side], |below| insert(below, key, value));
+    if grew {
+        balance(link);
+    }
     before
 }
 
 fn remove<K: Ord + Clone, V: Clone>(link: &mut Link<K, V>, key: &K) -> Option<V> {
     cost::look();
     let removed = if let Some(side) = side(key.cmp(&link.as_ref()?.key)) {
-        remove(&mut Arc::make_mut(link.as_mut()?).below[side], key)?
+        let (removed, shrank) = changing(&mut Arc::make_mut(link.as_mut()?).below[side], |below| remove(below, key));
+        if !shrank {
+            return removed;
+        }
+        removed?
     } else {
         let Node { value, below: [less, mut greater], .. } = Arc::unwrap_or_clone(link.take()?);
         *link = match take_first(&mut greater) {
@@ -165,12 +178,20 @@ fn take_first<K: Clone, V: Clone>(link: &mut Link<K, V>) -> Link<K, V> {
     cost::look();
     let node = Arc::make_mut(link.as_mut()?);
     if node.below[LESS].is_some() {
-        let first = take_first(&mut node.below[LESS]);
-        balance(link);
+        let (first, shrank) = changing(&mut node.below[LESS], take_first);
+        if shrank {
+            balance(link);
+        }
         return first;
     }
     let rest = node.below[GREATER].take();
     std::mem::replace(link, rest)
+}
+
+/// Changes a subtree, and says whether its height is another one. Mostly it is not, and nothing above it needs a look.
+fn changing<K, V, T>(link: &mut Link<K, V>, change: impl FnOnce(&mut Link<K, V>) -> T) -> (T, bool) {
+    let before = height(link);
+    (change(link), height(link) != before)
 }
 
 /// Makes a node right whose subtrees are, and differ by at most two in height.
