@@ -267,7 +267,8 @@ where
     let found = search::search_with(&play, wanted.seed, wanted.seeds, wanted.threads);
     say(&format!("{} seeds in {:.1?}: {}\n", found.seeds, found.took, found.coverage));
     match found.failed {
-        Some(seed) => {
+        Some((seed, first)) => {
+            say(&format!("seed {seed} broke {}: {}\n", first.invariant, first.what));
             say(&search::tell_with(play, &Case::from(seed)));
             ExitCode::FAILURE
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::sim::{self, Case, Coverage, Outcome};
+use crate::sim::{self, Case, Coverage, Outcome, Violation};
 
 /// What a search came to.
 #[derive(Debug)]
@@ -16,8 +16,8 @@ pub struct Found<C = Coverage> {
     pub seeds: u64,
     /// What they met.
     pub coverage: C,
-    /// The lowest seed that was found to break something.
-    pub failed: Option<u64>,
+    /// The lowest seed that was found to break something, and what.
+    pub failed: Option<(u64, Violation)>,
     /// How long it took.
     pub took: Duration,
 }
@@ -38,7 +38,7 @@ where
     C: Default + Send + for<'a> AddAssign<&'a C>,
 {
     let (next, stop) = (AtomicU64::new(first), AtomicBool::new(false));
-    let sum = Mutex::new((0, C::default(), None::<u64>));
+    let sum = Mutex::new((0, C::default(), None));
     let start = Instant::now();
     let run = || {
         let (mut seeds, mut coverage, mut failed) = (0, C::default(), None);
@@ -50,15 +50,15 @@ where
             let outcome = play(&Case::from(seed), false);
             seeds += 1;
             coverage += &outcome.coverage;
-            if outcome.violation.is_some() {
-                failed = Some(seed);
+            if let Some(violation) = outcome.violation {
+                failed = Some((seed, violation));
                 stop.store(true, Ordering::Relaxed);
             }
         }
         let mut sum = sum.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         sum.0 += seeds;
         sum.1 += &coverage;
-        sum.2 = sum.2.into_iter().chain(failed).min();
+        sum.2 = sum.2.take().into_iter().chain(failed).min_by_key(|(seed, _)| *seed);
     };
     thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(run))));
     let (seeds, coverage, failed) = sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);

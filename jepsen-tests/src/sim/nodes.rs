@@ -98,6 +98,9 @@ impl Play {
 /// Runs a case in this process, which must not have run another one. Gives what [`Play::run`] reads.
 pub fn one(case: &Case, nodes: usize, traced: bool, mutant: Option<&str>) -> Result<String, String> {
     let (case, mutant) = (case.clone(), mutant.map(str::to_owned));
+    if traced {
+        world::hear_the_log()?;
+    }
     let run = move || {
         rekindle_virtual::enter(case.seed);
         rekindle_node::seed_thread(case.seed);
@@ -124,9 +127,6 @@ fn play(case: &Case, nodes: usize, traced: bool) -> Told {
     let faults = faults::plan(&mut dice, nodes, &case.without);
     let numbers = faults.iter().map(|planned| planned.number).collect();
     let header = traced.then(|| setting.to_string());
-    if traced {
-        world::hear_the_log();
-    }
     let mut world = None;
     let ran = watched(|| {
         let trace = if traced { Trace::on() } else { Trace::default() };

@@ -18,7 +18,7 @@ fn a_hundred_seeds_hold() {
         let play = play(nodes, None);
         let run = |case: &Case, traced| play.run(case, traced);
         let found = search_with(run, 1, seeds, 2);
-        if let Some(seed) = found.failed {
+        if let Some((seed, _)) = found.failed {
             panic!("{nodes} nodes: {}", tell_with(run, &Case::from(seed)));
         }
         assert_eq!(found.seeds, seeds);
@@ -57,6 +57,7 @@ fn the_same_seed_is_the_same_run() {
         let (play, case) = (play(nodes, None), Case::from(seed));
         let (once, again) = (play.run(&case, true), play.run(&case, true));
         assert!(once.violation.is_none() && once.trace.len() > 100, "seed {seed}: {:?}", once.violation);
+        assert_eq!(play.run(&case, false).coverage, once.coverage, "seed {seed} is another run when it is told");
         assert_eq!((once.trace, once.coverage), (again.trace, again.coverage), "seed {seed}");
     }
 }

@@ -12,7 +12,7 @@ const SEEDS: u64 = 5_000;
 #[test]
 fn thousands_of_seeds_hold() {
     let found = search(1, SEEDS, 2);
-    if let Some(seed) = found.failed {
+    if let Some((seed, _)) = found.failed {
         panic!("{}", tell(&Case::from(seed)));
     }
     assert_eq!((found.seeds, found.coverage.missing()), (SEEDS, Vec::new()), "{}", found.coverage);

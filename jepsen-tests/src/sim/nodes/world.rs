@@ -9,7 +9,8 @@ use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 use super::super::invariants::{broken, said};
 use super::super::trace::Trace;
@@ -323,9 +324,13 @@ impl Write for Pen {
     }
 }
 
-/// From now on what this process logs is told with the story.
-pub(super) fn hear_the_log() {
-    let filter = EnvFilter::new("rekindle_node=info,rekindle_proto=info");
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false).without_time().with_target(false);
-    log.with_writer(|| Pen).init();
+/// From now on what this process logs is told with the story; `SIM_LOG` may ask for more, as in `openraft=debug`.
+///
+/// Not for the thread of the run: whatever makes a hash map draws a number there, and the story would be that of another run.
+pub(super) fn hear_the_log() -> Result<(), String> {
+    let wanted = std::env::var("SIM_LOG").unwrap_or_else(|_| "rekindle_node=info,rekindle_proto=info".to_owned());
+    let filter: Targets = wanted.parse().map_err(|error| format!("SIM_LOG: {error}"))?;
+    let log = tracing_subscriber::fmt::layer().with_ansi(false).without_time().with_target(false);
+    tracing_subscriber::registry().with(filter).with(log.with_writer(|| Pen)).init();
+    Ok(())
 }
