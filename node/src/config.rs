@@ -103,7 +103,8 @@ pub struct Compaction {
     /// Entries since the last snapshot.
     pub snapshot_after: u64,
     /// A snapshot costs what the whole state does, however little has changed. So one that is due waits while those entries are few bytes
-    /// beside it, unless they took this long to apply: a node that starts has to do that again.
+    /// beside it. But once they took this long to apply, one is made however few they are: a node that starts has to do that again.
+    /// With zero, only their number counts.
     pub replay: Duration,
     /// Entries kept behind a snapshot, so that a slow follower need not take the snapshot.
     pub keep: u64,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -239,6 +240,14 @@ impl Disk for Measured {
             self.metrics.0.fsync.observe(start.elapsed().as_secs_f64());
         }
         written
+    }
+
+    fn ingest(&self, table: Table, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
+        self.disk.ingest(table, pairs)
+    }
+
+    fn reclaim(&self, table: Table, from: &[u8], to: &[u8]) -> io::Result<()> {
+        self.disk.reclaim(table, from, to)
     }
 
     fn settled(&self) -> BoxFuture<'static, ()> {

@@ -74,6 +74,17 @@ pub trait Disk: Send + Sync + 'static {
     /// Applies all of `ops`, in order, or none of them.
     fn write(&self, ops: &[Op], durability: Durability) -> io::Result<()>;
 
+    /// Sets many keys, given in order, which nobody else writes meanwhile, and syncs them. Other writes go on beside it.
+    fn ingest(&self, table: Table, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
+        let puts: Vec<Op> = pairs.iter().cloned().map(|(key, value)| Op::Put { table, key, value }).collect();
+        self.write(&puts, Durability::Synced)
+    }
+
+    /// Gives back the room of keys in `from..to`, which are removed, without waiting for the store to come across them.
+    fn reclaim(&self, _table: Table, _from: &[u8], _to: &[u8]) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Returns when what was written as [`Durability::Synced`] survives a crash: at once, unless `write` cannot wait for it,
     /// as on the one thread of a simulation. Asked by [`WriterMode::Task`](writer::WriterMode::Task) only.
     fn settled(&self) -> BoxFuture<'static, ()> {

@@ -2,7 +2,7 @@
 //!
 //! Decoding refuses what it does not know, and allocates no more than a small multiple of what it reads.
 
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Write};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::features::Level;
 
-const HASHED_AT_ONCE: usize = 64 << 10;
+const PIECE: usize = 64 << 10;
 
 /// Why bytes could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -48,11 +48,31 @@ pub(crate) fn versioned<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 /// BLAKE3 of what [`versioned`] gives.
 pub(crate) fn digest<T: Serialize>(version: u8, value: &T) -> [u8; 32] {
-    let mut hasher = BufWriter::with_capacity(HASHED_AT_ONCE, blake3::Hasher::new());
-    // Invariant: a hasher takes everything, and postcard writes every type of this crate.
-    hasher.write_all(&[version]).expect("a hasher takes everything");
-    let hasher = postcard::to_io(value, hasher).expect("a value of the state has bytes");
-    *hasher.into_inner().expect("a hasher takes everything").finalize().as_bytes()
+    let mut hasher = blake3::Hasher::new();
+    in_pieces(version, value, |piece| _ = hasher.update(piece));
+    *hasher.finalize().as_bytes()
+}
+
+/// Shows what [`versioned`] gives, one piece after the other, none longer than [`PIECE`].
+pub(crate) fn in_pieces<T: Serialize>(version: u8, value: &T, mut take: impl FnMut(&[u8])) {
+    let mut pieces = BufWriter::with_capacity(PIECE, Taker(&mut take));
+    // Invariant: a taker takes everything, and postcard writes every type of this crate.
+    pieces.write_all(&[version]).expect("everything is taken");
+    postcard::to_io(value, &mut pieces).expect("a value of the state has bytes");
+    pieces.flush().expect("everything is taken");
+}
+
+struct Taker<'a>(&'a mut dyn FnMut(&[u8]));
+
+impl Write for Taker<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        bytes.chunks(PIECE).for_each(&mut *self.0);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 fn write<T: Serialize>(start: Vec<u8>, value: &T) -> Vec<u8> {

@@ -112,6 +112,12 @@ impl View {
         Whole(&self.state).bytes()
     }
 
+    /// Shows the same bytes in pieces of at most 64 KiB, which need no room all at once.
+    pub fn snapshot_in_pieces(&self, take: &mut dyn FnMut(&[u8])) {
+        let whole = Whole(&self.state);
+        bytes::in_pieces(whole.version(), &whole, take);
+    }
+
     /// BLAKE3 of the snapshot's bytes, which need no room for that.
     pub fn digest(&self) -> [u8; 32] {
         Whole(&self.state).digest()

@@ -124,8 +124,12 @@ impl Admission {
 
     /// Entries, or a heartbeat.
     pub(super) fn append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
-        let standing = self.log.standing();
+        let mut standing = self.log.standing();
         self.sender(&request.vote, true, &standing)?;
+        if self.newer_vote(&request.vote).is_some() {
+            // A deposed leader may well have other entries. Nothing is taken from it, and the answer tells it why.
+            standing.committed = None;
+        }
         for known in [&request.prev_log_id, &request.leader_commit].into_iter().flatten() {
             check_log_id(known, &request.vote)?;
         }

@@ -10,7 +10,7 @@ use rekindle_statemachine::ids::NodeId;
 
 use super::types::{LogId, Members, Membership, SnapshotMeta, TypeConfig, Vote};
 use super::{log_store, snapshots};
-use crate::storage::{Disk, Durability, Op};
+use crate::storage::{Disk, Op};
 
 /// The node has led in this term, as far as anybody can tell.
 const TERM: u64 = 1;
@@ -22,11 +22,9 @@ pub(crate) fn write(disk: &dyn Disk, node: NodeId, endpoint: &str, index: u64, s
     let members = Members::new(vec![[node.0].into()], BTreeMap::from([(node.0, BasicNode::new(endpoint))]));
     let members = Membership::new(Some(last), members.map_err(io::Error::other)?);
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: members };
-    for chunk in snapshots::chunks(GENERATION, state) {
-        disk.write(&[chunk], Durability::Buffered)?;
-    }
+    let (bytes, mut ops) = snapshots::write(disk, GENERATION, |take| take(state))?;
     // As if it had stood for election and heard no answer: it stands again, for the next term.
-    let mut marks = log_store::begin(&last, &Vote::new(TERM + 1, node.0));
-    marks.push(snapshots::describe(GENERATION, state, &meta));
-    Ok(marks)
+    ops.extend(log_store::begin(&last, &Vote::new(TERM + 1, node.0)));
+    ops.push(snapshots::describe(GENERATION, bytes, &meta));
+    Ok(ops)
 }

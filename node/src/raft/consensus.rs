@@ -57,6 +57,8 @@ use crate::turns::Turns;
 
 /// A write or a read that takes longer is answered with doubt: the majority may be gone.
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+/// So many commands that come together take a node as long as one in a call of its own, and count as one in its turn.
+const AS_ONE: usize = 3;
 
 /// Who leads, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,7 +177,7 @@ pub(crate) async fn start(
     };
     let spoken = Spoken(config.highest_level);
     let state = StateStore::new(Arc::clone(&replica), snapshots, received.clone(), spoken, Box::new(has_room));
-    let state = state.replaying_within(config.compaction.replay);
+    let state = state.compacting(config.compaction);
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state)
         .await
         .map_err(|fatal| EngineError(fatal.to_string()))?;
@@ -376,7 +378,7 @@ impl Consensus {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
         let entries = self.entries(commands)?;
         let bytes = entries.iter().map(|entry| entry.0.len()).sum();
-        let turn = timeout(patience, self.turns.next(caller, entries.len(), bytes)).await;
+        let turn = timeout(patience, self.turns.next(caller, entries.len().div_ceil(AS_ONE), bytes)).await;
         let turn = turn.map_err(|_| RequestError::Overloaded { what: "others asked for more before".to_owned() })?;
         let answers = self.groups.submit(entries).await?;
         Ok(answers.inspect(move |_| {

@@ -6,28 +6,27 @@
 //! * a call names the node that it is meant for, which refuses it if it is another one;
 //! * a node that does not answer is called in turn, see [`reach`](super::reach).
 
+mod transfer;
+
 use std::future::Future;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::future::{BoxFuture, Either, select};
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::errors::{NetworkError, RPCError, Timeout, Unreachable};
 use openraft::network::{
-    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RPCTypes,
-    RaftNetworkFactory,
+    Backoff, NetBackoff, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RPCTypes, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
 use rekindle_proto::secret::Credential;
+use rekindle_proto::v1::RaftMessage;
 use rekindle_proto::v1::raft_client::RaftClient;
-use rekindle_proto::v1::{RaftMessage, SnapshotChunk};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
@@ -45,14 +44,11 @@ use super::directory::{Directory, Purpose};
 use super::hearsay::Hearsay;
 use super::log_store::LogStore;
 use super::reach::{Call, Reach, Reaches, backoff};
-use super::reception::{Header, patience};
-use super::threads::beside;
-use super::types::{Snapshot, TypeConfig, Vote};
+use super::types::{LogId, TypeConfig, Vote};
 use super::witnesses::{Sent, Witnesses};
-use super::{ADDRESSEE, MESSAGE, MESSAGE_LIMIT, SNAPSHOT_HEADER, addressee};
+use super::{ADDRESSEE, MESSAGE, MESSAGE_LIMIT, addressee};
 use crate::config::{NodeConfig, Timings};
 
-const CHUNK: usize = 1 << 20;
 /// How long the news of a commit waits for entries that it can travel with.
 const COMPANY: Duration = Duration::from_millis(2);
 
@@ -297,6 +293,8 @@ impl Peer {
         // As long as the requests that are under way, which the connection bounds.
         let (sending, unanswered) = mpsc::unbounded_channel();
         let witnesses = Arc::clone(&self.witnesses);
+        let log = self.log.clone();
+        let input = until_purged(input, move || log.standing().purged).boxed();
         let requests = with_commits_on_entries(input).map(move |request| {
             // Nobody may wait for answers any more.
             let _ = sending.send(witnesses.sending(request.vote.leader_id.term));
@@ -310,6 +308,22 @@ impl Peer {
         let answers = self.outcome(turn, RPCTypes::AppendEntries, patience, answers)?;
         Ok(Answers { peer: self, unanswered, stream: answers.into_inner() })
     }
+}
+
+/// Ends with the first request that has no entries because they are purged.
+///
+/// After an error that it takes for that of a later stream, the library may send a snapshot and purge what a stream is still to carry. That
+/// stream would go on for ever without entries, and no other one would begin: it looks for new orders only once it has caught up, or ended.
+fn until_purged(
+    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
+    purged: impl Fn() -> Option<LogId>,
+) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
+    stream::unfold(Some((requests, purged)), async |rest| {
+        let (mut requests, purged) = rest?;
+        let request = requests.next().await?;
+        let is_stuck = request.entries.is_empty() && request.prev_log_id < purged();
+        Some((request, (!is_stuck).then_some((requests, purged))))
+    })
 }
 
 /// The library tells of each commit in a request of its own, which doubles the messages. Such a one is left out if another one follows
@@ -411,57 +425,11 @@ impl NetTransferLeader<TypeConfig> for Peer {
     }
 }
 
-impl NetSnapshot<TypeConfig> for Peer {
-    type SnapshotData = Bytes;
-
-    async fn full_snapshot(
-        &mut self,
-        vote: Vote,
-        snapshot: Snapshot,
-        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let Snapshot { meta, snapshot: data } = snapshot;
-        let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
-        let lasts = patience(option.hard_ttl(), data.len() as u64);
-        let hashed = data.clone();
-        let header = beside(move || Header::of(vote, meta, &hashed)).await;
-        let header = header.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        let header = Bytes::from(SNAPSHOT_HEADER.encode(&header));
-        let mut client = self.client()?;
-        let sending = async {
-            let asked = SnapshotChunk { header: header.clone(), ..Default::default() };
-            let found = match client.find_snapshot(asked).await {
-                Ok(found) => found.into_inner().bytes,
-                // The release before keeps nothing of a snapshot that broke off.
-                Err(status) if status.code() == Code::Unimplemented => 0,
-                Err(status) => return Err(status),
-            };
-            client.install_snapshot(stream::iter(chunks(header, &data, found))).await
-        };
-        let sending = timeout(lasts, sending);
-        let answer = match select(pin!(sending), pin!(cancel)).await {
-            Either::Left((answer, _)) => answer,
-            Either::Right((closed, _)) => return Err(closed.into()),
-        };
-        Ok(self.read(self.outcome(turn, RPCTypes::InstallSnapshot, lasts, answer)?.get_ref())?)
-    }
-}
-
 impl NetBackoff<TypeConfig> for Peer {
     fn backoff(&self) -> Option<Backoff> {
         // For streams that were opened and then failed.
         Some(Backoff::new(backoff().waits()))
     }
-}
-
-/// A snapshot without the first bytes, which its receiver has `found`.
-fn chunks(header: Bytes, data: &Bytes, found: u64) -> Vec<SnapshotChunk> {
-    let from = usize::try_from(found).unwrap_or(usize::MAX).min(data.len());
-    let first = SnapshotChunk { header, data: Bytes::new(), offset: from as u64 };
-    let rest =
-        data[from..].chunks(CHUNK).map(|chunk| SnapshotChunk { data: data.slice_ref(chunk), ..Default::default() });
-    std::iter::once(first).chain(rest).collect()
 }
 
 fn message<T: Serialize>(value: &T) -> RaftMessage {
@@ -475,5 +443,22 @@ fn failed(status: &Status) -> Error {
             RPCError::Unreachable(Unreachable::new(status))
         }
         _ => RPCError::Network(NetworkError::new(status)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::testing::log_id;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_whose_entries_are_purged_ends() {
+        let at = |index| Some(log_id::<TypeConfig>(1, 1, index));
+        for (purged, sent) in [(None, 5), (at(59), 5), (at(60), 1)] {
+            let (vote, entries) = (Vote::new_committed(1, 1), Vec::new());
+            let empty = AppendEntriesRequest { vote, prev_log_id: at(59), entries, leader_commit: at(99) };
+            assert_eq!(until_purged(stream::repeat(empty).take(5), || purged).count().await, sent, "{purged:?}");
+        }
     }
 }

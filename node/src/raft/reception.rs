@@ -25,7 +25,7 @@ use tonic::{Status, Streaming};
 
 use super::SNAPSHOT_HEADER;
 use super::spoken::Spoken;
-use super::threads::beside;
+use super::threads::{beside, freed_last};
 use super::types::{LogId, SnapshotMeta, Vote};
 
 /// A greater snapshot than the state machine's limits allow.
@@ -243,7 +243,7 @@ fn check(header: &Header, mut file: &File, spoken: Spoken) -> Result<(Bytes, Sta
             "refused: the snapshot cannot be read ({reason}): run the same release on every node"
         ))
     })?;
-    Ok((data.into(), state))
+    Ok((freed_last(data), state))
 }
 
 fn lost(error: &JoinError) -> Status {

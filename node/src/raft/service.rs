@@ -23,6 +23,7 @@ use super::admission::Admission;
 use super::reach::Reaches;
 use super::reception::{Header, Reception};
 use super::silence::Heard;
+use super::snapshots::Data;
 use super::threads::beside;
 use super::types::{Raft, Snapshot, TypeConfig};
 use super::{ADDRESSEE, MESSAGE, MESSAGE_LIMIT};
@@ -169,7 +170,7 @@ impl RaftService {
             return Ok(Response::new(message(&SnapshotResponse::<TypeConfig>::new(newer))));
         }
         let arrived = self.reception.receive(&header, first, chunks).await?;
-        let snapshot = Snapshot { meta: header.meta, snapshot: arrived.data.clone() };
+        let snapshot = Snapshot { meta: header.meta, snapshot: Data::Held(arrived.data.clone()) };
         answer(self.raft.install_full_snapshot(header.vote, snapshot).await)
     }
 }

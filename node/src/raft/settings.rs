@@ -30,6 +30,8 @@ const REQUESTS: u64 = 65_536;
 const NOTICES: u64 = 65_536;
 /// Batches of committed entries that wait to be applied: beyond that, the core waits for the state machine.
 const APPLIES: u64 = 1024;
+/// After so many entries the state store is asked again whether a snapshot is due: few entries may take long to apply.
+const SNAPSHOT_LOOK: u64 = 100;
 
 /// The settings contradict each other.
 #[derive(Debug)]
@@ -102,7 +104,7 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         log_stage_capacity: None,
 
         // Snapshots and what they make superfluous.
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_after),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_after.min(SNAPSHOT_LOOK)),
         install_snapshot_timeout: millis(timings.snapshot_timeout),
         // Neither is used: `network::Peer` sends a snapshot as one stream, in chunks of its own, with one deadline.
         send_snapshot_timeout: 0,

@@ -6,7 +6,7 @@
 //! * chunks of other generations are rubbish and go with the next snapshot.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -15,13 +15,17 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use super::log_store::corrupt;
-use super::types::{Snapshot, SnapshotMeta};
-use crate::storage::writer::Writer;
-use crate::storage::{Disk, Durability, Op, Table};
+use super::threads::{freed_last, last};
+use super::types::{LogId, Snapshot, SnapshotMeta};
+use crate::storage::writer::{Writer, or_end};
+use crate::storage::{Disk, Op, Table};
 
 const CURRENT: &[u8] = b"snapshot";
 const CHUNK: usize = 256 << 10;
-const CHUNKS_PER_SYNC: usize = 8;
+/// A snapshot of more bytes is not written in line with the log, which would wait for it.
+const IN_LINE: usize = 1 << 20;
+/// Chunks that are in memory at a time, and make a file. While one is deleted, some file systems hold up the log.
+const CHUNKS_AT_ONCE: usize = 64;
 
 /// Of [`Description`].
 pub(super) const DESCRIPTION: Format = Format::disk("snapshot's description", 1);
@@ -42,6 +46,29 @@ pub(super) struct Description {
     pub(super) meta: SnapshotMeta,
 }
 
+/// The bytes of a snapshot. The library asks for a snapshot between two entries, so only who needs its bytes reads them.
+#[derive(Clone)]
+pub(crate) enum Data {
+    Held(Bytes),
+    Stored { snapshots: Snapshots, last: Option<LogId> },
+}
+
+impl Data {
+    /// `None` if another snapshot has taken its place. Blocks.
+    pub(super) fn read(self) -> io::Result<Option<Bytes>> {
+        let (snapshots, last) = match self {
+            Data::Held(data) => return Ok(Some(data)),
+            Data::Stored { snapshots, last } => (snapshots, last),
+        };
+        let its = || snapshots.description().map(|now| now.filter(|now| now.meta.last_log_id == last));
+        let Some(Description { generation, bytes, .. }) = its()? else { return Ok(None) };
+        match snapshots.read(generation, bytes) {
+            Err(_) if its()?.is_none() => Ok(None),
+            read => read.map(Some),
+        }
+    }
+}
+
 impl Snapshots {
     pub(crate) fn new(disk: Arc<dyn Disk>, writer: Writer) -> Self {
         Snapshots { disk, writer, storing: Arc::default() }
@@ -49,23 +76,55 @@ impl Snapshots {
 
     /// Makes this the current snapshot, unless the current one is as new: each start installs that once more,
     /// and on a full disk there is no room for a second copy.
-    pub(crate) async fn store(&self, meta: &SnapshotMeta, data: &Bytes) -> io::Result<()> {
+    ///
+    /// `show` shows its bytes, in any pieces, on a thread that comes last.
+    pub(crate) async fn store(
+        &self,
+        meta: &SnapshotMeta,
+        show: impl FnOnce(&mut dyn FnMut(&[u8])) + Send + 'static,
+    ) -> io::Result<()> {
         let _one_at_a_time = self.storing.lock().await;
         let current = self.description()?;
         if current.as_ref().is_some_and(|current| current.meta.last_log_id >= meta.last_log_id) {
             return Ok(());
         }
-        let old = current.map_or(0, |current| current.generation);
+        let (old, old_bytes) = current.map_or((0, 0), |current| (current.generation, current.bytes));
         let generation = old + 1;
-        self.clear(generation..u64::MAX).await?;
-        for (number, put) in chunks(generation, data).enumerate() {
-            // The log is written by the same writer: it waits for one chunk, and its syncs for a few, but never for all.
-            let last = (number + 1).is_multiple_of(CHUNKS_PER_SYNC);
-            let durability = if last { Durability::Synced } else { Durability::Buffered };
-            self.writer.write(vec![put], durability).await?;
+        // What a crash has left.
+        if self.has_chunks_from(generation)? {
+            self.writer.commit(vec![clear(generation..u64::MAX)]).await?;
         }
-        self.writer.commit(vec![describe(generation, data, meta)]).await?;
-        self.clear(0..generation).await
+        let (bytes, mut ops) = self.beside_the_log(move |disk| or_end(write(disk, generation, show))).await?;
+        ops.extend([describe(generation, bytes, meta), clear(0..generation)]);
+        self.writer.commit(ops).await?;
+        if old_bytes > IN_LINE as u64 {
+            self.beside_the_log(move |disk| or_end(disk.reclaim(Table::Snapshot, &key(0, 0), &key(generation, 0))))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn beside_the_log<T: Send + 'static>(
+        &self,
+        write: impl FnOnce(&dyn Disk) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        // A node that stops waits for whoever holds its writer: the database is not free before.
+        let held = (Arc::clone(&self.disk), self.writer.clone());
+        last(move || {
+            let written = write(held.0.as_ref());
+            drop(held);
+            written
+        })
+        .await
+    }
+
+    fn has_chunks_from(&self, generation: u64) -> io::Result<bool> {
+        let mut found = false;
+        self.disk.scan(Table::Snapshot, &key(generation, 0), &key(u64::MAX, 0), &mut |_, _| {
+            found = true;
+            ControlFlow::Break(())
+        })?;
+        Ok(found)
     }
 
     /// Bytes of the current snapshot.
@@ -73,23 +132,19 @@ impl Snapshots {
         Ok(self.description()?.map_or(0, |current| current.bytes))
     }
 
-    /// The current snapshot.
-    pub(crate) fn load(&self) -> io::Result<Option<Snapshot>> {
-        loop {
-            let before = self.description()?;
-            let loaded = self.read(before.as_ref());
-            // One that has taken its place meanwhile has taken its bytes, too.
-            if loaded.is_ok() || self.description()? == before {
-                return loaded;
-            }
-        }
+    /// The current snapshot, whose bytes are not read yet.
+    pub(crate) fn current(&self) -> io::Result<Option<Snapshot>> {
+        Ok(self.description()?.map(|current| self.stored(current.meta)))
     }
 
-    fn read(&self, description: Option<&Description>) -> io::Result<Option<Snapshot>> {
-        let Some(Description { generation, bytes, meta }) = description else { return Ok(None) };
-        let (generation, bytes, meta) = (*generation, *bytes, meta.clone());
+    /// One that was stored.
+    pub(super) fn stored(&self, meta: SnapshotMeta) -> Snapshot {
+        Snapshot { snapshot: Data::Stored { snapshots: self.clone(), last: meta.last_log_id }, meta }
+    }
+
+    fn read(&self, generation: u64, bytes: u64) -> io::Result<Bytes> {
         let length = usize::try_from(bytes).map_err(corrupt)?;
-        let mut data = BytesMut::with_capacity(length);
+        let mut data = Vec::with_capacity(length);
         self.disk.scan(Table::Snapshot, &key(generation, 0), &key(generation + 1, 0), &mut |_, chunk| {
             data.extend_from_slice(chunk);
             ControlFlow::Continue(())
@@ -97,32 +152,55 @@ impl Snapshots {
         if data.len() != length {
             return Err(corrupt(format!("the snapshot has {} bytes, {length} were stored", data.len())));
         }
-        Ok(Some(Snapshot { meta, snapshot: data.freeze() }))
+        Ok(freed_last(data))
     }
 
     fn description(&self) -> io::Result<Option<Description>> {
         let Some(bytes) = self.disk.get(Table::Meta, CURRENT)? else { return Ok(None) };
         DESCRIPTION.decode(&bytes).map(Some).map_err(corrupt)
     }
-
-    async fn clear(&self, generations: std::ops::Range<u64>) -> io::Result<()> {
-        let delete =
-            Op::DeleteRange { table: Table::Snapshot, from: key(generations.start, 0), to: key(generations.end, 0) };
-        self.writer.submit(vec![delete], Durability::Buffered, || ()).await
-    }
 }
 
-/// What puts the bytes of a snapshot on disk. Nobody looks for them before they are [described](describe).
-pub(super) fn chunks(generation: u64, data: &Bytes) -> impl Iterator<Item = Op> + '_ {
-    (0..data.len()).step_by(CHUNK).zip(0..).map(move |(start, number)| {
-        let value = data.slice(start..data.len().min(start + CHUNK));
-        Op::Put { table: Table::Snapshot, key: key(generation, number), value }
-    })
+fn clear(generations: Range<u64>) -> Op {
+    Op::DeleteRange { table: Table::Snapshot, from: key(generations.start, 0), to: key(generations.end, 0) }
+}
+
+/// Puts on disk what is shown. Gives its length, and what is left to write with its [description](describe), before which nobody looks
+/// for it.
+pub(super) fn write(
+    disk: &dyn Disk,
+    generation: u64,
+    show: impl FnOnce(&mut dyn FnMut(&[u8])),
+) -> io::Result<(u64, Vec<Op>)> {
+    let (mut held, mut length, mut outcome) = (BytesMut::new(), 0, Ok(()));
+    let mut keys = (0..).map(|number| key(generation, number));
+    let mut cut = |held: &mut BytesMut| -> Vec<(Bytes, Bytes)> {
+        let data = held.split().freeze();
+        data.chunks(CHUNK).zip(&mut keys).map(|(chunk, key)| (key, data.slice_ref(chunk))).collect()
+    };
+    show(&mut |shown| {
+        for piece in shown.chunks(CHUNK) {
+            if outcome.is_err() {
+                return;
+            }
+            if held.len() + piece.len() > CHUNKS_AT_ONCE * CHUNK {
+                outcome = disk.ingest(Table::Snapshot, &cut(&mut held));
+            }
+            held.extend_from_slice(piece);
+            length += piece.len();
+        }
+    });
+    outcome?;
+    let mut rest = cut(&mut held);
+    if length > IN_LINE {
+        disk.ingest(Table::Snapshot, &std::mem::take(&mut rest))?;
+    }
+    Ok((length as u64, rest.into_iter().map(|(key, value)| Op::Put { table: Table::Snapshot, key, value }).collect()))
 }
 
 /// Makes it the current snapshot.
-pub(super) fn describe(generation: u64, data: &Bytes, meta: &SnapshotMeta) -> Op {
-    let description = Description { generation, bytes: data.len() as u64, meta: meta.clone() };
+pub(super) fn describe(generation: u64, bytes: u64, meta: &SnapshotMeta) -> Op {
+    let description = Description { generation, bytes, meta: meta.clone() };
     let value = DESCRIPTION.encode(&description).into();
     Op::Put { table: Table::Meta, key: Bytes::from_static(CURRENT), value }
 }
@@ -132,4 +210,99 @@ fn key(generation: u64, chunk: u64) -> Bytes {
     key[..8].copy_from_slice(&generation.to_be_bytes());
     key[8..].copy_from_slice(&chunk.to_be_bytes());
     Bytes::copy_from_slice(&key)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use openraft::testing::log_id;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::raft::types::{Membership, TypeConfig};
+    use crate::storage::rocks::{Create, RocksDisk};
+    use crate::storage::room::{Limits, Space};
+    use crate::storage::writer::{WriterMode, WriterThread};
+
+    const LARGE: usize = 40 << 20;
+
+    fn open(folder: &Path) -> (Snapshots, WriterThread) {
+        let disk = RocksDisk::open(&folder.join("db"), Create::IfMissing, Limits::of(1 << 40, None));
+        let disk: Arc<dyn Disk> = Arc::new(disk.expect("it opens"));
+        let writer = Writer::start(Arc::clone(&disk), WriterMode::Thread, watch::channel(Space::Enough).1);
+        let (writer, thread) = writer.expect("a writer");
+        (Snapshots::new(disk, writer), thread)
+    }
+
+    /// No two chunks are the same.
+    fn data(index: u64, length: usize) -> Bytes {
+        let mut data = vec![0; length];
+        blake3::Hasher::new().update(&index.to_be_bytes()).finalize_xof().fill(&mut data);
+        data.into()
+    }
+
+    async fn store(snapshots: &Snapshots, index: u64, length: usize) {
+        let last_log_id = Some(log_id::<TypeConfig>(1, 1, index));
+        let meta = SnapshotMeta { last_log_id, last_membership: Membership::default() };
+        snapshots.store(&meta, move |take| data(index, length).chunks(100_003).for_each(take)).await.expect("stored");
+    }
+
+    fn current(snapshots: &Snapshots) -> Data {
+        snapshots.current().expect("readable").expect("a snapshot").snapshot
+    }
+
+    fn holds(snapshots: &Snapshots, index: u64, length: usize) -> bool {
+        current(snapshots).read().expect("readable") == Some(data(index, length))
+    }
+
+    fn bytes_of(folder: &Path, kind: &str) -> usize {
+        let files = fs::read_dir(folder.join("db")).expect("a folder").flatten().map(|file| file.path());
+        let files = files.filter(|file| file.extension().is_some_and(|its| its == kind));
+        usize::try_from(files.filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>()).expect("a size")
+    }
+
+    #[tokio::test]
+    async fn large_ones_go_past_the_log_and_do_not_pile_up() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (snapshots, thread) = open(folder.path());
+        for index in 1..=3 {
+            store(&snapshots, index, LARGE).await;
+            assert!(holds(&snapshots, index, LARGE));
+            assert!(bytes_of(folder.path(), "log") < IN_LINE);
+        }
+        drop(snapshots);
+        thread.join();
+        assert!((LARGE..2 * LARGE).contains(&bytes_of(folder.path(), "sst")));
+    }
+
+    #[tokio::test]
+    async fn what_a_crash_leaves_of_one_is_no_part_of_the_next() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut before = None;
+        for (index, length) in (1..).zip([10, 2 * IN_LINE, 3 * IN_LINE, IN_LINE, 2 * IN_LINE]) {
+            let (snapshots, thread) = open(folder.path());
+            assert!(before.replace(length).is_none_or(|before| holds(&snapshots, index - 1, before)));
+            store(&snapshots, index, length).await;
+            assert!(holds(&snapshots, index, length));
+            write(snapshots.disk.as_ref(), index + 1, |take| take(&data(0, 4 * IN_LINE))).expect("written");
+            drop(snapshots);
+            thread.join();
+        }
+    }
+
+    #[tokio::test]
+    async fn one_that_was_replaced_is_told_from_one_that_is_damaged() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (snapshots, thread) = open(folder.path());
+        store(&snapshots, 1, 10).await;
+        let first = current(&snapshots);
+        store(&snapshots, 2, 10).await;
+        assert_eq!(first.read().expect("no damage"), None);
+        snapshots.writer.commit(vec![clear(0..3)]).await.expect("written");
+        assert_eq!(current(&snapshots).read().expect_err("damage").kind(), io::ErrorKind::InvalidData);
+        drop(snapshots);
+        thread.join();
+    }
 }

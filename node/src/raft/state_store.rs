@@ -11,7 +11,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -23,10 +22,11 @@ use rekindle_statemachine::command::Reply;
 use super::consensus::endpoints;
 use super::log_store::corrupt;
 use super::reception::Received;
-use super::snapshots::Snapshots;
+use super::snapshots::{Data, Snapshots};
 use super::spoken::Spoken;
-use super::threads::{apart, aside, last};
+use super::threads::{apart, aside};
 use super::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
+use crate::config::Compaction;
 use crate::replica::Replica;
 
 /// The applied state as openraft sees it.
@@ -38,14 +38,14 @@ pub(crate) struct StateStore {
     membership: Membership,
     spoken: Spoken,
     room: Room,
-    /// See [`Compaction::replay`](crate::config::Compaction::replay).
-    longest_replay: Duration,
+    compaction: Compaction,
     replay: Replay,
 }
 
 /// The entries since the last snapshot.
 #[derive(Default)]
 struct Replay {
+    entries: u64,
     bytes: u64,
     takes: Duration,
 }
@@ -82,14 +82,14 @@ impl StateStore {
             membership,
             spoken,
             room,
-            longest_replay: Duration::ZERO,
+            compaction: Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() },
             replay: Replay::default(),
         }
     }
 
     /// The same, which lets snapshots wait.
-    pub(super) fn replaying_within(self, longest_replay: Duration) -> Self {
-        StateStore { longest_replay, ..self }
+    pub(super) fn compacting(self, compaction: Compaction) -> Self {
+        StateStore { compaction, ..self }
     }
 
     fn unreadable(&self, error: DecodeError) -> io::Error {
@@ -101,6 +101,7 @@ impl StateStore {
 
     fn apply_one(&mut self, entry: LogEntry) -> io::Result<Reply> {
         let index = entry.log_id.index;
+        self.replay.entries += 1;
         match entry.payload {
             EntryPayload::Blank => {
                 self.replica.pass(index);
@@ -122,7 +123,7 @@ impl StateStore {
 }
 
 impl RaftStateMachine<TypeConfig> for StateStore {
-    type SnapshotData = Bytes;
+    type SnapshotData = Data;
     type SnapshotBuilder = Taken;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
@@ -147,10 +148,15 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         Ok(())
     }
 
-    /// One that nobody needs waits until there is room for it: it is in the database's own log first, and then in its tables.
+    /// One that nobody needs waits until there is room for it: the database may copy it once.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Taken> {
+        let Compaction { snapshot_after, replay, .. } = self.compaction;
+        let is_slow = !replay.is_zero() && self.replay.takes >= replay;
+        if !force && !is_slow && self.replay.entries < snapshot_after {
+            return None;
+        }
         let bytes = self.snapshots.size().unwrap_or_default();
-        let is_early = self.replay.bytes / EXPANSION < bytes && self.replay.takes < self.longest_replay;
+        let is_early = self.replay.bytes / EXPANSION < bytes && self.replay.takes < replay;
         // Where room is short, the log is not to grow.
         let may_wait = is_early && (self.room)(bytes.saturating_mul(2 * EXPANSION));
         if !force && (may_wait || !(self.room)(bytes.saturating_mul(2))) {
@@ -166,13 +172,14 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         Taken { snapshots: self.snapshots.clone(), meta, view: Some(view) }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Bytes) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Data) -> io::Result<()> {
+        let data = aside(|| data.read())?.ok_or_else(|| io::Error::other("the snapshot to install was replaced"))?;
         // One that came over the network has been decoded already; one from the disk has not.
         let state = match self.received.take(meta.last_log_id.as_ref()) {
             Some(state) => state,
             None => apart(data.len(), || self.spoken.state(&data)).map_err(|error| self.unreadable(error))?,
         };
-        self.snapshots.store(meta, &data).await?;
+        self.snapshots.store(meta, move |take| take(&data)).await?;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let named_at = self.membership.log_id().as_ref().map_or(0, |log_id| log_id.index);
@@ -182,18 +189,17 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        aside(|| self.snapshots.load())
+        self.snapshots.current()
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Taken {
-    type SnapshotData = Bytes;
+    type SnapshotData = Data;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let view = self.view.take().ok_or_else(|| io::Error::other("a snapshot is built once"))?;
         // With the view goes what was changed since: that, too, is as large as the load was.
-        let data = Bytes::from(last(move || view.snapshot()).await?);
-        self.snapshots.store(&self.meta, &data).await?;
-        Ok(Snapshot { meta: self.meta.clone(), snapshot: data })
+        self.snapshots.store(&self.meta, move |take| view.snapshot_in_pieces(take)).await?;
+        Ok(self.snapshots.stored(self.meta.clone()))
     }
 }

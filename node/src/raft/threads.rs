@@ -9,6 +9,7 @@ use std::future::Future;
 use std::time::Duration;
 use std::{io, thread};
 
+use bytes::Bytes;
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -21,6 +22,8 @@ const THREADS: usize = 3;
 const END: Duration = Duration::from_secs(1);
 /// Entries of fewer bytes are applied in less time than it takes to hand a thread's other work over.
 const LONG_ENTRY: usize = 16 << 10;
+/// Bytes that are given back to the system at a time: meanwhile no thread of this process gets memory from it.
+const FREED_AT_ONCE: usize = 8 << 20;
 
 /// Where the consensus runs. Dropping it ends everything there.
 pub(crate) struct Threads(Where);
@@ -103,6 +106,32 @@ pub(crate) async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 
 /// Does something that takes long, or waits, while another thread takes over the rest of what runs on this one.
 pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
     if has_many() { tokio::task::block_in_place(work) } else { work() }
+}
+
+/// The same bytes, which hold up nobody when they are dropped, however many they are.
+pub(super) fn freed_last(bytes: Vec<u8>) -> Bytes {
+    if bytes.len() > FREED_AT_ONCE { Bytes::from_owner(FreedLast(bytes)) } else { bytes.into() }
+}
+
+struct FreedLast(Vec<u8>);
+
+impl AsRef<[u8]> for FreedLast {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for FreedLast {
+    fn drop(&mut self) {
+        let mut bytes = std::mem::take(&mut self.0);
+        // Without a thread they are freed here.
+        drop(priority::begin_last(move || {
+            for length in (0..bytes.len()).step_by(FREED_AT_ONCE).rev() {
+                bytes.truncate(length);
+                bytes.shrink_to_fit();
+            }
+        }));
+    }
 }
 
 fn has_many() -> bool {

@@ -8,6 +8,7 @@ use rekindle_statemachine::command::Reply;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::runtime::NodeRuntime;
+use super::snapshots::Data;
 use super::state_store::StateStore;
 
 openraft::declare_raft_types!(
@@ -72,4 +73,4 @@ pub(crate) type LogEntry = alias::EntryOf<TypeConfig>;
 pub(crate) type Membership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type Members = openraft::Membership<u64, openraft::impls::BasicNode>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
-pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, Bytes>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, Data>;

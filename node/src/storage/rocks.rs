@@ -4,12 +4,14 @@
 //! a crash leaves it, is accepted and any other damage refused; a tail that is missing though it was synced is told from
 //! a torn one by the [`Mark`] beside the database.
 
+use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, ErrorKind, IteratorMode, Options, ReadOptions,
-    WriteBatch, WriteOptions,
+    ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode,
+    Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
 };
 
 use super::mark::Mark;
@@ -19,6 +21,8 @@ use super::{Disk, Durability, Op, Table, Visit};
 /// It keeps this many of the logs that it writes for people.
 const INFO_LOGS: usize = 4;
 const INFO_LOG_SIZE: usize = 1 << 20;
+/// Bytes that are written to a file of a table between two syncs: a sync of the log waits behind no more.
+const UNSYNCED: u64 = 1 << 20;
 
 /// Why a folder could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -68,10 +72,15 @@ impl RocksDisk {
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_paranoid_checks(true);
         options.set_max_total_wal_size(limits.write_ahead_log);
+        options.set_bytes_per_sync(UNSYNCED);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
         let families = Table::ALL.map(|table| ColumnFamilyDescriptor::new(table.name(), family_options(limits)));
         let db = DB::open_cf_descriptors(&options, folder, families).map_err(|error| open_error(&error))?;
+        match fs::remove_file(unfinished(&db)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(OpenError::Io(error.to_string())),
+            _ => {}
+        }
         let marked = Mark::open(&folder.with_extension("synced"));
         let (mark, synced) = marked.map_err(|error| OpenError::Io(format!("the mark of the last sync: {error}")))?;
         let found = db.latest_sequence_number();
@@ -88,6 +97,28 @@ impl RocksDisk {
             .cf_handle(table.name())
             .ok_or_else(|| io::Error::other(format!("the database has no table `{}`", table.name())))
     }
+}
+
+/// Where a file is made before it is ingested.
+fn unfinished(db: &DB) -> PathBuf {
+    db.path().join("ingesting")
+}
+
+/// Writes a file of a table.
+fn write_file(path: &Path, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
+    let options = Options::default();
+    let mut writer = SstFileWriter::create(&options);
+    writer.open(path).map_err(io_error)?;
+    let (file, mut synced) = (File::open(path)?, 0);
+    for (key, value) in pairs {
+        writer.put(key, value).map_err(io_error)?;
+        let written = writer.file_size();
+        if written >= synced + UNSYNCED {
+            file.sync_data()?;
+            synced = written;
+        }
+    }
+    writer.finish().map_err(io_error)
 }
 
 fn family_options(limits: Limits) -> Options {
@@ -126,6 +157,31 @@ impl Disk for RocksDisk {
         options.set_sync(sync);
         self.db.write_opt(batch, &options).map_err(io_error)?;
         if sync { self.mark.set(self.db.latest_sequence_number()) } else { Ok(()) }
+    }
+
+    /// Past the write-ahead log and the buffers, which would write everything twice more and stop all writes when they are full.
+    fn ingest(&self, table: Table, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
+        let (family, path) = (self.family(table)?, unfinished(&self.db));
+        // Otherwise the database does this later, while nobody may write.
+        self.db.flush_cf(family).map_err(io_error)?;
+        let mut options = IngestExternalFileOptions::default();
+        options.set_move_files(true);
+        write_file(&path, pairs)?;
+        self.db.ingest_external_file_cf_opts(family, &options, vec![&path]).map_err(io_error)
+    }
+
+    fn reclaim(&self, table: Table, from: &[u8], to: &[u8]) -> io::Result<()> {
+        let family = self.family(table)?;
+        for file in self.db.live_files().map_err(io_error)? {
+            if let (Some(first), Some(last)) = (file.start_key, file.end_key)
+                && file.column_family_name == table.name()
+                && from <= first.as_slice()
+                && last.as_slice() < to
+            {
+                self.db.delete_file_in_range_cf(family, first, last).map_err(io_error)?;
+            }
+        }
+        Ok(())
     }
 
     fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {

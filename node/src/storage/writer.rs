@@ -206,7 +206,12 @@ async fn run_as_task(mut jobs: mpsc::Receiver<Job>, disk: Arc<dyn Disk>, stall: 
 
 fn write(disk: &dyn Disk, ops: &[Op], durability: Durability) {
     let durability = if Mutant::WritesNotSynced.is_in() { Durability::Buffered } else { durability };
-    if let Err(error) = disk.write(ops, durability) {
+    or_end(disk.write(ops, durability));
+}
+
+/// Ends the process if a write has failed.
+pub(crate) fn or_end<T>(written: io::Result<T>) -> T {
+    written.unwrap_or_else(|error| {
         let ending = Ending::of_write(&error);
         let what = if ending == Ending::DiskFull { "the disk is full" } else { "a write failed" };
         ending::end(
@@ -214,8 +219,8 @@ fn write(disk: &dyn Disk, ops: &[Op], durability: Durability) {
             &format!(
                 "the node ends, since {what}: {error}; everything that it acknowledged is on disk, it can be started again"
             ),
-        );
-    }
+        )
+    })
 }
 
 fn size(ops: &[Op]) -> usize {

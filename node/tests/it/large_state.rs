@@ -86,7 +86,7 @@ async fn commits_go_on_while_a_large_state_is_saved() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement; run with --ignored --nocapture"]
 async fn a_node_with_ten_thousand_sessions_of_a_hundred_roles_restarts() {
-    let mut cluster = Cluster::start(1, compacts);
+    let mut cluster = Cluster::start(1, |config| NodeConfig { lease_ttl: Duration::from_mins(10), ..config });
     let client = cluster.client();
     let (agent, _) = Agent::attach(&cluster, 1).await;
     let standing_by = tokio::spawn(agent.stand_by());

@@ -1,5 +1,7 @@
 //! Snapshots: when they are made, and a node that was away for longer than the log reaches back.
 
+use std::time::Duration;
+
 use rekindle_node::{Compaction, NodeConfig};
 use rekindle_proto::v1;
 
@@ -68,6 +70,19 @@ async fn a_large_state_is_not_saved_again_for_a_few_small_entries() {
     wait_until("a snapshot in place of a long log", async || {
         commit(&client).await;
         (saved().await > first).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn few_entries_that_take_long_to_apply_are_not_left_to_the_next_start() {
+    let compaction = Compaction { snapshot_after: 1 << 40, replay: Duration::from_nanos(1), ..Compaction::default() };
+    let cluster = Cluster::start(1, move |config| NodeConfig { compaction, ..config });
+    let client = cluster.client();
+    futures::future::join_all((0..200).map(|_| commit(&client))).await;
+    wait_until("a snapshot", async || {
+        let status = client.get_status(v1::GetStatusRequest::default()).await.ok()?;
+        (status.snapshot_index > 0).then_some(())
     })
     .await;
 }

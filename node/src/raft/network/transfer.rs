@@ -1,0 +1,89 @@
+//! A snapshot on its way to a node that the log does not reach back for; [`reception`](crate::raft::reception) is the other end.
+
+use std::pin::pin;
+
+use bytes::Bytes;
+use futures::future::{Either, select};
+use futures::stream;
+use openraft::OptionalSend;
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
+use openraft::network::{NetSnapshot, RPCOption, RPCTypes};
+use openraft::raft::SnapshotResponse;
+use rekindle_proto::v1::SnapshotChunk;
+use rekindle_proto::v1::raft_client::RaftClient;
+use tokio::time::timeout;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::{Addressed, Peer};
+use crate::ending::{self, Ending};
+use crate::raft::SNAPSHOT_HEADER;
+use crate::raft::reception::{Header, patience};
+use crate::raft::snapshots::Data;
+use crate::raft::threads::last;
+use crate::raft::types::{Snapshot, TypeConfig, Vote};
+
+const CHUNK: usize = 1 << 20;
+
+impl NetSnapshot<TypeConfig> for Peer {
+    type SnapshotData = Data;
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let Snapshot { meta, snapshot: data } = snapshot;
+        let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
+        // Not read and hashed anew at each try for a node that is away.
+        let (mut client, soon) = (self.client()?, self.timings.replication_timeout);
+        let nothing = SNAPSHOT_HEADER.encode(&Header::of(vote, meta.clone(), &[])).into();
+        self.outcome(turn, RPCTypes::InstallSnapshot, soon, timeout(soon, find(&mut client, nothing)).await)?;
+        let read = last(move || read_or_end(data).map(|data| (Header::of(vote, meta, &data), data))).await;
+        let read = read.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        let replaced = || RPCError::Network(NetworkError::from_string("there is a newer snapshot"));
+        let (header, data) = read.ok_or_else(replaced)?;
+        let lasts = patience(option.hard_ttl(), data.len() as u64);
+        let header = Bytes::from(SNAPSHOT_HEADER.encode(&header));
+        let turn = self.reach.call_in_turn(soon).await.ok_or_else(|| self.away())?;
+        let sending = async {
+            let found = find(&mut client, header.clone()).await?;
+            client.install_snapshot(stream::iter(chunks(header, &data, found))).await
+        };
+        let sending = timeout(lasts, sending);
+        let answer = match select(pin!(sending), pin!(cancel)).await {
+            Either::Left((answer, _)) => answer,
+            Either::Right((closed, _)) => return Err(closed.into()),
+        };
+        Ok(self.read(self.outcome(turn, RPCTypes::InstallSnapshot, lasts, answer)?.get_ref())?)
+    }
+}
+
+/// Bytes that a node has of the snapshot with this header.
+async fn find(client: &mut RaftClient<InterceptedService<Channel, Addressed>>, header: Bytes) -> Result<u64, Status> {
+    match client.find_snapshot(SnapshotChunk { header, ..Default::default() }).await {
+        Ok(found) => Ok(found.into_inner().bytes),
+        // The release before keeps nothing of a snapshot that broke off.
+        Err(status) if status.code() == Code::Unimplemented => Ok(0),
+        Err(status) => Err(status),
+    }
+}
+
+/// A leader that cannot read its snapshot would keep for ever from others what another one could give them.
+fn read_or_end(data: Data) -> Option<Bytes> {
+    data.read().unwrap_or_else(|error| {
+        ending::end(Ending::Stopped, &format!("the node ends, since its snapshot cannot be read: {error}"))
+    })
+}
+
+/// A snapshot without the first bytes, which its receiver has `found`.
+fn chunks(header: Bytes, data: &Bytes, found: u64) -> Vec<SnapshotChunk> {
+    let from = usize::try_from(found).unwrap_or(usize::MAX).min(data.len());
+    let first = SnapshotChunk { header, data: Bytes::new(), offset: from as u64 };
+    let rest =
+        data[from..].chunks(CHUNK).map(|chunk| SnapshotChunk { data: data.slice_ref(chunk), ..Default::default() });
+    std::iter::once(first).chain(rest).collect()
+}
