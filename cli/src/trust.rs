@@ -50,13 +50,12 @@ impl Trust {
     /// either is missing.
     pub(crate) fn settle(&self, global: &Global, address: SocketAddr) -> Result<(Option<ClusterSecret>, Transport)> {
         let (secret, transport) = (global.secret()?, global.tls.transport()?);
-        check_exposure(address, secret.as_ref(), self.insecure).map_err(exit::usage)?;
         if !address.ip().is_loopback() && !transport.is_tls() {
             if !self.insecure {
                 return Err(exit::usage(format!(
-                    "{address} can be reached from other machines, and whoever reads that network could read the secret\n\
-                     hint: --tls-dir encrypts connections (`rekindle tls create FOLDER --host HOSTS` makes what it needs); on a \
-                     network that nobody else reads, --insecure does without, and the secret is still asked for"
+                    "{address} can be reached from other machines, and whoever reads that network could command this cluster\n\
+                     hint: give it --secret-file and --tls-dir (`rekindle tls create FOLDER --host HOSTS` makes both); on a \
+                     network that nobody else reads, --insecure does without TLS, and a secret that is given is still asked for"
                 )));
             }
             tracing::warn!(
@@ -64,6 +63,7 @@ impl Trust {
                 "connections are not encrypted: whoever can read them can do what those can who make them; --tls-dir encrypts them"
             );
         }
+        check_exposure(address, secret.as_ref(), self.insecure).map_err(exit::usage)?;
         Ok((secret, transport))
     }
 
