@@ -15,7 +15,7 @@ use rekindle_statemachine::effect::{Goal, Order, Place, RestartOrder};
 use rekindle_statemachine::ids::Incarnation;
 
 use super::{Session, Wanted};
-use crate::role::{Departure, Role, Stage};
+use crate::role::{Departure, Role, Stage, Wait};
 use crate::store::{KeptRole, Messages};
 
 impl Session {
@@ -90,6 +90,10 @@ impl Session {
             Mode::Checkpoint if fresh && role.monitor.is_at_border() => true,
             // Its state is being stored: it goes from there.
             Mode::Checkpoint if role.checkpoints.last() == Some(position) && !role.checkpoints.lack_room() => {
+                // Whatever it waited for would not let it go on: it is part of no deadlock, and does not stall.
+                if matches!(role.wait, None | Some(Wait::Message | Wait::Room)) {
+                    role.wait = Some(Wait::Stored);
+                }
                 return true;
             }
             Mode::Checkpoint => role.checkpoints.pending() == 0 && role.checkpoints.known() == position,
