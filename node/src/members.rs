@@ -302,8 +302,13 @@ impl Members {
     ) -> Result<NodeId, RequestError> {
         // All that was committed before is applied then, and so the greatest number is known.
         self.consensus.read_barrier().await?;
-        let last = self.replica.nodes().map_or(NodeId::default(), |nodes| nodes.last);
-        let id = NodeId(last.0 + 1);
+        let nodes = self.replica.nodes().ok_or_else(under_way)?;
+        // A change goes on when whoever asked for it has gone, and may have come since the caller looked.
+        let is_taken = nodes.endpoints.iter().any(|(id, at)| *at == endpoint && Some(*id) != out);
+        if is_taken || self.consensus.members().await? != nodes.endpoints {
+            return Err(under_way());
+        }
+        let id = NodeId(nodes.last.0 + 1);
         self.consensus.change(Change::Exchange { out, into: Some((id, endpoint.clone())) }).await?;
         tracing::info!(node = %id, endpoint, instead_of = ?out, "there is a place for a node");
         expected.places.insert(endpoint, id);
