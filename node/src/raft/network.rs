@@ -188,7 +188,8 @@ impl Peer {
                 let error = failed(&status);
                 if matches!(error, RPCError::Unreachable(_)) {
                     turn.failed(status.message());
-                } else {
+                } else if std::error::Error::source(&status).is_none() {
+                    // One with a source was made here, of a connection that broke.
                     turn.answered();
                 }
                 Err(error)

@@ -3,7 +3,7 @@
 //! Invariants
 //! * the description is written, synced, after all chunks of its generation, so a crash leaves the old snapshot or the
 //!   new one;
-//! * chunks of other generations are rubbish and go with the next snapshot.
+//! * chunks of other generations are rubbish and go with the next snapshot, or the next start.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -85,23 +85,25 @@ impl Snapshots {
     ) -> io::Result<()> {
         let _one_at_a_time = self.storing.lock().await;
         let current = self.description()?;
-        if current.as_ref().is_some_and(|current| current.meta.last_log_id >= meta.last_log_id) {
-            return Ok(());
-        }
-        let (old, old_bytes) = current.map_or((0, 0), |current| (current.generation, current.bytes));
+        let old = current.as_ref().map_or(0, |current| current.generation);
         let generation = old + 1;
-        // What a crash has left.
+        // What a crash has left may be why there is no room for another one.
         if self.has_chunks_from(generation)? {
-            self.writer.commit(vec![clear(generation..u64::MAX)]).await?;
+            self.writer.commit(vec![clear(generation..generation + 1)]).await?;
+            self.reclaim(generation..generation + 1).await?;
+        }
+        if current.is_some_and(|current| current.meta.last_log_id >= meta.last_log_id) {
+            return self.reclaim(0..old).await;
         }
         let (bytes, mut ops) = self.beside_the_log(move |disk| or_end(write(disk, generation, show))).await?;
         ops.extend([describe(generation, bytes, meta), clear(0..generation)]);
         self.writer.commit(ops).await?;
-        if old_bytes > IN_LINE as u64 {
-            self.beside_the_log(move |disk| or_end(disk.reclaim(Table::Snapshot, &key(0, 0), &key(generation, 0))))
-                .await?;
-        }
-        Ok(())
+        self.reclaim(0..generation).await
+    }
+
+    async fn reclaim(&self, generations: Range<u64>) -> io::Result<()> {
+        let (from, to) = (key(generations.start, 0), key(generations.end, 0));
+        self.beside_the_log(move |disk| or_end(disk.reclaim(Table::Snapshot, &from, &to))).await
     }
 
     async fn beside_the_log<T: Send + 'static>(
@@ -272,6 +274,9 @@ mod tests {
             assert!(holds(&snapshots, index, LARGE));
             assert!(bytes_of(folder.path(), "log") < IN_LINE);
         }
+        // As after a crash in the middle of the next one.
+        write(snapshots.disk.as_ref(), 4, |take| take(&data(0, LARGE))).expect("written");
+        store(&snapshots, 3, 0).await;
         drop(snapshots);
         thread.join();
         assert!((LARGE..2 * LARGE).contains(&bytes_of(folder.path(), "sst")));

@@ -16,7 +16,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::{Addressed, Peer};
+use super::{Addressed, Error, Peer};
 use crate::ending::{self, Ending};
 use crate::raft::SNAPSHOT_HEADER;
 use crate::raft::reception::{Header, patience};
@@ -36,9 +36,23 @@ impl NetSnapshot<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        match select(pin!(cancel), pin!(self.transfer(vote, snapshot, &option))).await {
+            Either::Left((closed, _)) => Err(closed.into()),
+            Either::Right((answer, _)) => Ok(answer?),
+        }
+    }
+}
+
+impl Peer {
+    async fn transfer(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot,
+        option: &RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, Error> {
         let Snapshot { meta, snapshot: data } = snapshot;
         let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
-        // Not read and hashed anew at each try for a node that is away.
+        // Not read and hashed anew at each try for a node that is away, or has no room.
         let (mut client, soon) = (self.client()?, self.timings.replication_timeout);
         let nothing = SNAPSHOT_HEADER.encode(&Header::of(vote, meta.clone(), &[])).into();
         self.outcome(turn, RPCTypes::InstallSnapshot, soon, timeout(soon, find(&mut client, nothing)).await)?;
@@ -53,12 +67,8 @@ impl NetSnapshot<TypeConfig> for Peer {
             let found = find(&mut client, header.clone()).await?;
             client.install_snapshot(stream::iter(chunks(header, &data, found))).await
         };
-        let sending = timeout(lasts, sending);
-        let answer = match select(pin!(sending), pin!(cancel)).await {
-            Either::Left((answer, _)) => answer,
-            Either::Right((closed, _)) => return Err(closed.into()),
-        };
-        Ok(self.read(self.outcome(turn, RPCTypes::InstallSnapshot, lasts, answer)?.get_ref())?)
+        let answer = timeout(lasts, sending).await;
+        self.read(self.outcome(turn, RPCTypes::InstallSnapshot, lasts, answer)?.get_ref())
     }
 }
 
