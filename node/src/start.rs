@@ -229,6 +229,7 @@ fn be_a_member(
     let inquirer = Inquirer::new(config, Arc::clone(connector));
     let handover = Handover { config: config.clone(), inquirer: inquirer.clone(), consensus: consensus.clone() };
     run(Box::pin(handover.clone().when_unfit()));
+    run(Box::pin(handover.clone().when_stuck()));
     let belonging = Belonging {
         config: config.clone(),
         inquirer: inquirer.clone(),

@@ -82,6 +82,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/connections.rs", "open", &[For("the first bytes, with a deadline")]),
     ("node/src/connections.rs", "sort", &[Retries("backoff.next_wait()")]),
     ("node/src/founding.rs", "settle", &[Retries("backoff.next_wait()")]),
+    ("node/src/handover.rs", "when_stuck", &[For("an entry that is not committed, looked at")]),
     ("node/src/handover.rs", "when_unfit", &[For("a disk that is nearly full, or hangs")]),
     ("node/src/joining.rs", "settle", &[Retries("backoff.next_wait()")]),
     ("node/src/leader.rs", "catch_up", &[Retries("backoff.next_wait()")]),

@@ -183,9 +183,13 @@ impl Admission {
         if standing.vote.as_ref() != Some(from) || !self.is_member(to) {
             return Err(Refusal::NotTheLeader);
         }
-        let announced = Announced { to, term: from.leader_id.term, until: Instant::now() + self.transfer_lasts };
-        self.announced.send_replace(Some(announced));
+        self.announce(to, from.leader_id.term);
         Ok(())
+    }
+
+    /// The leader of this term, which may be this node, wants another one to lead.
+    pub(super) fn announce(&self, to: u64, term: u64) {
+        self.announced.send_replace(Some(Announced { to, term, until: Instant::now() + self.transfer_lasts }));
     }
 
     /// Whether this vote is older than what this node has promised: whoever sends it is to hear of the newer one first.

@@ -107,6 +107,7 @@ pub(crate) struct Consensus {
     /// What this node was started with.
     peers: Arc<BTreeMap<NodeId, String>>,
     hearsay: Hearsay,
+    admission: Arc<Admission>,
     heard: Heard,
     replica: Arc<Replica>,
     turns: Turns,
@@ -187,12 +188,13 @@ pub(crate) async fn start(
     let transfer_lasts = config.timings.election_max;
     let admission =
         Admission::new(config.id.0, peers, hearsay.clone(), log.clone(), raft.clone(), spoken, transfer_lasts);
+    let admission = Arc::new(admission);
     let directory = tokio::spawn(directory.follow(raft.clone()));
     let folder = own_folder.unwrap_or_else(std::env::temp_dir);
     let reception = Reception::new(folder, config.timings.snapshot_timeout, received, spoken);
     let addressee = Addressee { own, guard, complaints: Complaints::default() };
     let heard = reaches.leader.clone();
-    let service = RaftService::server(raft.clone(), admission, reception, space, reaches, addressee, stop);
+    let service = RaftService::server(raft.clone(), Arc::clone(&admission), reception, space, reaches, addressee, stop);
     let (tell, leadership) = watch::channel(Leadership::Unknown);
     let follow = tokio::spawn(follow_leadership(raft.clone(), tell));
     let heartbeat = tokio::spawn(beat(raft.clone(), leadership.clone(), config.timings.heartbeat));
@@ -204,8 +206,21 @@ pub(crate) async fn start(
     let (reads, confirming) = Reads::new(raft.clone(), witnesses);
     let (groups, committing) = Groups::new(raft.clone());
     let tasks = [follow, heartbeat, silence, directory, clients.spawn(confirming), clients.spawn(committing)];
-    let consensus =
-        Consensus { id: config.id, raft, log, peers, hearsay, heard, replica, turns, reads, groups, leadership, hangs };
+    let consensus = Consensus {
+        id: config.id,
+        raft,
+        log,
+        peers,
+        hearsay,
+        admission,
+        heard,
+        replica,
+        turns,
+        reads,
+        groups,
+        leadership,
+        hangs,
+    };
     Ok(Engine { consensus, service, failure, tasks })
 }
 
@@ -326,7 +341,22 @@ impl Consensus {
 
     /// Asks another node to lead. Until it does, or another one, nobody leads.
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<(), RequestError> {
+        if let Ok(term) = self.leading() {
+            // The library tells the others only, and this node's vote may be needed too.
+            self.admission.announce(to.0, term);
+        }
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| stopping())
+    }
+
+    /// For a while this node stands for no election.
+    pub(crate) fn stand_back(&self) {
+        self.heard.stand_back();
+    }
+
+    /// Index of the first entry here that is not committed, if there is one.
+    pub(crate) fn first_uncommitted(&self) -> Option<u64> {
+        let next = self.log.standing().committed.map_or(0, |committed| committed.index + 1);
+        Some(next).filter(|next| Some(*next) <= self.raft.metrics().borrow_watched().last_log_index)
     }
 
     /// Who leads, and its changes.

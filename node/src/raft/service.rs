@@ -72,14 +72,14 @@ impl Interceptor for Addressee {
 impl RaftService {
     pub(super) fn server(
         raft: Raft,
-        admission: Admission,
+        admission: Arc<Admission>,
         reception: Reception,
         space: watch::Receiver<Space>,
         reaches: Reaches,
         addressee: Addressee,
         stop: CancellationToken,
     ) -> InterceptedService<RaftServer<Self>, Addressee> {
-        let (admission, complaints) = (Arc::new(admission), Complaints::default());
+        let complaints = Complaints::default();
         let server = RaftServer::new(RaftService { raft, space, reaches, admission, reception, complaints, stop })
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT);
@@ -130,15 +130,12 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<RaftMessage>, Status> {
-        if *self.space.borrow() != Space::Enough {
-            // The beginning of one may be what fills it.
-            self.reception.forget();
-            return Err(Status::unavailable("there is no room for a snapshot on the disk of this node"));
-        }
+        self.has_room_for_a_snapshot()?;
         hear(&self.complaints, "snapshot", self.install(request.into_inner()).await)
     }
 
     async fn find_snapshot(&self, request: Request<SnapshotChunk>) -> Result<Response<SnapshotFound>, Status> {
+        self.has_room_for_a_snapshot()?;
         let header = hear(&self.complaints, "snapshot", Header::read(request.get_ref()))?;
         Ok(Response::new(SnapshotFound { bytes: self.reception.found(&header) }))
     }
@@ -161,6 +158,15 @@ impl RaftService {
         let request = read(message)?;
         self.admission.transfer(&request)?;
         Ok(request)
+    }
+
+    fn has_room_for_a_snapshot(&self) -> Result<(), Status> {
+        if *self.space.borrow() != Space::Enough {
+            // The beginning of one may be what fills it.
+            self.reception.forget();
+            return Err(Status::unavailable("there is no room for a snapshot on the disk of this node"));
+        }
+        Ok(())
     }
 
     async fn install(&self, mut chunks: Streaming<SnapshotChunk>) -> Result<Response<RaftMessage>, Status> {

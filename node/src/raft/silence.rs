@@ -11,7 +11,7 @@
 //! Invariant: a node whose disk hangs does not stand for election.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use openraft::async_runtime::AsyncRuntime;
 use rand::RngExt;
@@ -24,6 +24,8 @@ use crate::config::Timings;
 
 /// Looks in the shortest election timeout.
 const LOOKS: u32 = 12;
+/// Looks for which a node stands back: others have time for several elections.
+const STANDING_BACK: u32 = 16 * LOOKS;
 
 /// Messages of leaders so far.
 #[derive(Clone, Default)]
@@ -33,6 +35,8 @@ pub(super) struct Heard {
     committed: Arc<AtomicU64>,
     /// How many there had been when a stream of them broke last.
     broken_at: Arc<AtomicU64>,
+    /// Looks that are left of [`Heard::stand_back`].
+    stands_back: Arc<AtomicU32>,
 }
 
 impl Heard {
@@ -55,6 +59,16 @@ impl Heard {
     fn take_break(&self) -> bool {
         let broken_at = self.broken_at.swap(0, Ordering::Relaxed);
         broken_at > 0 && broken_at == self.count()
+    }
+
+    /// For a while this node stands for no election, so that another one wins it.
+    pub(super) fn stand_back(&self) {
+        self.stands_back.store(STANDING_BACK, Ordering::Relaxed);
+    }
+
+    /// Whether it does at this look.
+    fn is_standing_back(&self) -> bool {
+        self.stands_back.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |looks| looks.checked_sub(1)).is_ok()
     }
 
     /// How often.
@@ -88,7 +102,8 @@ pub(super) async fn listen(raft: Raft, heard: Heard, hangs: watch::Receiver<bool
     let look = timings.election_min / LOOKS;
     let mut silence = Silence::default();
     loop {
-        let may = silence.look(heard.count()) && !*hangs.borrow();
+        let stands_back = heard.is_standing_back();
+        let may = silence.look(heard.count()) && !*hangs.borrow() && !stands_back;
         raft.runtime_config().elect(may);
         // By chance, so that not all stand at once.
         let is_free = may && look * silence.looks >= timings.election_max && NodeRuntime::thread_rng().random();

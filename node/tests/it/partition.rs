@@ -70,3 +70,20 @@ async fn two_leaves_that_see_only_the_hub_change_nothing() {
         assert_eq!(term(&cluster, leader).await, before, "leader_is_hub={leader_is_hub}");
     }
 }
+
+#[tokio::test]
+async fn a_leader_votes_for_the_node_that_it_hands_over_to() {
+    let mut cluster = Cluster::start(3, |config| config);
+    let client = cluster.client();
+    client.register_protocol(ping("Before")).await.expect("registered");
+    cluster.kill(cluster.follower().await);
+    // Without that vote the first election is always lost; with it, only on a machine that stands still.
+    wait_until("a hand-over in one election", async || {
+        let old = cluster.leader().await;
+        let before = term(&cluster, old).await;
+        client.transfer_leader(None).await.ok()?;
+        let new = cluster.leader().await;
+        (new != old && term(&cluster, new).await == before + 1).then_some(())
+    })
+    .await;
+}

@@ -9,6 +9,7 @@ use rekindle_proto::client::ClientError;
 use rekindle_proto::status::DISK_FULL;
 use rekindle_proto::v1;
 
+use crate::cuts::Cuts;
 use crate::harness::{Cluster, PATIENCE, ping, wait_until};
 use crate::seams;
 
@@ -67,4 +68,23 @@ async fn a_leader_without_room_lets_another_node_lead() {
         (status.applied_index >= end).then_some(())
     })
     .await;
+}
+
+/// The leader reaches a node without room, and a bridge to the two others.
+#[tokio::test]
+async fn a_leader_whose_majority_needs_a_full_disk_lets_another_node_lead() {
+    const FULL: u64 = 5;
+    let cuts = Cuts::default();
+    let world = cuts.clone();
+    let config = |config: NodeConfig| NodeConfig {
+        keep_free: if config.id.0 == FULL { MORE_THAN_THERE_IS } else { Some(0) },
+        ..config
+    };
+    let cluster = Cluster::start_in(5, config, move |id, peers| world.seams(id, peers));
+    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+    let old = cluster.leader().await;
+    let others: Vec<u64> = (1..FULL).filter(|id| *id != old).collect();
+    let [bridge, left, right] = others[..] else { panic!("the node without room leads") };
+    cuts.leave(&[(old, FULL), (old, bridge), (bridge, left), (bridge, right), (left, right)]);
+    cluster.client().register_protocol(ping("Across")).await.expect("registered by those that have room");
 }
