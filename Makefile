@@ -8,7 +8,7 @@ CARGO := cargo
 # Inputs that `make fuzz` runs per target.
 RUNS ?= 1000000
 
-.PHONY: run build test verify fmt-check clippy corpus fix bless bench bench-protocol evaluation fuzz jepsen compose setup
+.PHONY: run build test verify fmt-check clippy corpus fix bless bench bench-protocol evaluation fuzz jepsen compose image setup
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
 run: build
@@ -99,6 +99,12 @@ compose: build
 	else \
 	    echo "no container engine: skipped"; \
 	fi
+
+# `rekindle:static`: one optimised binary that needs no library, and nothing else. Compiles RocksDB once more.
+image: setup
+	$(CARGO) rustc --locked --release -p rekindle --bin rekindle -- -C target-feature=+crt-static -C strip=symbols
+	install -D $(TARGET)/release/rekindle $(TARGET)/image/rekindle
+	docker build -f docker/Dockerfile.static -t rekindle:static $(TARGET)/image
 
 setup:
 	@scripts/setup.sh

@@ -7,6 +7,7 @@ x-rekindle: &rekindle
 # A node needs its volume and nothing else.
 x-node: &node
   <<: *rekindle
+  image: ${NODE_IMAGE:-rekindle:local}
   read_only: true
   cap_drop: [ALL]
 x-health: &health

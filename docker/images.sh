@@ -16,6 +16,5 @@ if ! docker image inspect "$base" > /dev/null 2>&1 && ! docker pull -q "$base" 2
         tar -C "$system" -c . | docker import - "$base" > /dev/null
     fi
 fi
-mkdir -p bin
 cp "$binaries/rekindle" "$binaries/rekindle-crawler" bin/
 RUNTIME_IMAGE=$base REKINDLE_TARGET=prebuilt ${COMPOSE:-docker-compose} -f compose.yaml build > /dev/null
