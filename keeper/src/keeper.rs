@@ -24,6 +24,7 @@ use crate::family::{self, Process};
 use crate::frames;
 use crate::groups::Groups;
 use crate::launcher::Launcher;
+use crate::lineage;
 use crate::orders::{End, Event, Obstacle, Order, Program, since_boot};
 use crate::starvation::Starvation;
 use crate::worker::{self, Born, Start};
@@ -323,8 +324,9 @@ impl Keeper {
         let Some(leader) = unit.leader.as_ref() else { return };
         leader.signal(Signal::SIGTERM);
         if leader.group.is_none() {
-            let mut elsewhere = family::descendants(&[leader.pid]);
-            elsewhere.retain(|process| process.group != leader.pid);
+            let leader = leader.pid;
+            let mut elsewhere = [family::descendants(&[leader]), self.left_of(number, leader)].concat();
+            elsewhere.retain(|process| process.group != leader);
             family::signal_all(&elsewhere, Signal::SIGTERM);
         }
     }
@@ -405,15 +407,16 @@ impl Keeper {
         family::signal_all(left, Signal::SIGKILL);
     }
 
-    /// What is left of a unit whose leader has ended.
+    /// What is left of a unit beside its leader and, unless it has a group, what descends from that.
     fn left_of(&self, number: u64, leader: i32) -> Vec<Process> {
         let Some(unit) = self.units.get(&number) else { return Vec::new() };
         if let Some(group) = unit.leader.as_ref().and_then(|leader| leader.group.as_ref()).filter(|it| !it.is_empty()) {
             return group.members().into_iter().filter_map(Process::find).collect();
         }
-        let orphans = self.orphans().filter(|process| !process.is_zombie());
-        let mut left: Vec<Process> =
-            orphans.filter(|process| process.group == leader || process.is_marked(&unit.marks)).collect();
+        let belongs = |process: &Process| {
+            process.group == leader || lineage::of(process.pid) == Some(leader) || process.is_marked(&unit.marks)
+        };
+        let mut left: Vec<Process> = self.orphans().filter(|process| !process.is_zombie()).filter(belongs).collect();
         if !left.is_empty() {
             left.extend(family::descendants(&left.iter().map(|process| process.pid).collect::<Vec<_>>()));
         }

@@ -14,6 +14,7 @@ use nix::errno::Errno;
 use crate::frames;
 use crate::groups::{Group, Groups};
 use crate::limits;
+use crate::lineage;
 use crate::orders::{Obstacle, Program};
 use crate::worker;
 
@@ -99,6 +100,7 @@ pub(crate) fn run(socket: OwnedFd, group: PathBuf) {
     let socket = UnixStream::from(socket);
     let group = Some(group).filter(|group| !group.as_os_str().is_empty()).map(Group::at);
     let entered = group.as_ref().map_or(Ok(()), Group::enter);
+    lineage::begin();
     let Ok(Some((program, files))) = frames::receive::<Program>(&socket) else { return };
     let failed = match entered {
         Ok(()) => Failed::Obstacle(become_worker(&program, files, group.as_ref())),

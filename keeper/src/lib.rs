@@ -10,7 +10,7 @@
 //!
 //! A worker and all that it started are one unit, also what has a session of its own. Where the kernel lets the keeper make control
 //! groups ([`groups`]), a unit is one of them, and can be limited as a whole ([`limits`]). Elsewhere, and for what has left its group,
-//! orphans come to the keeper, which knows them by the marks in their environment.
+//! orphans come to the keeper, which knows them by their [`lineage`], or by the marks in their environment.
 //!
 //! Invariants
 //! * no process of a unit is left when its end is told;
@@ -27,6 +27,7 @@ pub mod guard;
 mod keeper;
 mod launcher;
 mod limits;
+mod lineage;
 pub mod lookup;
 pub mod orders;
 mod starvation;

@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -19,9 +20,22 @@ fn is_the_keeper() {
 }
 
 fn keeper() -> Connection {
+    keeper_under(&[])
+}
+
+/// One that is started by this command.
+fn keeper_under(command: &[&str]) -> Connection {
     let me = std::env::current_exe().expect("this program");
     let arguments = ["is_the_keeper", "--exact", "--ignored", "--nocapture"].map(Into::into);
-    Connection::start(&std::iter::once(me.into()).chain(arguments).collect::<Vec<_>>(), None, &[]).expect("a keeper")
+    let command: Vec<_> = command.iter().map(Into::into).chain([me.into()]).chain(arguments).collect();
+    Connection::start(&command, None, &[]).expect("a keeper")
+}
+
+/// One that can make no control groups, as in most containers. Who may not hide them from it mostly has none.
+fn keeper_without_groups() -> Connection {
+    let hide = ["unshare", "--mount", "sh", "-c", "umount --lazy /sys/fs/cgroup && exec \"$@\"", "-"];
+    let can = Command::new(hide[0]).args(&hide[1..]).arg("true").output().is_ok_and(|it| it.status.success());
+    keeper_under(if can { &hide } else { &[] })
 }
 
 /// A shell script that runs, and its output.
@@ -85,6 +99,19 @@ fn a_unit_ends_with_all_that_it_started() {
     assert!(!is_alive(daemon), "what it started outlives it");
 }
 
+#[test]
+fn without_groups_a_daemon_that_has_cleared_its_environment_ends_with_its_own_unit() {
+    let keeper = keeper_without_groups();
+    let script = "(env -i setsid sh -c 'echo $$; exec sleep 1000' &) | head -n 1; exec sleep 1000";
+    let [first, second] = [1, 2].map(|number| pid(&mut start(&keeper, number, script)));
+    keeper.order(&Order::Kill { number: 1 }).expect("an order");
+    while !matches!(keeper.next().expect("the keeper lives"), Event::Ended { number: 1, .. }) {}
+    assert_eq!((is_alive(first), is_alive(second)), (false, true));
+    // It has its time, too.
+    keeper.order(&Order::Stop { number: 2, grace_ms: 600_000 }).expect("an order");
+    until("it to be asked to end", || !is_alive(second));
+}
+
 /// The control group of a process, if its keeper could make one.
 fn group(pid: i32) -> Option<PathBuf> {
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("its groups");
@@ -93,8 +120,7 @@ fn group(pid: i32) -> Option<PathBuf> {
     Some(roots.into_iter().find(|root| root.join("cgroup.procs").exists()).expect("where groups are"))
 }
 
-/// Whoever leaves its session, its parent and its environment behind is known by its group alone. On a machine that has none for
-/// keepers there is nothing to see.
+/// On a machine that has none for keepers there is nothing to see.
 #[test]
 fn a_unit_is_a_control_group_and_nothing_is_left_of_it() {
     let keeper = keeper();

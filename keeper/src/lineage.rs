@@ -1,0 +1,25 @@
+//! Which worker a process descends from, where no control group says it.
+//!
+//! A daemon leaves its parent and its process group behind, and may clear or overwrite its environment. What it keeps are its limits. That
+//! of file locks has had no effect since Linux 2.4.25 (`getrlimit(2)`), so a worker's is set to a number that names it.
+
+use std::fs;
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// More than anybody sets as a limit; the id of the worker is added.
+const BASE: u64 = 1 << 30;
+
+/// Marks this process, and all that it starts.
+pub(crate) fn begin() {
+    let mark = BASE + u64::from(std::process::id());
+    // Where the hard limit is lower, process group and environment are all that tells.
+    let _ = setrlimit(Resource::Locks, Rlimit { current: Some(mark), ..getrlimit(Resource::Locks) });
+}
+
+/// The id of the nearest ancestor of a process that has called [`begin`].
+pub(crate) fn of(pid: i32) -> Option<i32> {
+    let limits = fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
+    let locks = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
+    locks.split_ascii_whitespace().next()?.parse::<u64>().ok()?.checked_sub(BASE)?.try_into().ok()
+}
