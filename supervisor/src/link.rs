@@ -268,8 +268,8 @@ impl Link {
             return over;
         }
         loop {
-            let now = Instant::now();
-            let renew = self.lease.renew_at().is_some_and(|at| at <= now);
+            let renew_at = self.lease.renew_at(self.sessions.runs_any());
+            let renew = renew_at.is_some_and(|at| at <= Instant::now());
             let talk = renew || (self.lease.is_granted() && self.pending.has_unsent());
             tokio::select! {
                 biased;
@@ -295,7 +295,7 @@ impl Link {
                     let _ = say.try_send(v1::AgentMessage { kind: Some(answer) });
                 }
                 Some(report) = self.reports.recv(), if self.pending.len() < MOST_PENDING => self.pending.push(report),
-                () = at(self.lease.renew_at()), if !renew => {}
+                () = at(renew_at), if !renew => {}
                 () = at(self.lease.overdue_at()) => {
                     tracing::debug!(agent = %self.agent, "the leader does not answer");
                     self.endpoints.avoid_current();

@@ -233,6 +233,11 @@ impl Sessions {
         &self.host.archive
     }
 
+    /// Whether any session runs here.
+    pub(crate) fn runs_any(&self) -> bool {
+        !self.table().running.is_empty()
+    }
+
     /// Some sessions that do not run here, and of which something is kept that workers said: the next ones after `last`.
     pub(crate) fn ended_logs(&self, last: Option<&Named>, count: usize) -> Vec<Named> {
         let table = self.table();

@@ -12,6 +12,8 @@ use tokio::time::Instant;
 
 /// A leader that leaves a renewal unanswered for so long is left: another one leads by then, if one can.
 const PATIENCE: Duration = Duration::from_millis(360);
+/// Whoever depends on the leader asks one that has said nothing for so long: by the next renewal another one would have led for long.
+const QUIET: Duration = Duration::from_millis(180);
 /// This part of the lease is left when workers are stopped: for the time that it takes.
 const MARGIN: u32 = 5;
 
@@ -77,9 +79,10 @@ impl Lease {
         self.last_number
     }
 
-    /// When to ask for it again.
-    pub(crate) fn renew_at(&self) -> Option<Instant> {
-        self.renew_at
+    /// When to ask for it again. Who runs sessions asks sooner, to know that the leader is still there.
+    pub(crate) fn renew_at(&self, runs_sessions: bool) -> Option<Instant> {
+        let probe_at = self.heard.filter(|_| runs_sessions && self.asked.is_empty()).map(|heard| heard + QUIET);
+        self.renew_at.map(|at| probe_at.map_or(at, |probe_at| probe_at.min(at)))
     }
 
     /// When workers have to be stopped.
@@ -161,6 +164,19 @@ mod tests {
         // The answer lay here for an hour that one of the clocks has not noticed.
         lease.granted(1, 10_000, start + 2 * SECOND);
         assert_eq!(lease.lapses_since_boot(), Some(109 * SECOND));
+    }
+
+    #[test]
+    fn who_runs_sessions_leaves_a_silent_leader_however_long_the_lease_is() {
+        let start = Instant::now();
+        let mut lease = Lease::default();
+        lease.attached(moment(start, Duration::ZERO));
+        lease.heard(start);
+        lease.granted(0, 30_000, start);
+        assert_eq!((lease.renew_at(false), lease.renew_at(true)), (Some(start + 10 * SECOND), Some(start + QUIET)));
+        lease.renew(moment(start, QUIET));
+        assert_eq!(lease.renew_at(true), Some(start + QUIET + 10 * SECOND), "one question is enough");
+        assert_eq!(lease.overdue_at(), Some(start + QUIET + PATIENCE));
     }
 
     #[test]
