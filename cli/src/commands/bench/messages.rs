@@ -8,7 +8,8 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use hdrhistogram::Histogram;
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::Closed;
 use rekindle_proto::v1;
@@ -70,7 +71,7 @@ struct Row {
     rounds: u64,
     seconds: f64,
     rounds_per_second: f64,
-    /// From the first of the questions to the last of their answers, the median of what was measured each second.
+    /// From the first of the questions to the last of their answers.
     median_us: u64,
     p99_us: u64,
     recoveries: u32,
@@ -227,21 +228,15 @@ fn write_files(out: &Path, name: &str, title: &str, curve: &Curve) -> Result<()>
     Ok(())
 }
 
-/// Medians of what A wrote down each second.
+/// Median and 99th percentile of all rounds that A wrote down.
 fn rounds_of(times: &str) -> Result<(u64, u64)> {
-    let (mut medians, mut highs) = (Vec::new(), Vec::new());
+    let mut rounds = Histogram::<u64>::new(3)?;
     for line in times.lines() {
-        let numbers: Vec<u64> = line.split(' ').map(str::parse).collect::<Result<_, _>>()?;
-        let [_, median, high] = numbers.as_slice() else { bail!("not a measurement: {line}") };
-        medians.push(*median);
-        highs.push(*high);
+        let (micros, count) = line.split_once(' ').with_context(|| format!("not a measurement: {line}"))?;
+        rounds.record_n(micros.parse()?, count.parse()?)?;
     }
-    ensure!(!medians.is_empty(), "nothing was measured");
-    let middle = |values: &mut Vec<u64>| {
-        values.sort_unstable();
-        values[values.len() / 2]
-    };
-    Ok((middle(&mut medians), middle(&mut highs)))
+    ensure!(!rounds.is_empty(), "nothing was measured");
+    Ok((rounds.value_at_quantile(0.5), rounds.value_at_quantile(0.99)))
 }
 
 fn text(report: &Report) -> String {

@@ -1,7 +1,7 @@
 //! The workers of `bench messages`: A asks, B answers, for so many rounds; or A asks several times before it hears the answers.
 //!
-//! Neither knows anything between two rounds, so both go on from any border. A appends a line to a file about every second:
-//! rounds since the last line, and microseconds of the median and the 99th percentile of a round.
+//! Neither knows anything between two rounds, so both go on from any border. About every second A appends to a file how long
+//! rounds took since then: a line for each time, with microseconds and how often it was that.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Write};
@@ -67,8 +67,9 @@ impl Player<'_> {
             }
             rounds.record(u64::try_from(begin.elapsed().as_micros())?.max(1))?;
             if since.elapsed() >= WINDOW || round + part.under_way >= part.rounds {
-                let (median, high) = (rounds.value_at_quantile(0.5), rounds.value_at_quantile(0.99));
-                times.write_all(format!("{} {median} {high}\n", rounds.len()).as_bytes())?;
+                let lines =
+                    rounds.iter_recorded().map(|at| format!("{} {}\n", at.value_iterated_to(), at.count_at_value()));
+                times.write_all(lines.collect::<String>().as_bytes())?;
                 rounds.reset();
                 since = Instant::now();
             }

@@ -130,12 +130,12 @@ pub(super) fn run(args: &BenchStrategies, global: &Global, output: &Output) -> R
         }
     }
     // Both mostly wait, and so they meet the same machine.
-    let in_erlang = erlang::Playing::start(&cases, folder.path());
+    let in_erlang = erlang::Playing::start(&cases, folder.path())?;
     let pipes_ms = on_pipes(&cases, folder.path())?;
     let mut runs = block_on_beside_workers(on_a_cluster(&cases, folder.path(), global))?;
-    match in_erlang.and_then(erlang::Playing::finish) {
-        Ok(more) => runs.extend(more),
-        Err(error) => say(&format!("Erlang is left out: {error:#}")),
+    match in_erlang {
+        Some(playing) => runs.extend(playing.finish()?),
+        None => say("Erlang is left out: `erlc` is not there"),
     }
     let report = Report::new(args.seed, args.length, &runs, &pipes_ms);
     if let Some(out) = &args.out {
@@ -225,6 +225,7 @@ impl Counts {
     fn read(marks: &Path) -> Result<Self> {
         let marks = std::fs::read_to_string(marks)?;
         let count = |mark: char| marks.matches(mark).count() as u64;
+        ensure!(count('w') == 0, "a worker has received what nobody sent");
         Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), hit: count('c') })
     }
 }
@@ -292,7 +293,15 @@ async fn play(client: &Client, case: &Case, by: (&str, Strategy, Mode), folder: 
         client.cancel_session(v1::CancelSessionRequest { session, ..Default::default() }).await?;
     }
     let launch_ms = launched.map(|launched| as_ms(launched - begin));
-    Ok(Run { launch_ms, ..case.result("rekindle", name, (outcome, ms), &Counts::read(&marks)?) })
+    let counts = Counts::read(&marks)?;
+    let Counts { sent, received, hit, .. } = counts;
+    ensure!(
+        outcome != Outcome::Done
+            || (sent.min(received) >= case.workload.events() / 2 && hit == case.crashes.len() as u64),
+        "{:?} has ended under `{name}` with a part left out: {sent} messages sent, {received} received, {hit} crashes",
+        case.kind
+    );
+    Ok(Run { launch_ms, ..case.result("rekindle", name, (outcome, ms), &counts) })
 }
 
 fn as_ms(time: Duration) -> f64 {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use rekindle_proto::client::ClientError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::{Mode, Retention};
 use tokio::task::JoinSet;
@@ -118,8 +119,8 @@ impl Ready {
             clients.spawn(async move {
                 loop {
                     let name = format!("Long{}", next.fetch_add(1, Ordering::Relaxed));
-                    // Refused for its size, once it is compiled; or there was no answer in time.
-                    let _ = register(&site, ring(&name, LONG)).await;
+                    // It is refused for its size once it is compiled.
+                    is_load(register(&site, ring(&name, LONG)).await, &["LIMIT", "OVERLOADED"])?;
                 }
             });
         }
@@ -165,8 +166,7 @@ impl Ready {
             let client = self.site.client.clone();
             clients.spawn(async move {
                 loop {
-                    // Whoever gets no answer asks again.
-                    let _ = commit(&client).await;
+                    is_load(commit(&client).await, &[])?;
                 }
             });
         }
@@ -226,17 +226,25 @@ async fn fill(agent: &StandIn, session: &str) -> Result<()> {
     Ok(())
 }
 
-async fn register(site: &Site, text: String) -> Result<String> {
+/// Whoever gets no answer asks again. What is refused for another reason than these has cost the cluster nothing, and is no load.
+fn is_load<T>(answer: Result<T, ClientError>, reasons: &[&str]) -> Result<()> {
+    match answer {
+        Err(ClientError::Refused { reason, message, .. }) if !reasons.contains(&reason.as_str()) => bail!(message),
+        _ => Ok(()),
+    }
+}
+
+async fn register(site: &Site, text: String) -> Result<String, ClientError> {
     let path = "protocol.scr".to_owned();
     let sources = vec![v1::Source { path: path.clone(), text }];
     let request = v1::RegisterProtocolRequest { sources, main: path, ..Default::default() };
-    Ok(site.client.register_protocol(request).await?)
+    site.client.register_protocol(request).await
 }
 
 /// Tasks that do not end, until they are dropped.
-async fn never(mut tasks: JoinSet<()>) -> Result<u64> {
+async fn never(mut tasks: JoinSet<Result<()>>) -> Result<u64> {
     while let Some(ended) = tasks.join_next().await {
-        ended?;
+        ended??;
     }
     Ok(0)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -24,10 +25,13 @@ pub(super) struct Playing<'a> {
 }
 
 impl<'a> Playing<'a> {
-    pub(super) fn start(cases: &'a [Case], folder: &Path) -> Result<Self> {
+    /// `None` where Erlang is not installed.
+    pub(super) fn start(cases: &'a [Case], folder: &Path) -> Result<Option<Self>> {
         std::fs::write(folder.join("work.erl"), MODULE)?;
-        let compiled =
-            Command::new("erlc").arg("work.erl").current_dir(folder).output().context("`erlc` is not there")?;
+        let compiled = match Command::new("erlc").arg("work.erl").current_dir(folder).output() {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            compiled => compiled.context("cannot run `erlc`")?,
+        };
         let complaint = String::from_utf8_lossy(&compiled.stdout).into_owned();
         ensure!(compiled.status.success(), "the module does not compile: {complaint}");
         let asked: Vec<_> = cases.iter().flat_map(|case| STRATEGIES.map(|strategy| (case, strategy))).collect();
@@ -41,7 +45,7 @@ impl<'a> Playing<'a> {
             .stdin(Stdio::null())
             .stdout(File::create(&results)?)
             .spawn()?;
-        Ok(Playing { machine, asked, results })
+        Ok(Some(Playing { machine, asked, results }))
     }
 
     pub(super) fn finish(mut self) -> Result<Vec<Run>> {

@@ -2,7 +2,8 @@
 //!
 //! Work is a pause, as if each role had a machine of its own, or the wait for a page.
 //! What happens is counted in a file to which every process appends
-//! letters: `s` for a start, `m` for a message that it sends, `r` for one that it receives, `c` for a crash.
+//! letters: `s` for a start, `m` for a message that it sends, `r` for one that it receives, `c` for a crash, `w` for a message that
+//! carries something else than was sent under its label.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -53,6 +54,22 @@ struct Start {
     position: usize,
 }
 
+#[derive(Deserialize)]
+struct Heard {
+    payload: Option<String>,
+}
+
+/// What comes of any work.
+pub(super) fn page() -> String {
+    "x".repeat(PAYLOAD)
+}
+
+/// Each message of a workload has a label of its own.
+fn stamped(mut page: String, label: &str) -> String {
+    page.replace_range(..label.len().min(page.len()), label);
+    page
+}
+
 /// Plays the role that the first line of the input names.
 pub(in super::super) fn run(plan: &Path) -> Result<ExitCode> {
     let plan: Plan = serde_json::from_slice(&std::fs::read(plan)?)?;
@@ -66,17 +83,19 @@ pub(in super::super) fn run(plan: &Path) -> Result<ExitCode> {
         plan.crash_if_due(&start.role, number, &mut marks)?;
         match step {
             Step::Send(units, to, label) => {
-                let payload = plan.work(&start.role, *units)?;
+                let payload = stamped(plan.work(&start.role, *units)?, label);
                 writeln!(output, "{}", json!({"type": "send", "to": to, "label": label, "payload": payload}))?;
                 output.flush()?;
                 marks.write_all(b"m")?;
             }
-            Step::Receive(from, _) => {
+            Step::Receive(from, label) => {
                 writeln!(output, "{}", json!({"type": "receive", "from": from}))?;
                 output.flush()?;
                 let Some(line) = input.next() else { return Ok(ExitCode::FAILURE) };
-                line?;
-                marks.write_all(b"r")?;
+                let heard: Heard = serde_json::from_str(&line?)?;
+                // It is told to stop if there is none.
+                let Some(payload) = heard.payload else { return Ok(ExitCode::FAILURE) };
+                marks.write_all(if payload == stamped(page(), label) { b"r" } else { b"w" })?;
             }
         }
     }
@@ -92,7 +111,7 @@ impl Plan {
             return Ok(request.config().proxy(None).build().call()?.body_mut().read_to_string()?);
         }
         std::thread::sleep(takes);
-        Ok("x".repeat(PAYLOAD))
+        Ok(page())
     }
 
     /// Dies in a step, unless it has done so before.

@@ -9,7 +9,7 @@ use axum::extract::Path;
 use axum::routing::get;
 use tokio::runtime::{Builder, Runtime};
 
-use super::part::PAYLOAD;
+use super::part;
 
 /// Serves on loopback, on a thread of its own, until it is dropped.
 pub(super) struct Site {
@@ -32,5 +32,5 @@ impl Site {
 async fn page(Path(ms): Path<u64>) -> String {
     // The timers of the runtime are up to a millisecond late, which is a tenth of a unit.
     drop(tokio::task::spawn_blocking(move || std::thread::sleep(Duration::from_millis(ms))).await);
-    "x".repeat(PAYLOAD)
+    part::page()
 }
