@@ -5,9 +5,12 @@
 //! before it. This finds what linearizability per key cannot: an order that is wrong between keys.
 //!
 //! A request that was repeated under its id is answered by its first entry, so several answers may share an index only
-//! if they are the same operation of the same client. Operations without an index are not judged here.
+//! if they are the same operation of the same client.
+//!
+//! Operations without an index are not judged here: reads, and changes whose first answer was lost. Such a change may stand anywhere
+//! after it was asked for, so the replay goes on with every state that it may have led to.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::{Judgement, Model};
 use crate::history::{Operation, Outcome};
@@ -28,15 +31,13 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
     if indexed.is_empty() && !operations.is_empty() {
         return Judgement::Undecided("no answer carries the index of its log entry".to_owned());
     }
-    // What has no known place in the log may have changed its key anywhere: such keys are not replayed.
-    let doubtful: std::collections::HashSet<K> = operations
-        .iter()
-        .filter(|operation| operation.index.is_none() && !matches!(operation.outcome, Outcome::Failed))
-        .map(|operation| key(&operation.call))
-        .collect();
+    let mut unplaced: HashMap<K, Vec<_>> = HashMap::new();
+    for operation in operations.iter().filter(|it| it.index.is_none() && !matches!(it.outcome, Outcome::Failed)) {
+        unplaced.entry(key(&operation.call)).or_default().push(operation);
+    }
     indexed.sort_by_key(|(index, ..)| *index);
     let mut findings = Vec::new();
-    let mut states: HashMap<K, M::State> = HashMap::new();
+    let mut states: HashMap<K, HashSet<M::State>> = HashMap::new();
     // Latest invocation among operations with a lower index: whoever stands later must not have been answered before it.
     let mut latest_call: Option<(u64, u64)> = None;
     let mut previous = None;
@@ -57,17 +58,32 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
             latest_call = Some((operation.invoked, index));
         }
         let key = key(&operation.call);
-        if doubtful.contains(&key) {
-            continue;
-        }
-        let state = states.entry(key).or_insert_with(|| model.initial());
-        match model.step(state, &operation.call, Some(answer)) {
-            Some(next) => *state = next,
-            None => findings.push(format!(
-                "entry {index}: {:?} was answered {answer:?}, but the entries before it led to {state:?}",
+        let asked_before = unplaced.get(&key).into_iter().flatten().filter(|other| other.invoked <= operation.returned);
+        let possible = states.entry(key).or_insert_with(|| HashSet::from([model.initial()]));
+        widen(model, possible, &asked_before.map(|other| &other.call));
+        let next: HashSet<_> =
+            possible.iter().filter_map(|state| model.step(state, &operation.call, Some(answer))).collect();
+        if next.is_empty() {
+            findings.push(format!(
+                "entry {index}: {:?} was answered {answer:?}, but the entries before it led to {possible:?}",
                 operation.call
-            )),
+            ));
+        } else {
+            *possible = next;
         }
     }
     Judgement::from_findings(findings, indexed.len())
+}
+
+/// Adds every state to which these calls may lead, in any order. The model has few.
+fn widen<'a, M: Model<Call: 'a>>(
+    model: &M,
+    states: &mut HashSet<M::State>,
+    calls: &(impl Iterator<Item = &'a M::Call> + Clone),
+) {
+    let mut new: Vec<M::State> = states.iter().cloned().collect();
+    while let Some(state) = new.pop() {
+        let reached = calls.clone().filter_map(|call| model.step(&state, call, None));
+        new.extend(reached.filter(|next| states.insert(next.clone())));
+    }
 }

@@ -47,9 +47,22 @@ fn two_operations_of_one_entry_are_rejected() {
 }
 
 #[test]
-fn a_key_with_an_unknown_outcome_is_not_replayed() {
-    let history = [operation(1, start(0), Unknown, (0, 10)), at(6, get(), Known(Answer::SeenOpen), (20, 30))];
-    accepts(&judge(&history));
+fn an_unknown_outcome_explains_what_it_may_have_done_and_no_more() {
+    let history = |asked: u64, answer| {
+        [operation(1, start(0), Unknown, (asked, asked + 10)), at(6, get(), Known(answer), (20, 30))]
+    };
+    accepts(&judge(&history(0, Answer::SeenOpen)));
+    accepts(&judge(&history(0, Answer::Absent)));
+    rejects(&judge(&history(0, Answer::SeenCancelled)), "entry 6");
+    rejects(&judge(&history(40, Answer::SeenOpen)), "entry 6");
+}
+
+#[test]
+fn a_read_excuses_nothing() {
+    let read = operation(1, get(), Known(Answer::Absent), (0, 10));
+    let history =
+        [read, at(5, start(0), Known(Answer::Started), (20, 30)), at(6, cancel(), Known(Answer::Absent), (20, 30))];
+    rejects(&judge(&history), "entry 6");
 }
 
 #[test]
