@@ -10,7 +10,6 @@
 //! * `setting`, `protocols`, `faults`: what a seed stands for.
 //! * `world`, `steps`, `time`: the world, and what happens next in it.
 //! * `agent`, `host`, `channels`, `link`, `leader`, `breaking`: what its parts do, and how they fail.
-//! * `truth`, `program`: what workers really do.
 //! * `costs`: what crashes cost, beside what was foretold.
 //! * `deadlocks`: sessions that do not recover by their protocol.
 //! * `truth`, `program`, `outside`: what workers really do.
@@ -89,7 +88,7 @@ impl From<u64> for Case {
 pub fn run(case: &Case, traced: bool) -> Outcome {
     let mut dice = Dice::new(case.seed);
     let setting = Setting::draw(&mut dice).with_labels(case.seed).bounded(case.seed);
-    let faults = faults::plan(&mut dice, &setting, &case.without);
+    let faults = faults::plan(case.seed, &mut dice, &setting, &case.without);
     run_in(case.seed, setting, faults, traced)
 }
 
@@ -106,7 +105,7 @@ pub struct Held {
 pub fn run_long(seed: u64, events: usize) -> (Outcome, Held) {
     let mut dice = Dice::new(seed);
     let setting = Setting::draw_long(&mut dice, events).bounded(seed);
-    let faults = faults::plan(&mut dice, &setting, &BTreeSet::new());
+    let faults = faults::plan(seed, &mut dice, &setting, &BTreeSet::new());
     let mut held = Held::default();
     let outcome = run_and(seed, setting, faults, true, |world| {
         held = Held { events: world.checks.remembered, state: world.checks.session_bytes };

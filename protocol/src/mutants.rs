@@ -24,11 +24,13 @@ pub enum Mutant {
     ForgottenBeforeApplied,
     /// What came of a step outside is forgotten one event too early.
     StepForgottenEarly,
+    /// What is said of an earlier session counts for the one that has its name now.
+    NameAsIdentity,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Mutant; 9] = [
+    pub const ALL: [Mutant; 10] = [
         Mutant::LineOffByOne,
         Mutant::StableLineTooHigh,
         Mutant::MessageForgotten,
@@ -38,6 +40,7 @@ impl Mutant {
         Mutant::RunWithoutAddresses,
         Mutant::ForgottenBeforeApplied,
         Mutant::StepForgottenEarly,
+        Mutant::NameAsIdentity,
     ];
 
     /// Whether this fault is in.

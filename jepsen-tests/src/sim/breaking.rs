@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::recovery::policy::FailureKind;
 use rekindle_session::Exit;
-use rekindle_statemachine::command::{Command, Duty, Reply};
+use rekindle_statemachine::command::{Command, Duty, FailureCause, Reply};
 use rekindle_statemachine::ids::Generation;
 
 use super::disk::Disk;
@@ -19,6 +21,7 @@ impl World {
     pub(super) fn do_fault(&mut self, planned: &Planned) -> bool {
         let drawn = |bound: usize| usize::try_from(planned.draw % bound.max(1) as u64).unwrap_or_default();
         let at = drawn(self.agents.len());
+        let role = RoleId(u16::try_from(drawn(self.setting.characters.len())).unwrap_or_default());
         let until = self.now + Duration::from_millis(planned.lasts_ms);
         self.trace.tell(self.now, "FAULT", || planned.to_string());
         let agent = &mut self.agents[at];
@@ -99,7 +102,6 @@ impl World {
                 true
             }
             Fault::Restart => {
-                let role = RoleId(u16::try_from(drawn(self.setting.characters.len())).unwrap_or_default());
                 let (session, generation) = (session_id(), Generation::UNNAMED);
                 if planned.draw.is_multiple_of(2) {
                     self.checks.versions.change(role);
@@ -107,13 +109,40 @@ impl World {
                 self.apply(None, Command::RestartRole { session, generation, role }) == Reply::Done
             }
             Fault::Move => {
-                let role = RoleId(u16::try_from(drawn(self.setting.characters.len())).unwrap_or_default());
                 let to = planned.draw.is_multiple_of(2).then(|| self.agents[at].name.clone());
                 let (session, generation) = (session_id(), Generation::UNNAMED);
                 self.apply(None, Command::MoveRole { session, generation, role, to }) == Reply::Done
             }
             Fault::LoseBlob => self.blobs.lose(drawn(1_000)),
+            Fault::Save => self.save((drawn(3) == 0).then_some(role), planned.draw % 4),
+            Fault::Namesake => self.report_of_before(role),
         }
+    }
+
+    /// Asks for the border so many after the last one that any role has passed.
+    fn save(&mut self, role: Option<RoleId>, ahead: u64) -> bool {
+        let sessions = self.agents.iter().filter_map(|agent| agent.session.as_ref());
+        let passed = sessions.flat_map(|session| session.describe(self.instant())).map(|now| now.border).max();
+        let (session, generation, border) = (session_id(), Generation::UNNAMED, passed.unwrap_or(0) + ahead);
+        self.apply(None, Command::SaveSession { session, generation, border, role }) == Reply::Done
+    }
+
+    /// In the session before, the process of this number died before it had done anything.
+    fn report_of_before(&mut self, role: RoleId) -> bool {
+        let now = self.session();
+        let report = Command::ReportFailure {
+            session: session_id(),
+            generation: Generation(now.generation.0 - 1),
+            role,
+            incarnation: now.roles[role.index()].incarnation,
+            kind: FailureKind::Worker,
+            cause: FailureCause::Signalled { signal: 9 },
+            history: History::default(),
+            age_ms: 0,
+            last_words: String::new(),
+        };
+        self.apply(None, report);
+        true
     }
 
     /// A worker dies. Whether there was one.

@@ -52,12 +52,18 @@ pub(super) enum Fault {
     CopyDisk,
     /// An agent dies, and the next run of it finds that copy where its disk was.
     OldDisk,
+    /// An operator has all roles save their states at the same border, or one with its peers.
+    Save,
+    /// The report of a failure in an earlier session of this name reaches the log.
+    Namesake,
 }
 
 /// Number of the first role that is moved, in every run.
 const FIRST_MOVE: usize = 100;
 /// Number of the first disk that is copied, in every run.
 const FIRST_COPY: usize = 200;
+/// Number of the first of the [`strays`], in every run.
+const FIRST_STRAY: usize = 300;
 
 impl Fault {
     /// Those that are drawn alike.
@@ -83,7 +89,7 @@ impl Fault {
     ];
 
     /// Those that are drawn in a way of their own.
-    pub(super) const OTHERS: [Fault; 3] = [Fault::Move, Fault::CopyDisk, Fault::OldDisk];
+    pub(super) const OTHERS: [Fault; 5] = [Fault::Move, Fault::CopyDisk, Fault::OldDisk, Fault::Save, Fault::Namesake];
 
     /// Whether it can have an effect.
     fn is_possible(self, setting: &Setting) -> bool {
@@ -121,7 +127,7 @@ impl fmt::Display for Planned {
 }
 
 /// All faults of a run but those left out, in order.
-pub(super) fn plan(dice: &mut Dice, setting: &Setting, without: &BTreeSet<usize>) -> Vec<Planned> {
+pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTreeSet<usize>) -> Vec<Planned> {
     let possible: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| fault.is_possible(setting)).collect();
     let enough = setting.characters.first().map_or(0, |character| character.enough);
     // About as long as the session takes without faults.
@@ -157,9 +163,23 @@ pub(super) fn plan(dice: &mut Dice, setting: &Setting, without: &BTreeSet<usize>
         let planned = |number, step, fault| Planned { number, step: step as u64, fault, draw, lasts_ms };
         faults.extend([planned(number, taken, Fault::CopyDisk), planned(number + 1, used, Fault::OldDisk)]);
     }
+    // For a share of the seeds only, so that recorded ones stay the runs that they were.
+    if seed % 10 == 5 {
+        faults.extend(strays(dice, &faults, horizon));
+    }
     faults.retain(|planned| !without.contains(&planned.number));
     faults.sort_by_key(|planned| planned.step);
     faults
+}
+
+/// What comes from outside the session, shortly before another fault if there is one: so that meets it half done.
+fn strays(dice: &mut Dice, others: &[Planned], horizon: usize) -> Vec<Planned> {
+    let stray = |(number, fault)| {
+        let other = others.get(dice.below(others.len() + 1));
+        let step = other.map_or(dice.below(horizon) as u64, |other| other.step.saturating_sub(dice.below(40) as u64));
+        Planned { number, step, fault, draw: dice.roll(), lasts_ms: 0 }
+    };
+    (FIRST_STRAY..).zip([Fault::Save, Fault::Save, Fault::Namesake]).map(stray).collect()
 }
 
 fn small(step: u64) -> usize {

@@ -31,7 +31,7 @@ fn every_mutant_is_caught() {
     let seeds = |mutant: Mutant| match mutant {
         Mutant::RunWithoutAddresses => 1,
         Mutant::LineOffByOne | Mutant::StableLineTooHigh | Mutant::AnswersForgotten => 100,
-        Mutant::MessageForgotten | Mutant::ForgottenBeforeApplied => 200,
+        Mutant::MessageForgotten | Mutant::ForgottenBeforeApplied | Mutant::NameAsIdentity => 200,
         Mutant::FencingOff => 500,
         Mutant::AcknowledgedBeforeHeld | Mutant::StepForgottenEarly => 2_000,
     };

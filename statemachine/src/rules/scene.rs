@@ -2,6 +2,7 @@
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, Machine, RoleId};
+use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::table::RecoveryTable;
 
 use crate::agents::Agent;
@@ -69,7 +70,7 @@ pub(crate) fn require_live(session: &Session) -> Result<(), Rejection> {
 
 /// Refuses what is about another session of the same name.
 pub(crate) fn require_named(session: &Session, named: Generation) -> Result<(), Rejection> {
-    if named != session.generation && named != Generation::UNNAMED {
+    if named != session.generation && named != Generation::UNNAMED && !Mutant::NameAsIdentity.is_in() {
         let (session, current) = (session.id.clone(), session.generation);
         return Err(Rejection::StaleGeneration { session, current, named });
     }

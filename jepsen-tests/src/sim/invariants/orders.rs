@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::effect::{Effect, Goal, Order, Place};
 use rekindle_statemachine::ids::AgentId;
-use rekindle_statemachine::session::Session;
+use rekindle_statemachine::session::{Phase, Session};
 
 use super::broken;
 
@@ -48,6 +48,10 @@ impl Orders {
         let without = |order: &Order| {
             let mut order = Order { places: Vec::new(), blobs: Vec::new(), leaving: Vec::new(), ..order.clone() };
             order.outlived.clear();
+            // A border that is asked for during a recovery has to be told by its end.
+            if machine.session(&order.session).is_some_and(|session| session.phase != Phase::Running) {
+                order.save_at.clear();
+            }
             if let Goal::Restore(restore) = &mut order.goal {
                 restore.roles.iter_mut().for_each(|role| role.let_go = false);
             }
