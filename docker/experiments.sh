@@ -15,8 +15,11 @@ field() { python3 -c 'import json,sys; print(json.load(sys.stdin)[sys.argv[1]])'
 leader() { rekindle cluster status -o json | field leader_id; }
 phase() { rekindle session show "$1" -o json | field phase; }
 completed() { [ "$(phase "$1")" = completed ]; }
-crawl() { rekindle session start /examples/crawler/crawler.toml --session "$1" > /dev/null 2>&1; }
-recovered() { rekindle recovery list "$1" -o json | grep -q "$2"; }
+runs() { [ "$(phase "$1")" = running ]; }
+# Slow enough for a fault to meet it: `lasted` sees to that.
+crawl() { rekindle session start /examples/crawler/crawler.toml --session "$1" --env DELAY_MS=400 > /dev/null 2>&1; within 60 runs "$1"; }
+lasted() { ! completed "$1" || { echo "the crawl was over before the fault"; exit 1; }; }
+recovered() { rekindle recovery list "$1" -o json | grep -Eq "\"kind\":\"($2)\"" || { echo "nobody noticed"; exit 1; }; }
 ended_with() { [ "$(docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' "$1")" = "exited $2" ]; }
 everybody_votes() { [ "$(rekindle cluster members -o json | grep -o '"votes":true' | wc -l)" = 3 ]; }
 
@@ -43,6 +46,7 @@ say "a crawl while the leader is killed"
 crawl one
 lead=$(leader)
 compose kill -s SIGKILL "node$lead" > /dev/null 2>&1
+lasted one
 within 120 completed one
 compose start "node$lead" > /dev/null 2>&1
 within 60 compose exec -T "node$lead" rekindle health
@@ -54,6 +58,7 @@ lead=$(leader); other=$((lead % 3 + 1))
 docker network disconnect rekindle-experiments_default "$(compose ps -q "node$other")"
 compose kill -s SIGKILL "node$lead" > /dev/null 2>&1
 compose start "node$lead" > /dev/null 2>&1
+lasted two
 within 120 completed two
 docker network connect --alias "node$other" rekindle-experiments_default "$(compose ps -q "node$other")"
 within 60 compose exec -T "node$other" rekindle health
@@ -61,7 +66,8 @@ echo "completed; node $other is back"
 
 say "everything is paused for five seconds"
 crawl three
-compose pause > /dev/null 2>&1; sleep 5; compose unpause > /dev/null 2>&1 2>&1
+compose pause > /dev/null 2>&1; sleep 5; compose unpause > /dev/null 2>&1
+lasted three
 within 120 completed three
 echo "completed"
 
@@ -70,22 +76,21 @@ crawl four
 compose kill -s SIGKILL west > /dev/null 2>&1
 compose start west > /dev/null 2>&1
 within 120 completed four
-echo "completed"
+recovered four 'supervisor|host'
+echo "completed after a recovery"
 
 say "a worker is killed"
-# It is there before the worker is: a crawl is over soon.
-compose exec -T west sh -c 'until worker=$(pidof -s rekindle-crawler); do sleep 0.01; done; kill -9 $worker' &
-killer=$!
 crawl five
-wait $killer
+compose exec -T west sh -c 'kill -9 $(pidof -s rekindle-crawler)'
 within 120 completed five
-recovered five worker || { echo "nobody noticed"; exit 1; }
+recovered five worker
 echo "completed after a recovery"
 
 say "a local supervisor is cut off from everybody"
 crawl six
 docker network disconnect rekindle-experiments_default "$(compose ps -q west)"
 within 120 completed six
+recovered six 'supervisor|host'
 docker network connect --alias west rekindle-experiments_default "$(compose ps -q west)"
 within 60 rekindle health --agent west
 echo "completed; west is back"
