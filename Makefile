@@ -45,12 +45,8 @@ fix: setup
 # Writes every golden anew: diagnostics, pictures, traces of scripts, tables, docs/cli.md, docs/errors.md. `REWRITE` is the one
 # variable that all of them look at. Read the difference: `git diff`.
 bless: setup
-	REWRITE=1 $(CARGO) test --locked -p rekindle-protocol --test it -- goldens golden up_to_date
-	REWRITE=1 $(CARGO) test --locked -p rekindle-statemachine --test it -- scripts formats
-	REWRITE=1 $(CARGO) test --locked -p rekindle-proto --lib formats
-	REWRITE=1 $(CARGO) test --locked -p rekindle-node --lib formats
-	REWRITE=1 $(CARGO) test --locked -p rekindle-supervisor --lib what_earlier_releases_wrote
-	REWRITE=1 $(CARGO) test --locked -p rekindle --bin rekindle -- the_document_lists as_much_is_shown
+	REWRITE=1 $(CARGO) test --locked --workspace --tests -- golden up_to_date scripts:: formats:: \
+	    what_earlier_releases_wrote the_document_lists as_much_is_shown
 
 # Optimised build; compiles RocksDB once more.
 bench: setup bench-protocol
