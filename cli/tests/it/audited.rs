@@ -116,7 +116,9 @@ fn keeper_of(agent: Pid) -> Option<Pid> {
 }
 
 fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng) {
-    let freeze = Duration::from_millis(random.random_range(50..1_000));
+    // Every fourth local supervisor stands still until its lease is over, and another one has its roles.
+    let is_long = fault == Fault::FreezeAgent && random.random_ratio(1, 4);
+    let freeze = Duration::from_millis(random.random_range(if is_long { 3_500..6_000 } else { 50..1_000 }));
     let (agent, node) = (random.random_range(0..cluster.agents.len()), random.random_range(0..cluster.nodes.len()));
     let tell = |pids: &[Pid], what: Signal| {
         for pid in pids {
@@ -296,6 +298,7 @@ const MANY: usize = 1_000;
 #[test]
 fn whatever_fails_each_order_is_charged_once() {
     if !Command::new("python3").arg("--version").output().is_ok_and(|output| output.status.success()) {
+        println!("skipped: there is no python3");
         return;
     }
     let seed = setting("REKINDLE_SEED").unwrap_or_else(rand::random);

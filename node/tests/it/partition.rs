@@ -2,6 +2,9 @@
 //!
 //! The bridge in network namespaces: `jepsen-tests/regressions/bridge.txt`.
 
+use std::time::Instant;
+
+use rekindle_node::Timings;
 use rekindle_proto::client::Client;
 
 use crate::cuts::Cuts;
@@ -55,7 +58,7 @@ async fn two_leaves_that_see_only_the_hub_change_nothing() {
         let far = if leader_is_hub { others[1] } else { leader };
         cuts.leave(&[(hub, leaf), (hub, far)]);
         // Long enough for the leaf to want to lead, again and again, if it hears nobody.
-        let mut written = 0;
+        let (cut_at, mut written) = (Instant::now(), 0);
         wait_until("the leaf to have tried", async || {
             if written < 20 {
                 client.register_protocol(ping(&format!("During{written}"))).await.expect("registered");
@@ -63,7 +66,8 @@ async fn two_leaves_that_see_only_the_hub_change_nothing() {
                 return None;
             }
             client.list_protocols(false).await.expect("a leader that a majority hears");
-            (leader_is_hub || cuts.vain_tries(leaf, far) >= 5).then_some(())
+            let had_time = cut_at.elapsed() >= 10 * Timings::default().election_max;
+            (had_time && (leader_is_hub || cuts.vain_tries(leaf, far) >= 5)).then_some(())
         })
         .await;
         assert_eq!(cluster.leader().await, leader, "leader_is_hub={leader_is_hub}");
