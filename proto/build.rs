@@ -19,6 +19,9 @@ const SHARED_BYTES: [&str; 4] = [
     ".rekindle.v1.SavedPiece",
 ];
 
+/// Many times the size of the other commands of a stream.
+const LARGE_COMMAND: &str = ".rekindle.v1.CommandRequest.command.start_session";
+
 fn main() -> Result<(), Box<dyn Error>> {
     for file in FILES {
         println!("cargo::rerun-if-changed={file}");
@@ -27,7 +30,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     compiler.include_source_info(true).include_imports(true).open_files(FILES)?;
     let described = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(described, compiler.encode_file_descriptor_set())?;
-    let mut builder = tonic_prost_build::configure();
+    let mut builder = tonic_prost_build::configure().boxed(LARGE_COMMAND);
     for path in SHARED_BYTES {
         builder = builder.bytes(path);
     }

@@ -57,6 +57,7 @@ pub(crate) struct LocalSite {
     endpoints: Vec<String>,
     secret: ClusterSecret,
     agent: RunningAgent,
+    blobs: String,
     faults: FaultInjector,
     /// Whether the local supervisor holds its lease.
     attached: watch::Receiver<bool>,
@@ -100,7 +101,8 @@ impl LocalSite {
         let mut agent = AgentConfig::new(AgentId("local".to_owned()), endpoints.clone(), workers::keeper());
         agent.secret = Some(secret.clone());
         let data = config.folder.canonicalize().context("cannot find the data folder")?.join("agent");
-        agent.blobs = Some(config.blobs.unwrap_or_else(|| format!("file://{}", data.join("blobs").display())));
+        let blobs = config.blobs.unwrap_or_else(|| format!("file://{}", data.join("blobs").display()));
+        agent.blobs = Some(blobs.clone());
         agent.data_dir = Some(data);
         agent.faults = config.crashes;
         agent.log = config.words;
@@ -121,7 +123,7 @@ impl LocalSite {
             }
         };
         let faults = FaultInjector::start(nodes, inbox, config.kill_leader, told);
-        Ok(LocalSite { endpoints, secret, agent, faults, attached, _lock: lock })
+        Ok(LocalSite { endpoints, secret, agent, blobs, faults, attached, _lock: lock })
     }
 
     /// Completes when the local supervisor can be given roles. The one of an earlier run may be known still.
@@ -133,6 +135,11 @@ impl LocalSite {
     /// host:port of every node.
     pub(crate) fn endpoints(&self) -> &[String] {
         &self.endpoints
+    }
+
+    /// The blob store of the local supervisor.
+    pub(crate) fn blobs(&self) -> &str {
+        &self.blobs
     }
 
     /// Speaks to the nodes, and may do everything.

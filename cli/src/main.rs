@@ -16,6 +16,7 @@ mod outputs;
 mod protocols;
 mod queue;
 mod settings;
+mod snapshot;
 mod start;
 mod talk;
 mod traces;

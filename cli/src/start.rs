@@ -22,6 +22,7 @@ use crate::commands::outside;
 use crate::deployment::DeploymentFile;
 use crate::output::{Output, Tone};
 use crate::protocols;
+use crate::snapshot::Snapshot;
 use crate::talk::say;
 
 /// A deployment, read and checked.
@@ -33,7 +34,9 @@ pub(crate) struct Prepared {
     name: Option<String>,
     spec: SessionSpec,
     /// Where it begins, if that is not the start.
-    from: Option<v1::SavedSession>,
+    from: Option<Snapshot>,
+    /// The store of the local supervisors, for the large states of that.
+    pub(crate) blobs: Option<String>,
 }
 
 /// Reads a deployment file and its protocol, and checks one against the other.
@@ -49,7 +52,7 @@ pub(crate) fn prepare(file: &Path, environment: &[(String, String)]) -> Result<P
         role.environment.extend(environment.iter().cloned());
         outside::prepare(&image, id, role)?;
     }
-    let prepared = Prepared { image, program, include, name: deployment.name, spec, from: None };
+    let prepared = Prepared { image, program, include, name: deployment.name, spec, from: None, blobs: None };
     prepared.check_rollback().with_context(|| format!("in {}", file.display()))?;
     Ok(prepared)
 }
@@ -133,7 +136,7 @@ impl Prepared {
     }
 
     /// Where another session of the protocol stood.
-    pub(crate) fn begin(&mut self, from: v1::SavedSession) {
+    pub(crate) fn begin(&mut self, from: Snapshot) {
         self.from = Some(from);
     }
 
@@ -150,10 +153,12 @@ impl Prepared {
             session: session.to_owned(),
             protocol_id,
             spec: Some(wire_spec(&self.spec, &self.image)),
-            from: self.from.clone(),
             ..Default::default()
         };
-        Ok(client.start_session(request).await?)
+        match &self.from {
+            Some(snapshot) => Box::pin(snapshot.start(client, request, self.blobs.as_deref())).await,
+            None => Ok(client.start_session(request).await?),
+        }
     }
 }
 
@@ -217,11 +222,6 @@ impl Warning {
     /// For a terminal, on standard error.
     pub(crate) fn text(&self, output: &Output) -> String {
         format!("{} {}\nhint: {}", output.paint_error(Tone::Change, "warning:"), self.message, self.hint)
-    }
-
-    /// The same on one line.
-    pub(crate) fn note(&self, file: &Path) -> String {
-        format!("note: {} (`rekindle protocol check {}` says more)", self.message, file.display())
     }
 }
 

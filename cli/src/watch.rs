@@ -21,6 +21,7 @@ use crate::exit;
 use crate::live::{self, Live};
 use crate::output::{Output, Tone, shown};
 use crate::outputs::GivenOut;
+use crate::start::Warning;
 use crate::talk::say;
 
 pub(crate) use self::cause::cause;
@@ -40,6 +41,9 @@ pub(crate) struct Summary {
     /// What roles gave out, where nobody can ask for it afterwards.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) outputs: Vec<GivenOut>,
+    /// What was known before it began, where nobody was told then.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<Warning>,
 }
 
 /// How a watch ended.
@@ -278,6 +282,7 @@ impl Watcher {
             recoveries: std::mem::take(&mut self.recoveries).into_values().collect(),
             go_on_with: None,
             outputs: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 }

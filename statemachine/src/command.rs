@@ -533,6 +533,9 @@ impl Command {
     pub fn needs(&self) -> Option<Feature> {
         match self {
             Command::RegisterAgent { traits, .. } if traits.is_reserved() => Some(Feature::Namespaces),
+            Command::StartSession { from, .. } if from.iter().any(|role| role.blob().is_some()) => {
+                Some(Feature::LargeBeginnings)
+            }
             Command::RegisterProtocol { .. }
             | Command::StartSession { .. }
             | Command::CancelSession { .. }

@@ -35,6 +35,8 @@ pub enum Feature {
     ReasonsByRole,
     /// A role whose agent comes back with its disk has not arrived anew: what it did there has to be on that disk.
     StaysAtHome,
+    /// A session may begin with states that are too large for the log.
+    LargeBeginnings,
 }
 
 impl Feature {
@@ -43,6 +45,7 @@ impl Feature {
         match self {
             Feature::Levels => Level(2),
             Feature::Namespaces | Feature::ReasonsByRole | Feature::StaysAtHome => Level(3),
+            Feature::LargeBeginnings => Level(4),
         }
     }
 }
@@ -53,7 +56,7 @@ impl Level {
     /// The lowest that this build speaks.
     pub const LOWEST: Level = Level::FIRST;
     /// The highest that this build speaks.
-    pub const HIGHEST: Level = Level(3);
+    pub const HIGHEST: Level = Level(4);
 
     /// Whether a feature is there.
     pub const fn has(self, feature: Feature) -> bool {

@@ -96,7 +96,25 @@ impl From<Vec<u8>> for SavedState {
     }
 }
 
+impl SavedRole {
+    /// The blob of its state, if that has one.
+    pub fn blob(&self) -> Option<&Blob> {
+        self.state.as_ref()?.blob()
+    }
+}
+
 impl BlobName {
+    /// That of the state with which a role begins, at this position. No process has saved it: whoever starts the session puts it into
+    /// the store, once the session has its generation.
+    pub fn of_beginning(position: u64) -> Self {
+        BlobName { incarnation: Incarnation(0), number: 1, position }
+    }
+
+    /// Whether it is such a one.
+    pub fn is_of_beginning(&self) -> bool {
+        *self == Self::of_beginning(self.position)
+    }
+
     /// Whether nothing can refer to the blob of this name any more, now that the role's process is `incarnation`, its stable
     /// line is at `stable`, and the log refers to just `known`.
     pub fn is_garbage(&self, incarnation: Incarnation, stable: u64, known: &[BlobName]) -> bool {

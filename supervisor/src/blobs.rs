@@ -3,7 +3,8 @@
 //! A blob is called `CLUSTER/SESSION/GENERATION/ROLE/PROCESS-NUMBER-POSITION`, so that whoever finds it knows whose it is.
 //!
 //! Invariants
-//! * a blob is whole and synced before the cluster hears of it, and what is given to a worker has the hash that the cluster has;
+//! * a blob is whole and synced before the cluster hears of it, unless a session begins with it; what is given to a worker has the hash
+//!   that the cluster has;
 //! * a name is given once, so what is garbage stays garbage;
 //! * what is not in the store counts as lost only if it is the store that the blob was written to.
 
@@ -12,6 +13,7 @@ mod copy;
 mod folder;
 mod http;
 mod janitor;
+mod portable;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +37,7 @@ use copy::{CopyError, Measure, copy};
 use folder::Folder;
 use janitor::Chores;
 pub(crate) use janitor::Janitor;
+pub use portable::{BlobError, BlobStore, Owner};
 
 /// How often it is tried to save something, before others are told that it fails.
 const ATTEMPTS: usize = 6;
@@ -104,14 +107,7 @@ fn name_of(cluster: &[u8]) -> String {
 impl Blobs {
     /// Opens the store at `url`: `file:///FOLDER` or `s3://BUCKET/PREFIX`. Files for workers go to `fetched`, which is emptied.
     pub(crate) fn open(url: &str, fetched: PathBuf) -> Result<Self, String> {
-        let place = match url.split_once("://") {
-            Some(("file", path)) if path.starts_with('/') => {
-                Place::Folder(Folder::open(Path::new(path)).map_err(|error| error.to_string())?)
-            }
-            Some(("s3", _)) => Place::Bucket(Bucket::open(url)?),
-            _ => return Err("it is neither file:///FOLDER nor s3://BUCKET/PREFIX".to_owned()),
-        };
-        Self::at(place, url, fetched)
+        Self::at(Place::open(url)?, url, fetched)
     }
 
     fn at(place: Place, url: &str, fetched: PathBuf) -> Result<Self, String> {
@@ -120,8 +116,12 @@ impl Blobs {
             Ok(()) | Err(_) => rekindle_files::own_folder(&fetched, &[], Links::Refused),
         };
         emptied.map_err(|error| format!("{}: {error}", fetched.display()))?;
+        Ok(Self::new(place, url, fetched))
+    }
+
+    fn new(place: Place, url: &str, fetched: PathBuf) -> Self {
         let (cluster, chores) = (OnceLock::new(), Chores::default());
-        Ok(Blobs(Arc::new(Shared { url: url.to_owned(), place, fetched, cluster, chores })))
+        Blobs(Arc::new(Shared { url: url.to_owned(), place, fetched, cluster, chores }))
     }
 
     /// Says whose blobs these are, before there is any. Clusters may share a store.
@@ -213,6 +213,10 @@ impl Blobs {
         let path = format!("{}/{}", self.of_role(session, role), blob.name);
         let mut from = match self.0.place.read(&path).await {
             Ok(from) => from,
+            Err(error) if error.kind() == ErrorKind::NotFound && blob.name.is_of_beginning() => {
+                let who = "`session start --from` copies it there, and may be run again";
+                return Err(NotFetched::Failed(format!("the state with which it begins is not in {url} yet: {who}")));
+            }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(NotFetched::Lost(format!("{url}/{path} is missing")));
             }
@@ -240,6 +244,16 @@ impl Blobs {
 
 /// What a store can do. Paths are relative to it; what is below one are the names that continue it.
 impl Place {
+    fn open(url: &str) -> Result<Self, String> {
+        match url.split_once("://") {
+            Some(("file", path)) if path.starts_with('/') => {
+                Folder::open(Path::new(path)).map(Place::Folder).map_err(|error| error.to_string())
+            }
+            Some(("s3", _)) => Bucket::open(url).map(Place::Bucket),
+            _ => Err("it is neither file:///FOLDER nor s3://BUCKET/PREFIX".to_owned()),
+        }
+    }
+
     /// Which store it is.
     async fn id(&self) -> io::Result<StoreId> {
         match self {

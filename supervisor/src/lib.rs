@@ -36,6 +36,7 @@ mod store;
 mod worker;
 
 pub use agent::{Agent, AgentConfig, RunningAgent};
+pub use blobs::{BlobError, BlobStore, Owner};
 pub use error::{AgentError, StartError};
 pub use local_event::{EventHook, LocalEvent};
 pub use log::{LogSink, WorkerLog};

@@ -41,6 +41,9 @@ pub(crate) enum Session {
         /// Begin where another session of the protocol stood: a file that `session snapshot` wrote
         #[arg(long, value_name = "SNAPSHOT")]
         from: Option<PathBuf>,
+        /// The blob store of the local supervisors, as for `agent start`: large states of the snapshot are copied there
+        #[arg(long, value_name = "URL", requires = "from")]
+        blobs: Option<String>,
     },
     /// List sessions
     List {
@@ -92,6 +95,9 @@ pub(crate) enum Session {
         session: String,
         /// Where to write it
         file: PathBuf,
+        /// The blob store of the local supervisors, as for `agent start`: states that are there are copied to the folder `FILE.states`
+        #[arg(long, value_name = "URL")]
+        blobs: Option<String>,
     },
     /// Print what roles have given out, once no failure can undo it
     ///

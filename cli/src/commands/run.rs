@@ -25,7 +25,6 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 
 use self::folder::DataFolder;
-use super::session::snapshot;
 use super::{Interrupts, block_on_beside_workers};
 use crate::args::{Crash, Global, Run};
 use crate::exit;
@@ -34,6 +33,7 @@ use crate::local::{Fault, LocalSite, SiteConfig};
 use crate::output::{Output, Tone, not_whole, shown};
 use crate::outputs::{GivenOut, PACE, Reader};
 use crate::queue::Queue;
+use crate::snapshot::Snapshot;
 use crate::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare, say_that_it_runs};
 use crate::talk::say;
 use crate::watch::{self, GAP, Summary, Watcher};
@@ -49,10 +49,10 @@ const FAREWELL: Duration = Duration::from_secs(1);
 pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCode> {
     let mut prepared = prepare(&args.file, &args.env)?;
     if let Some(from) = &args.from {
-        prepared.begin(snapshot::read(from)?);
+        prepared.begin(Snapshot::read(from)?);
     }
     args.crash.iter().try_for_each(|crash| known_role(&prepared.image, "--crash", &crash.role))?;
-    prepared.warnings().iter().for_each(|warning| say(&warning.note(&args.file)));
+    prepared.warnings().iter().for_each(|warning| say(&warning.text(output)));
     block_on_beside_workers(supervise(args, global, prepared, output))
 }
 
@@ -93,6 +93,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
     let mut watcher = Watcher::of_this_host(&session);
     let (told, mut faults) = mpsc::unbounded_channel();
     let site = LocalSite::start(config, told).await?;
+    prepared.blobs = Some(site.blobs().to_owned());
     let stays = page.is_some();
     if let Some(page) = page {
         show(page, &site, &session)?;
@@ -214,7 +215,7 @@ async fn play(
         }
     };
     drop(following);
-    summary.outputs = reader.rest(&client).await?;
+    (summary.outputs, summary.warnings) = (reader.rest(&client).await?, prepared.warnings());
     if output.is_text() {
         show_outputs(&summary.outputs, lines);
     }

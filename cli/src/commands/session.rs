@@ -6,7 +6,7 @@ mod moving;
 mod output;
 mod query;
 mod say;
-pub(super) mod snapshot;
+mod snapshot;
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -29,6 +29,7 @@ use super::{Interrupts, block_on, changes, client};
 use crate::args::{Global, ResumeFrom, Session};
 use crate::logs::{Reader, Until, Wanted};
 use crate::output::{Output, Tone, columns, shown};
+use crate::snapshot::Snapshot;
 use crate::start::{
     Prepared, TAKES_OVER, Warning, is_name_in_use, is_name_taken, prepare, random_session, say_that_it_runs,
 };
@@ -44,11 +45,12 @@ const ANY_GENERATION: u64 = 0;
 
 pub(crate) fn run(session: Session, global: &Global, output: &Output) -> Result<ExitCode> {
     match session {
-        Session::Start { file, session, watch, plain, mut env, within, from } => {
+        Session::Start { file, session, watch, plain, mut env, within, from, blobs } => {
             env.extend(within.map(wanted_by));
             let mut prepared = prepare(&file, &env)?;
             if let Some(from) = from {
-                prepared.begin(snapshot::read(&from)?);
+                prepared.begin(Snapshot::read(&from)?);
+                prepared.blobs = blobs;
             }
             start(&prepared, session, watch.then_some(plain), global, output)
         }
@@ -62,7 +64,9 @@ pub(crate) fn run(session: Session, global: &Global, output: &Output) -> Result<
         }
         Session::Output(asked) => output::output(asked, global, output),
         Session::Query { session, role } => query::query(&session, &role, global, output),
-        Session::Snapshot { session, file } => snapshot::snapshot(&session, &file, global, output),
+        Session::Snapshot { session, file, blobs } => {
+            snapshot::snapshot(&session, &file, blobs.as_deref(), global, output)
+        }
         Session::Say { session, role, to, after, label, payload } => {
             say::say(&session, &say::Words { role, to, label, payload }, after, global, output)
         }

@@ -30,6 +30,7 @@ mod monitoring;
 mod moves;
 mod node_ends;
 mod observing;
+mod operating;
 mod outside;
 mod python;
 mod relays;

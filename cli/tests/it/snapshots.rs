@@ -1,6 +1,9 @@
 //! A session is saved while it runs, and another one goes on from there.
 
-use serde_json::Value;
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
 
 use crate::stream::Site;
 use crate::support::{finish, last_json, wait_for};
@@ -10,7 +13,7 @@ const DEPLOYMENT: &str = "protocol = \"stream.scr\"\ncheckpoint_every = 1000000\
      roles.A = { command = [\"sh\", \"a.sh\"], recovery = \"checkpoint\" }\n\
      roles.B = { command = [\"sh\", \"b.sh\"], recovery = \"checkpoint\" }\n";
 /// Counts until somebody says `stop`.
-const A: &str = r#"
+pub(crate) const A: &str = r#"
 read start
 hear() { while read line; do case "$line" in *'"type":"'$1*) return;; esac; done; exit 1; }
 case "$start" in *'"count":'*) number=${start##*'"count":'}; number=${number%%[!0-9]*};; *) number=0;; esac
@@ -27,7 +30,7 @@ done
 echo '{"type":"send","to":"B","label":"done","payload":null}'
 "#;
 /// Insists on hearing every number once, in order.
-const B: &str = r#"
+pub(crate) const B: &str = r#"
 read start
 hear() { while read line; do case "$line" in *'"type":"'$1*) return;; esac; done; exit 1; }
 case "$start" in *'"count":'*) last=${start##*'"count":'}; last=${last%%[!0-9]*};; *) last=0;; esac
@@ -46,35 +49,93 @@ while :; do
 done
 "#;
 
-#[test]
-fn a_session_goes_on_in_another_one_from_where_it_was_saved() {
-    let site = Site::with(DEPLOYMENT, A, B);
-    let _agents = [site.agent("east"), site.agent("west")];
-    site.run();
-    let file = site.path("saved.json");
-    let file = file.to_str().expect("UTF-8");
-    let refused = finish(&mut site.client(&["session", "snapshot", "s", file]));
-    assert_eq!(refused.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("session checkpoint s"));
-
+/// Has the session saved, and gives the position at which both roles stand then.
+fn checkpoint(site: &Site) -> u64 {
     let saved = finish(&mut site.client(&["session", "checkpoint", "s", "--timeout", "60s", "-o", "json"]));
     let saved = last_json(&saved);
     let stable = |role: &str| saved["stable"][role].as_u64().expect("a position");
     assert!(stable("A") > 0 && stable("A") == stable("B"), "both stand at the same border: {saved}");
-    let written = finish(&mut site.client(&["session", "snapshot", "s", file, "-o", "json"]));
-    assert_eq!(last_json(&written)["stable"], saved["stable"]);
-    assert!(finish(&mut site.client(&["session", "cancel", "s"])).status.success());
+    stable("A")
+}
 
-    site.start_session(&["--session", "t", "--from", file]);
+/// Sees session `t` to its end, which began at this position.
+fn goes_on(site: &Site, position: u64) {
     let shown = || last_json(&finish(&mut site.client(&["session", "show", "t", "-o", "json"])));
-    wait_for("it to go on", || shown()["roles"][0]["now"]["position"].as_u64() > Some(stable("A")));
-    std::fs::write(site.path("stop"), "").expect("written");
+    wait_for("it to go on", || shown()["roles"][0]["now"]["position"].as_u64() > Some(position));
+    fs::write(site.path("stop"), "").expect("written");
     let mut session = Value::Null;
     wait_for("the end", || {
         session = shown();
         session["ended_at_ms"].is_u64()
     });
     assert_eq!(session["phase"], "completed", "{session}");
-    let begins = std::fs::read_to_string(site.path("begins")).expect("A writes it");
-    assert_eq!(begins, format!("0\n{}\n", stable("A") / 2), "two events a round");
+    let begins = fs::read_to_string(site.path("begins")).expect("A writes it");
+    assert_eq!(begins.trim_start_matches("0\n"), format!("{}\n", position / 2), "two events a round");
+}
+
+/// What a command says that fails.
+fn refusal(site: &Site, arguments: &[&str]) -> String {
+    let refused = finish(&mut site.client(arguments));
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    String::from_utf8_lossy(&refused.stderr).into_owned()
+}
+
+fn text(path: PathBuf) -> String {
+    path.into_os_string().into_string().expect("UTF-8")
+}
+
+#[test]
+fn a_session_goes_on_in_another_one_from_where_it_was_saved() {
+    let site = Site::with(DEPLOYMENT, A, B);
+    let _agents = [site.agent("east"), site.agent("west")];
+    site.run();
+    let file = &text(site.path("saved.json"));
+    assert!(refusal(&site, &["session", "snapshot", "s", file]).contains("session checkpoint s"));
+
+    let position = checkpoint(&site);
+    let written = finish(&mut site.client(&["session", "snapshot", "s", file, "-o", "json"]));
+    assert_eq!(last_json(&written)["stable"], json!({"A": position, "B": position}));
+    assert!(finish(&mut site.client(&["session", "cancel", "s"])).status.success());
+
+    site.start_session(&["--session", "t", "--from", file]);
+    goes_on(&site, position);
+}
+
+/// A saves a file, and B more JSON than the log takes.
+#[test]
+fn large_states_go_with_a_snapshot_to_another_cluster() {
+    let a = A
+        .replace(r#"echo '{"type":"checkpoint","data":{"count":'$number'}}'"#, r#"echo '"count":'$number > a.$number; echo '{"type":"checkpoint","path":"a.'$number'"}'"#)
+        .replace("read start\n", "read start\ncase $start in *checkpoint_path*) start=${start##*checkpoint_path\\\":\\\"}; start=$(cat ${start%%\\\"*});; esac\n");
+    let b = B.replace(r#"{"count":'"#, &format!(r#"{{"much":"{}","count":'"#, "x".repeat(70_000)));
+    let store = |site: &Site| format!("file://{}", site.path("blobs").display());
+    let agents = |site: &Site| ["east", "west"].map(|name| site.agent_with(name, &["--blobs", &store(site)]));
+    let (first, second) = (Site::with(DEPLOYMENT, &a, &b), Site::with(DEPLOYMENT, &a, &b));
+    let _agents = [agents(&first), agents(&second)];
+    first.run();
+    let file = &text(second.path("saved.json"));
+    let mut position = 0;
+    for _ in 0..2 {
+        position = checkpoint(&first);
+        assert!(refusal(&first, &["session", "snapshot", "s", file]).contains("hint: --blobs"));
+        let written = finish(&mut first.client(&["session", "snapshot", "s", file, "--blobs", &store(&first)]));
+        assert!(written.status.success(), "{written:?}");
+    }
+    let states = fs::read_dir(second.path("saved.json.states")).expect("a folder");
+    let states: Vec<PathBuf> = states.map(|state| state.expect("a file").path()).collect();
+    assert_eq!(states.len(), 2, "those of the first snapshot are gone");
+
+    second.wait_for_agents();
+    let (deployment, blobs) = (text(second.path("stream.toml")), store(&second));
+    let start = ["session", "start", &deployment, "--session", "t", "--from", file, "--blobs", &blobs];
+    let whole = fs::read(&states[0]).expect("readable");
+    fs::write(&states[0], whole.iter().rev().copied().collect::<Vec<u8>>()).expect("writable");
+    assert!(refusal(&second, &start).contains("is damaged"));
+    assert!(refusal(&second, &["session", "show", "t"]).contains("`t`"), "nothing was started");
+    fs::write(&states[0], whole).expect("writable");
+    // As who did not hear the first answer.
+    for _ in 0..2 {
+        second.start_session(&start[3..]);
+    }
+    goes_on(&second, position);
 }

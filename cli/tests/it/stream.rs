@@ -92,10 +92,15 @@ impl Site {
 
     /// A local supervisor.
     pub(crate) fn agent(&self, name: &str) -> Running {
+        self.agent_with(name, &[])
+    }
+
+    /// One with more flags.
+    pub(crate) fn agent_with(&self, name: &str, flags: &[&str]) -> Running {
         let listen = format!("127.0.0.1:{}", free_port());
         let mut command = self.client(&["agent", "start", "--name", name, "--listen", &listen, "--data-dir"]);
         let log = fs::File::options().create(true).append(true).open(self.path(&format!("{name}.log")));
-        Running::start(command.arg(self.path(name)).stderr(log.expect("writable")).stdout(Stdio::null()))
+        Running::start(command.arg(self.path(name)).args(flags).stderr(log.expect("writable")).stdout(Stdio::null()))
     }
 
     /// What a local supervisor has said.

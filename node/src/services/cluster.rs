@@ -262,7 +262,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         let (state, revision) = self.replica.look(|state, applied| (state.view(), applied));
         let summary = |session: &Session| Some(view::summary(&state, session, state.protocol(&session.protocol)?));
         let sessions = state.sessions().filter(|session| access.covers(&session.id.0)).filter_map(summary).collect();
-        let cluster = self.members.participation.part().identity().map(ClusterIdentity::to_wire).unwrap_or_default();
+        let cluster = self.identity();
         Ok(Response::new(v1::ListSessionsReply { sessions, cluster, revision }))
     }
 
@@ -294,7 +294,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         if session.has_ended() {
             return Err(RequestError::from(Rejection::SessionEnded(id)).into());
         }
-        Ok(Response::new(saved::saved_session(session, image)?))
+        Ok(Response::new(saved::saved_session(session, image, self.identity())))
     }
 
     async fn read_outputs(
@@ -470,6 +470,11 @@ impl v1::cluster_server::Cluster for ClusterService {
 }
 
 impl ClusterService {
+    /// Of the cluster; empty if it has none.
+    fn identity(&self) -> Vec<u8> {
+        self.members.participation.part().identity().map(ClusterIdentity::to_wire).unwrap_or_default()
+    }
+
     pub(super) async fn before_reading(&self, stale: bool) -> Result<(), RequestError> {
         if stale { Ok(()) } else { self.consensus.read_barrier().await }
     }

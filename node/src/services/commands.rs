@@ -52,7 +52,7 @@ async fn prepare(service: &ClusterService, caller: &Caller, request: v1::Command
             (Kind::Register, prepared)
         }
         Some(Command::StartSession(inner)) => {
-            let inner = v1::StartSessionRequest { request_id: id.clone(), ..inner };
+            let inner = v1::StartSessionRequest { request_id: id.clone(), ..*inner };
             let prepared = match caller.asks(&inner) {
                 Ok(()) => service.start_session(&inner).await,
                 Err(error) => Err(error),

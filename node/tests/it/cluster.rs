@@ -209,11 +209,11 @@ async fn a_stream_answers_each_command_on_its_own() {
     let protocol = client.register_protocol(ping("Streamed")).await.expect("registered");
     let start = |number: u8| v1::CommandRequest {
         request_id: vec![number; 16],
-        command: Some(Command::StartSession(session(&format!("s{number}"), &protocol))),
+        command: Some(Command::StartSession(session(&format!("s{number}"), &protocol).into())),
     };
     let wrong = v1::CommandRequest {
         request_id: vec![99; 16],
-        command: Some(Command::StartSession(session("wrong", "Nothing@0"))),
+        command: Some(Command::StartSession(session("wrong", "Nothing@0").into())),
     };
     let requests: Vec<v1::CommandRequest> = (0..50).map(start).chain([wrong]).collect();
     let replies = client.execute(stream::iter(requests)).await.expect("a stream");

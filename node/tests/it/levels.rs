@@ -73,10 +73,11 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
     let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
     let refused = Agent::greet(leader.channel, v1::Hello { instance: 4, ..of_old }).await.err().expect("too old");
     assert_eq!(refused.code(), Code::InvalidArgument);
-    assert!(refused.message().contains("`west` speaks feature level 1, and the cluster is at 3"), "{refused}");
+    let too_old = format!("speaks feature level 1, and the cluster is at {}", Level::HIGHEST);
+    assert!(refused.message().contains(&format!("`west` {too_old}")), "{refused}");
     let joins = v1::JoinRequest { endpoint: "127.0.0.1:9".to_owned(), node: 0, highest_level: 0 };
     let refused = client.join(joins).await.expect_err("too old").to_string();
-    assert!(refused.contains("the node at 127.0.0.1:9 speaks feature level 1, and the cluster is at 3"), "{refused}");
+    assert!(refused.contains(&format!("the node at 127.0.0.1:9 {too_old}")), "{refused}");
 
     speaks.store(Level::FIRST.0, Ordering::Relaxed);
     cluster.kill(3);

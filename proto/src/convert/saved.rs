@@ -5,30 +5,26 @@ use std::collections::HashMap;
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::Base;
 use rekindle_protocol::image::{Image, RoleId, StateId};
-use rekindle_statemachine::saved::{SavedRole, SavedState};
+use rekindle_statemachine::ids::StoreId;
+use rekindle_statemachine::saved::{Blob, Content, SavedRole, SavedState};
 use rekindle_statemachine::session::Session;
 
 use super::request::unknown_role;
 use crate::status::RequestError;
 use crate::v1;
 
-/// Where the session goes on whatever fails. Refused if the state of a role is in a blob store: that belongs to the session.
-pub fn saved_session(session: &Session, image: &Image) -> Result<v1::SavedSession, RequestError> {
+/// Where a session of this cluster goes on whatever fails.
+pub fn saved_session(session: &Session, image: &Image, cluster: Vec<u8>) -> v1::SavedSession {
     let named =
         |counts: &Counts| counts.iter().map(|(peer, count)| (image.role_name(peer).to_owned(), count)).collect();
     let role = |(name, SavedRole { base, state }): (&String, SavedRole)| {
-        let checkpoint = match state {
-            None => None,
+        let (checkpoint, blob) = match state {
+            None => (None, None),
             // Agents take nothing else from workers.
-            Some(SavedState::Inline(json)) => Some(String::from_utf8_lossy(&json).into_owned()),
-            Some(SavedState::Blob(blob)) => {
-                let bytes = blob.bytes;
-                return Err(RequestError::invalid(format!(
-                    "the state of role `{name}`, {bytes} bytes, is in a blob store, where it belongs to this session alone"
-                )));
-            }
+            Some(SavedState::Inline(json)) => (Some(String::from_utf8_lossy(&json).into_owned()), None),
+            Some(SavedState::Blob(blob)) => (None, Some(saved_blob(&blob))),
         };
-        Ok(v1::SavedRole {
+        v1::SavedRole {
             role: name.clone(),
             position: base.position,
             state: base.state.map(|state| state.0),
@@ -36,17 +32,42 @@ pub fn saved_session(session: &Session, image: &Image) -> Result<v1::SavedSessio
             sent: named(&base.sent),
             received: named(&base.received),
             checkpoint,
-        })
+            blob,
+        }
     };
-    Ok(v1::SavedSession {
+    v1::SavedSession {
         session: session.id.0.clone(),
         generation: session.generation.0,
         protocol_id: session.protocol.0.clone(),
-        roles: image.roles.iter().zip(session.saved_roles()).map(role).collect::<Result<_, _>>()?,
+        roles: image.roles.iter().zip(session.saved_roles()).map(role).collect(),
+        cluster,
+    }
+}
+
+fn saved_blob(blob: &Blob) -> v1::SavedBlob {
+    let Blob { store, name, bytes, hash, content } = *blob;
+    v1::SavedBlob {
+        store: store.0,
+        name: name.to_string(),
+        bytes,
+        hash: hash.to_vec(),
+        is_file: content == Content::File,
+    }
+}
+
+/// A blob read back.
+pub fn blob(saved: &v1::SavedBlob) -> Result<Blob, RequestError> {
+    let malformed = || RequestError::invalid("a blob has a name of three numbers, and a hash of 32 bytes");
+    Ok(Blob {
+        store: StoreId(saved.store),
+        name: saved.name.parse().map_err(|()| malformed())?,
+        bytes: saved.bytes,
+        hash: saved.hash.as_slice().try_into().map_err(|_| malformed())?,
+        content: if saved.is_file { Content::File } else { Content::Json },
     })
 }
 
-/// The same read back, in the order of the protocol's roles.
+/// The roles of a saved session read back, in the order of the protocol's roles.
 pub fn saved_roles(saved: &v1::SavedSession, image: &Image) -> Result<Vec<SavedRole>, RequestError> {
     let mut given: HashMap<&str, &v1::SavedRole> = HashMap::new();
     for role in &saved.roles {
@@ -67,7 +88,13 @@ pub fn saved_roles(saved: &v1::SavedSession, image: &Image) -> Result<Vec<SavedR
             received: counts(&role.received, image)?,
             border: role.border,
         };
-        Ok(SavedRole { base, state: role.checkpoint.clone().map(|json| json.into_bytes().into()) })
+        let state = match (&role.checkpoint, &role.blob) {
+            (None, None) => None,
+            (Some(json), None) => Some(SavedState::Inline(json.clone().into_bytes())),
+            (None, Some(saved)) => Some(SavedState::Blob(blob(saved)?)),
+            (Some(_), Some(_)) => return Err(RequestError::invalid(format!("role `{name}` has two states"))),
+        };
+        Ok(SavedRole { base, state })
     };
     image.roles.iter().map(role).collect()
 }

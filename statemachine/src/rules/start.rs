@@ -18,7 +18,7 @@ use crate::limits;
 use crate::recovery::{Decision, Opening, Restoring, Scope};
 use crate::rules::scene::{Moment, Scene};
 use crate::rules::{orders, placement, strategy};
-use crate::saved::SavedRole;
+use crate::saved::{BlobName, SavedRole, SavedState};
 use crate::session::{Phase, Role, Session};
 use crate::shared::Shared;
 use crate::spec::{RoleSpec, Secret, SessionSpec};
@@ -185,9 +185,12 @@ fn check_beginning(launch: &Launch<'_>, image: &Image) -> Result<(), Rejection> 
         if machine.state(at).is_none() || !base.is_plausible() {
             return invalid(format!("role `{name}` would begin in a state that it does not have"));
         }
-        if state.as_ref().is_some_and(|state| state.blob().is_some() || state.inline_bytes() > limits::CHECKPOINT_BYTES)
-        {
+        if state.as_ref().is_some_and(|state| state.inline_bytes() > limits::CHECKPOINT_BYTES) {
             return Err(Rejection::limit("bytes of a checkpoint in the log", limits::CHECKPOINT_BYTES));
+        }
+        let blob = state.as_ref().and_then(SavedState::blob);
+        if blob.is_some_and(|blob| blob.name != BlobName::of_beginning(base.position)) {
+            return invalid(format!("role `{name}` would begin with a blob that belongs to another session"));
         }
         let fresh = role.fresh_at_borders && machine.is_border(at);
         let can = match role.mode {
