@@ -76,9 +76,11 @@ const LOOKS: u32 = 5;
 fn parse(pid: i32, stat: &str) -> Option<Process> {
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     // The first one here is field 3 of the file.
+    let (state, threads) = (fields.first()?.chars().next()?, fields.get(17)?.parse::<u32>().ok()?);
     Some(Process {
         pid,
-        state: fields.first()?.chars().next()?,
+        // The state is that of the first thread, which may end before the others.
+        state: if state == 'Z' && threads > 1 { 'S' } else { state },
         parent: fields.get(1)?.parse().ok()?,
         group: fields.get(2)?.parse().ok()?,
         started: fields.get(19)?.parse().ok()?,
@@ -147,6 +149,14 @@ mod tests {
         let stat = "42 (a) b (c)) S 1 77 42 0 -1 4194304 1 2 3 4 5 6 7 8 20 0 1 0 123456 7 8";
         let expected = Process { pid: 42, state: 'S', parent: 1, group: 77, started: 123_456, ticks: 11 };
         assert_eq!(parse(42, stat), Some(expected));
+    }
+
+    #[test]
+    fn who_has_other_threads_is_no_zombie() {
+        let is_zombie = |threads| {
+            parse(42, &format!("42 (a) Z 1 77 42 0 -1 4 1 2 3 4 5 6 7 8 20 0 {threads} 0 9")).map(|it| it.is_zombie())
+        };
+        assert_eq!([1, 2].map(is_zombie), [Some(true), Some(false)]);
     }
 
     #[test]

@@ -414,13 +414,24 @@ impl Keeper {
             return group.members().into_iter().filter_map(Process::find).collect();
         }
         let belongs = |process: &Process| {
-            process.group == leader || lineage::of(process.pid) == Some(leader) || process.is_marked(&unit.marks)
+            process.group == leader
+                || lineage::of(process.pid) == Some(leader)
+                || process.is_marked(&unit.marks)
+                || !self.may_be_of_another(number, process)
         };
         let mut left: Vec<Process> = self.orphans().filter(|process| !process.is_zombie()).filter(belongs).collect();
         if !left.is_empty() {
             left.extend(family::descendants(&left.iter().map(|process| process.pid).collect::<Vec<_>>()));
         }
         left
+    }
+
+    /// Whether another unit is older than an orphan. One that nothing tells apart ends with the last unit that may have started it.
+    fn may_be_of_another(&self, number: u64, orphan: &Process) -> bool {
+        let others = self.units.iter().filter(|(other, _)| **other != number);
+        let mut leaders = others.filter_map(|(_, unit)| Process::find(unit.leader.as_ref()?.pid));
+        // A process that is being started looks like an orphan.
+        self.under_way > 0 || leaders.any(|leader| leader.started <= orphan.started)
     }
 
     /// Children of the keeper that it has not started.

@@ -27,7 +27,7 @@ pub mod guard;
 mod keeper;
 mod launcher;
 mod limits;
-mod lineage;
+pub mod lineage;
 pub mod lookup;
 pub mod orders;
 mod starvation;

@@ -7,6 +7,8 @@ use std::fs;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::family::Process;
+
 /// More than anybody sets as a limit; the id of the worker is added.
 const BASE: u64 = 1 << 30;
 
@@ -17,7 +19,18 @@ pub(crate) fn begin() {
     let _ = setrlimit(Resource::Locks, Rlimit { current: Some(mark), ..getrlimit(Resource::Locks) });
 }
 
-/// The id of the nearest ancestor of a process that has called [`begin`].
+/// What is left of the worker that had this id, and was started then. The caller knows that nobody else has the id now.
+pub fn descendants(worker: i32, started: u64) -> Vec<Process> {
+    // Ids in another namespace name other workers.
+    let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
+    let is_here = |process: &Process| namespace(&process.pid.to_string()) == namespace("self");
+    Process::all()
+        .filter(|process| process.started >= started && of(process.pid) == Some(worker))
+        .filter(is_here)
+        .collect()
+}
+
+/// The id of the nearest ancestor of a process that was marked.
 pub(crate) fn of(pid: i32) -> Option<i32> {
     let limits = fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
     let locks = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;

@@ -13,11 +13,12 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use rand::RngCore;
 use rekindle_files::Links;
 use rekindle_keeper::family::Process;
+use rekindle_keeper::lineage;
 use rekindle_statemachine::ids::Generation;
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +98,7 @@ impl Records {
             };
             let (role, group) = (printable::excerpt(&entry.role, NAME_CHARS), entry.group);
             let session = printable::excerpt(&entry.session, NAME_CHARS);
+            self.kill_daemons(&entry);
             match self.finding(&entry) {
                 Finding::Ours if killpg(Pid::from_raw(group), Signal::SIGKILL).is_ok() => {
                     tracing::warn!(session, generation = %entry.generation, role, group, "killed a worker of an earlier agent");
@@ -113,6 +115,17 @@ impl Records {
             fs::remove_file(&file)?;
         }
         Ok(killed)
+    }
+
+    /// Kills what a worker has started outside of its process group.
+    fn kill_daemons(&self, entry: &Entry) {
+        let is_taken = Process::find(entry.group).is_some_and(|leader| leader.started != entry.started);
+        if entry.boot == self.boot && entry.seal == self.seal(entry) && !is_taken {
+            for daemon in lineage::descendants(entry.group, entry.started).iter().filter(|it| it.group != entry.group) {
+                // It may have ended by itself.
+                let _ = kill(Pid::from_raw(daemon.pid), Signal::SIGKILL);
+            }
+        }
     }
 
     fn finding(&self, entry: &Entry) -> Finding {
@@ -200,8 +213,9 @@ fn key(file: &Path) -> io::Result<[u8; 32]> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::os::unix::process::{CommandExt, ExitStatusExt};
-    use std::process::{Child, Command};
+    use std::process::{Child, Command, Stdio};
 
     use rekindle_statemachine::ids::SessionId;
 
@@ -224,6 +238,21 @@ mod tests {
         assert_eq!(Records::open(data.path()).expect("records").kill_leftovers().expect("a look"), ["B"]);
         assert_eq!(child.wait().expect("its end").signal(), Some(9));
         assert!(records.kill_leftovers().expect("a look").is_empty());
+    }
+
+    #[test]
+    fn so_is_what_it_has_started_in_a_group_of_its_own() {
+        let data = tempfile::tempdir().expect("a folder");
+        let records = Records::open(data.path()).expect("records");
+        let mut worker = sleeper();
+        let marked = format!("ulimit -S -x {}; echo; exec sleep 1000", (1 << 30) + worker.id());
+        let mut daemon = Command::new("bash");
+        let mut daemon =
+            daemon.args(["-c", &marked]).process_group(0).stdout(Stdio::piped()).spawn().expect("a process");
+        daemon.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("it is marked");
+        assert!(records.enter(worker.id(), &session(), "B").is_some());
+        assert_eq!(records.kill_leftovers().expect("a look"), ["B"]);
+        assert_eq!([&mut worker, &mut daemon].map(|it| it.wait().expect("its end").signal()), [Some(9); 2]);
     }
 
     #[test]

@@ -112,6 +112,21 @@ fn without_groups_a_daemon_that_has_cleared_its_environment_ends_with_its_own_un
     until("it to be asked to end", || !is_alive(second));
 }
 
+/// As after `su`, which sets limits anew.
+#[test]
+fn without_groups_a_daemon_that_nothing_tells_apart_ends_with_the_last_unit_that_may_have_started_it() {
+    let keeper = keeper_without_groups();
+    let _older = line(&mut start(&keeper, 1, "echo; exec sleep 1000"));
+    let script = "(env -i setsid bash -c 'ulimit -x 5; echo $$; exec sleep 1000' &) | head -n 1; exec sleep 1000";
+    let daemon = pid(&mut start(&keeper, 2, script));
+    let lives_after = [1, 2].map(|number| {
+        keeper.order(&Order::Kill { number }).expect("an order");
+        while !matches!(keeper.next().expect("the keeper lives"), Event::Ended { .. }) {}
+        is_alive(daemon)
+    });
+    assert_eq!(lives_after, [true, false]);
+}
+
 /// The control group of a process, if its keeper could make one.
 fn group(pid: i32) -> Option<PathBuf> {
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("its groups");
