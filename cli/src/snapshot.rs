@@ -101,10 +101,7 @@ impl Snapshot {
         let (session, from) = (request.session.clone(), self.file.beginning(id)?);
         let started = client.start_session(v1::StartSessionRequest { from: Some(from.clone()), ..request }).await?;
         if let Some(store) = store {
-            let copied = async { self.states.put_in(&store, &from, &client.get_saved_session(&session).await?).await };
-            copied.await.with_context(|| {
-                format!("session {session} waits for its large states; the same command with --session {session} copies them")
-            })?;
+            self.states.put_in(&store, &from, &client.get_saved_session(&session).await?).await?;
         }
         Ok(started)
     }

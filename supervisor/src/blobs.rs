@@ -214,7 +214,7 @@ impl Blobs {
         let mut from = match self.0.place.read(&path).await {
             Ok(from) => from,
             Err(error) if error.kind() == ErrorKind::NotFound && blob.name.is_of_beginning() => {
-                let who = "`session start --from` copies it there, and may be run again";
+                let who = "the command with `--from` copies it there, and may be run again";
                 return Err(NotFetched::Failed(format!("the state with which it begins is not in {url} yet: {who}")));
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {

@@ -248,7 +248,8 @@ impl Attendant {
             match blob.content {
                 Content::Json => {
                     let text = blobs.text(&session, self.launch.role, blob).await?;
-                    start.checkpoint = RawValue::from_string(text).ok();
+                    let json = RawValue::from_string(text).map_err(|_| Setback::Lost("it is no JSON".to_owned()))?;
+                    start.checkpoint = Some(json);
                 }
                 Content::File => {
                     let fetched = blobs.file(&session, self.launch.role, blob).await?;

@@ -18,6 +18,7 @@ use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::saved::{Blob, BlobName};
 use rekindle_supervisor::{BlobStore, Owner};
 use serde::{Deserialize, Serialize};
+use tempfile::TempPath;
 
 use crate::output::shown;
 use crate::talk::say;
@@ -66,10 +67,10 @@ impl States {
             .with_context(|| format!("cannot make the folder {}", self.0.display()))?;
         let copy = async |(role, owner, blob): (&v1::SavedRole, Owner, Blob)| {
             let whole = self.file(blob.hash);
-            let part = whole.with_extension(format!("{:08x}", rand::random::<u32>()));
+            let part = TempPath::try_from_path(whole.with_extension(format!("{:08x}", rand::random::<u32>())))?;
             let copied = store.take_out(&owner, &blob, &part).await;
             copied.with_context(|| format!("cannot copy the state of role `{}`", shown(&role.role)))?;
-            fs::rename(&part, &whole).with_context(|| format!("cannot write {}", whole.display()))
+            part.persist(&whole).with_context(|| format!("cannot write {}", whole.display()))
         };
         let blobs = blobs(session)?;
         say(&format!("copying {} bytes of large states", blobs.iter().map(|(.., blob)| blob.bytes).sum::<u64>()));
@@ -78,7 +79,7 @@ impl States {
         synced.with_context(|| format!("cannot write {}", self.0.display()))
     }
 
-    /// Copies to the store those states of `wanted` on which a session stands: it may have gone on, or have begun elsewhere.
+    /// Copies to the store those states of `wanted` on which a session still stands.
     pub(super) async fn put_in(
         &self,
         store: &BlobStore,
@@ -86,10 +87,22 @@ impl States {
         session: &v1::SavedSession,
     ) -> Result<()> {
         for (role, owner, blob) in blobs(session)? {
-            if wanted.roles.iter().any(|wanted| wanted.role == role.role && wanted.blob == role.blob) {
-                say(&format!("copying the state of {}, {} bytes", shown(&role.role), blob.bytes));
-                store.put_in(&owner, &blob, &self.file(blob.hash)).await?;
+            if !blob.name.is_of_beginning() {
+                continue;
             }
+            ensure!(
+                wanted.roles.iter().any(|wanted| wanted.role == role.role && wanted.blob == role.blob),
+                "session {0} has begun with another snapshot, or another blob store\n\
+                 hint: `rekindle session cancel {0}` ends it, and `rekindle session delete {0}` frees the name",
+                session.session
+            );
+            say(&format!("copying the state of {}, {} bytes", shown(&role.role), blob.bytes));
+            store.put_in(&owner, &blob, &self.file(blob.hash)).await.with_context(|| {
+                format!(
+                    "session {0} waits for its states; the same command with --session {0} copies them",
+                    session.session
+                )
+            })?;
         }
         Ok(())
     }

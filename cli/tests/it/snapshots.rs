@@ -133,6 +133,8 @@ fn large_states_go_with_a_snapshot_to_another_cluster() {
     assert!(refusal(&second, &start).contains("is damaged"));
     assert!(refusal(&second, &["session", "show", "t"]).contains("`t`"), "nothing was started");
     fs::write(&states[0], whole).expect("writable");
+    let mistyped = format!("{blobs}s");
+    assert!(refusal(&second, &[&start[..8], &[&mistyped]].concat()).contains("is no blob store"));
     // As who did not hear the first answer.
     for _ in 0..2 {
         second.start_session(&start[3..]);

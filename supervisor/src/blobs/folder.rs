@@ -37,6 +37,11 @@ impl Folder {
         Ok(folder)
     }
 
+    /// Whether somebody has made a store there.
+    pub(super) fn is_store(root: &Path) -> bool {
+        root.join(MARK).is_file()
+    }
+
     /// Of several hosts that do this at once, one makes the mark.
     fn mark(&self) -> io::Result<()> {
         let draft = self.root.join(format!("{MARK}.{:016x}", rand::random::<u64>()));

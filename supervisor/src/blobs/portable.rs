@@ -8,6 +8,7 @@ use rekindle_session::{NotSaved, Source};
 use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 use rekindle_statemachine::saved::Blob;
 
+use super::folder::Folder;
 use super::{Blobs, NotFetched, Place, first_line};
 use crate::blocking::blocking;
 
@@ -40,6 +41,10 @@ pub enum BlobError {
 impl BlobStore {
     /// Opens the one at `url`: `file:///FOLDER` or `s3://BUCKET/PREFIX`. It is for one cluster.
     pub fn open(url: &str) -> Result<Self, BlobError> {
+        // A local supervisor has made it; one that was made here would be that of a slip of the pen.
+        if url.strip_prefix("file://").is_some_and(|folder| !Folder::is_store(Path::new(folder))) {
+            return Err(BlobError::Failed(format!("{url} is no blob store: no local supervisor has used that folder")));
+        }
         let place = Place::open(url).map_err(|reason| BlobError::Failed(format!("{url}: {reason}")))?;
         // Nothing is fetched for workers.
         Ok(BlobStore(Blobs::new(place, url, PathBuf::new())))

@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use rekindle_files::Links;
 use tempfile::TempDir;
 
+use crate::args::Run;
 use crate::local::LOCK;
 use crate::output::shell_word;
 use crate::talk::say;
@@ -56,12 +57,19 @@ impl DataFolder {
         }
     }
 
-    /// Of a session that did not end, whose data is kept here.
-    pub(super) fn say_how_it_goes_on(&self, file: &Path, summary: &mut Summary) {
+    /// Of a session that did not end, whose data is kept here. It was run with these arguments.
+    pub(super) fn say_how_it_goes_on(&self, args: &Run, summary: &mut Summary) {
         let hint = match self {
             DataFolder::Given(folder) => {
-                let (file, folder) = (shell_word(file), shell_word(folder));
-                let command = format!("rekindle run {file} --data-dir {folder} --session {}", summary.session());
+                let (file, folder) = (shell_word(&args.file), shell_word(folder));
+                let mut command = format!("rekindle run {file} --data-dir {folder} --session {}", summary.session());
+                let variables = args.env.iter().map(|(name, value)| ("env", PathBuf::from(format!("{name}={value}"))));
+                let blobs = args.blobs.iter().map(|url| ("blobs", PathBuf::from(url)));
+                // Who was interrupted may not have copied its large states.
+                let from = args.from.iter().filter(|_| !summary.is_paused()).map(|from| ("from", from.clone()));
+                for (flag, value) in variables.chain(blobs).chain(from) {
+                    command.push_str(&format!(" --{flag} {}", shell_word(&value)));
+                }
                 format!("to go on, run: {}", summary.go_on_with.insert(command))
             }
             DataFolder::Temporary(_) => {
