@@ -14,7 +14,7 @@ use rekindle_proto::v1::session_event::Kind;
 use rekindle_protocol::recovery::policy::FailureKind;
 use rekindle_statemachine::command::Outcome;
 use rekindle_statemachine::recovery::Scope;
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
 use tokio_stream::StreamExt;
 
 use crate::exit;
@@ -34,6 +34,8 @@ pub(crate) struct Summary {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) reason: String,
     duration_ms: u64,
+    /// By role.
+    done: BTreeMap<String, Done>,
     pub(crate) recoveries: Vec<RecoverySummary>,
     /// The command that goes on with a session that was interrupted or paused, where there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,6 +46,14 @@ pub(crate) struct Summary {
     /// What was known before it began, where nobody was told then.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<Warning>,
+}
+
+/// A role that has done its last event.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Done {
+    pub(crate) events: u64,
+    /// Since all roles ran.
+    pub(crate) after_ms: u64,
 }
 
 /// How a watch ended.
@@ -187,6 +197,8 @@ fn scope(recovery: &v1::Recovery) -> Result<Option<Scope>, NoValue> {
 pub(crate) struct Watcher {
     session: String,
     recoveries: BTreeMap<u32, RecoverySummary>,
+    running_ms: Option<u64>,
+    done: BTreeMap<String, Done>,
     last_ms: u64,
     /// Why the session waits for an operator, if it does.
     paused: Option<String>,
@@ -200,6 +212,8 @@ impl Watcher {
         Watcher {
             session: session.to_owned(),
             recoveries: BTreeMap::new(),
+            running_ms: None,
+            done: BTreeMap::new(),
             last_ms: 0,
             paused: None,
             unstartable: None,
@@ -222,6 +236,18 @@ impl Watcher {
         Ok(match &event.kind {
             Some(Kind::RecoveryOpened(recovery) | Kind::Decided(recovery) | Kind::Resumed(recovery)) => {
                 self.recoveries.insert(recovery.number, RecoverySummary::new(recovery)?);
+                if matches!(event.kind, Some(Kind::Decided(_))) {
+                    self.done.retain(|role, _| !recovery.line.iter().any(|line| line.restarted && line.role == *role));
+                }
+                None
+            }
+            Some(Kind::Running(_)) => {
+                self.running_ms.get_or_insert(event.at_ms);
+                None
+            }
+            Some(Kind::RoleDone(done)) => {
+                let after_ms = event.at_ms.saturating_sub(self.running_ms.unwrap_or_default());
+                self.done.insert(done.role.clone(), Done { events: done.position, after_ms });
                 None
             }
             Some(Kind::Ended(ended)) => {
@@ -249,9 +275,7 @@ impl Watcher {
                 Kind::Started(_)
                 | Kind::LastWords(_)
                 | Kind::EndedBadly(_)
-                | Kind::Running(_)
                 | Kind::RoleFailed(_)
-                | Kind::RoleDone(_)
                 | Kind::RoleHeld(_)
                 | Kind::StandsStill(_)
                 | Kind::Warned(_),
@@ -279,6 +303,7 @@ impl Watcher {
             outcome,
             reason: reason.to_owned(),
             duration_ms: self.last_ms,
+            done: std::mem::take(&mut self.done),
             recoveries: std::mem::take(&mut self.recoveries).into_values().collect(),
             go_on_with: None,
             outputs: Vec::new(),
@@ -533,6 +558,11 @@ pub(crate) fn summary_text(summary: &Summary, output: &Output) -> String {
 /// One recovery as text, with the reason for every role.
 pub(crate) fn recovery_text(recovery: &v1::Recovery, output: &Output) -> Result<String, NoValue> {
     text::recovery(recovery, output)
+}
+
+/// A line for each role of a recovery: whether it is restarted, from where, and why.
+pub(crate) fn recovery_lines(recovery: &v1::Recovery, output: &Output) -> String {
+    text::lines(recovery, "", output)
 }
 
 /// The newest of the last words of a process, each on a line of its own.

@@ -112,9 +112,8 @@ fn explain(recovery: &v1::Recovery, output: &Output) -> Result<()> {
         if explained.reasons.is_empty() {
             return format!("recovery {} is not decided yet", explained.number);
         }
-        let rows: Vec<_> =
-            explained.reasons.iter().map(|line| vec![line.role.to_owned(), line.because.to_owned()]).collect();
-        let costs = strategies::text(&explained.strategies, explained.took_ms);
-        if costs.is_empty() { columns(&rows) } else { format!("{}\n{costs}", columns(&rows)) }
+        let (roles, costs) =
+            (watch::recovery_lines(recovery, output), strategies::text(&explained.strategies, took_ms));
+        if costs.is_empty() { roles } else { format!("{}\n\n{costs}", roles.trim_end()) }
     })
 }

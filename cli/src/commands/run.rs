@@ -76,7 +76,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         None => Queue::start("output", io::stdout(), missing).context(no_thread)?,
     };
     let page = args.web.map(web::listen).transpose()?;
-    let folder = DataFolder::new(args.data_dir)?;
+    let folder = DataFolder::new(args.data_dir.clone())?;
     let temporary = folder.path().join("tmp");
     rekindle_files::own_folder(&temporary, &[], Links::Refused)
         .with_context(|| format!("cannot make the folder {}", temporary.display()))?;
@@ -89,7 +89,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         blobs: args.blobs.clone(),
         ..SiteConfig::new(folder.path().to_owned(), &global.log)
     };
-    let session = args.session.unwrap_or_else(crate::start::random_session);
+    let session = args.session.clone().unwrap_or_else(crate::start::random_session);
     let mut watcher = Watcher::of_this_host(&session);
     let (told, mut faults) = mpsc::unbounded_channel();
     let site = LocalSite::start(config, told).await?;
@@ -117,18 +117,20 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
     match outcome? {
         End::Summary(mut summary) => {
             if summary.is_paused() {
-                folder.say_how_it_goes_on(&args.file, &mut summary);
+                folder.say_how_it_goes_on(&args, &mut summary);
             }
             drop(folder);
             let warning = output.paint_error(Tone::Change, "warning:");
             for fault in wanted {
-                say(&format!("{warning} this did not happen, the role did not get there: {fault}"));
+                if let Fault::Worker { role, events } = fault {
+                    say(&format!("{warning} --crash {role}@{events} did not happen: the role did not get there"));
+                }
             }
             finish(&summary, (output, &lines), &mut interrupts).await
         }
         End::Signal(signal) => {
             let mut summary = watcher.end(watch::Ending::Interrupted, &format!("by signal {signal}"));
-            folder.say_how_it_goes_on(&args.file, &mut summary);
+            folder.say_how_it_goes_on(&args, &mut summary);
             lines.insist(text_of(&summary, output)?);
             tokio::select! {
                 () = lines.flushed() => {}

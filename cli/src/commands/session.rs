@@ -491,12 +491,13 @@ fn seconds(ms: u64) -> String {
 fn text(session: &Shown, output: &Output) -> String {
     let summary = &session.summary;
     let mut text = format!(
-        "session {} of {}: {}, epoch {}, {} recoveries\n",
+        "session {} of {}: {}, epoch {}, {} {}\n",
         output.paint(Tone::Strong, shown(&summary.session)),
         shown(&summary.protocol),
         summary.phase,
         session.epoch,
-        summary.recoveries
+        summary.recoveries,
+        if summary.recoveries == 1 { "recovery" } else { "recoveries" }
     );
     if !summary.reason.is_empty() {
         text.push_str(&format!("because {}\n", shown(&summary.reason)));

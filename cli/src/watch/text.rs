@@ -95,11 +95,14 @@ fn decided(recovery: &v1::Recovery, output: &Output) -> Result<String, NoValue> 
     };
     let after = after_crash(recovery, recovery.decided_ms);
     let by = output.paint(Tone::Dim, format!(" (node {})", recovery.decided_by));
-    Ok(format!("{}{after}{scope}{by}\n{}", output.paint(Tone::Change, head), lines(recovery, output)))
+    Ok(format!("{}{after}{scope}{by}\n{}", output.paint(Tone::Change, head), lines(recovery, INDENT, output)))
 }
 
-/// One indented line for each role: who, where, why.
-fn lines(recovery: &v1::Recovery, output: &Output) -> String {
+/// Below an event.
+const INDENT: &str = "              ";
+
+/// One line for each role: who, where, why.
+pub(super) fn lines(recovery: &v1::Recovery, indent: &str, output: &Output) -> String {
     let width = recovery.line.iter().map(|line| shown(&line.role).chars().count()).max().unwrap_or(0);
     let text: Vec<_> = recovery
         .line
@@ -121,7 +124,7 @@ fn lines(recovery: &v1::Recovery, output: &Output) -> String {
             };
             let role = output.paint(Tone::Strong, format!("{:width$}", shown(&line.role)));
             let because = output.paint(Tone::Dim, shown(&line.because));
-            format!("              {role}  {}  {because}", output.paint(tone, action))
+            format!("{indent}{role}  {}  {because}", output.paint(tone, action))
         })
         .collect();
     text.join("\n")
@@ -172,5 +175,5 @@ pub(super) fn recovery(recovery: &v1::Recovery, output: &Output) -> Result<Strin
         ("resumed", time(recovery.resumed_ms, recovery.resumed_by)),
     ];
     let rows: Vec<_> = rows.into_iter().map(|(key, value)| vec![key.to_owned(), value]).collect();
-    Ok(format!("{}{words}{}", columns(&rows), lines(recovery, output)))
+    Ok(format!("{}{words}{}", columns(&rows), lines(recovery, INDENT, output)))
 }

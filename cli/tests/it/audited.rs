@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use crate::installation::{Cluster, worker};
 use crate::relays::Cut;
-use crate::support::{Running, finish, last_json, rekindle, root, wait_for};
+use crate::support::{PATIENCE, Running, finish, last_json, rekindle, root, wait_for};
 
 /// Their workers.
 const ROLES: [&str; 5] = ["gateway", "matcher", "payment", "ledger", "mailer"];
@@ -31,6 +31,8 @@ const FAULTS: usize = 12;
 const ORDERS: u64 = 150;
 /// Milliseconds between two faults, at most.
 const PAUSE: u64 = 300;
+/// Between two looks at how far a session is.
+const LOOK: Duration = Duration::from_millis(200);
 /// From which price on somebody has to agree.
 const LARGE: u64 = 285;
 /// Of a role between two borders, at most.
@@ -339,7 +341,15 @@ fn whatever_fails_each_order_is_charged_once() {
             harm(&mut cluster, fault, &session, &mut random);
             done.push(fault);
         }
-        wait_for("the end of the session", || ended(&cluster));
+        // However long it takes, as long as it gets on.
+        while !ended(&cluster) {
+            let (before, end) = (shown(&cluster), Instant::now() + PATIENCE);
+            let stable = |session: &Option<Value>| session.as_ref().and_then(|it| it["roles"][0]["stable"].as_u64());
+            while !ended(&cluster) && stable(&shown(&cluster)) <= stable(&before) {
+                assert!(Instant::now() < end, "seed {seed}, round {round} stands still: {:?}", shown(&cluster));
+                std::thread::park_timeout(LOOK);
+            }
+        }
         let end = shown(&cluster).expect("it is remembered");
         assert_eq!(end["phase"], "completed", "seed {seed}, round {round}, {done:?}: {end}");
         let mut audit = Command::new(root().join("examples/orders/audit.py"));

@@ -50,7 +50,10 @@ fn a_crash_is_explained_by_name_and_a_restart_loses_nothing() {
     goes_on(&site, 1);
     let (explained, _) = ask(&site, &["recovery", "explain", "s", "1"]);
     let of = |role: &str| explained.lines().find(|line| line.starts_with(role)).unwrap_or_default();
-    assert!(of("B ").contains("failed") && !of("A ").is_empty() && explained.contains("all-for-one"), "{explained}");
+    assert!(
+        of("B ").contains("restarted at") && !of("A ").is_empty() && explained.contains("all-for-one"),
+        "{explained}"
+    );
     let (shown, _) = ask(&site, &["recovery", "show", "s", "1", "-o", "json"]);
     let shown: Value = serde_json::from_str(&shown).expect("JSON");
     assert_eq!((&shown["failed"][0]["role"], &shown["failed"][0]["kind"]), (&json!("B"), &json!("worker")));

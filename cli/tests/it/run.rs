@@ -53,6 +53,17 @@ fn names(value: &Value) -> Vec<&str> {
 }
 
 #[test]
+fn what_a_run_prints_weighs_an_analysis() {
+    let crawl = Crawl::new();
+    let run = crawl.folder.path().join("run.json");
+    std::fs::write(&run, finish(&mut crawl.command("index.json", &["-o", "json"])).stdout).expect("writable");
+    let mut analyze = rekindle(["protocol", "analyze", "-o", "json"]);
+    let analysis = finish(analyze.arg(example("crawler/crawler.toml")).arg("--weights").arg(run));
+    assert!(analysis.status.success(), "{}", String::from_utf8_lossy(&analysis.stderr));
+    assert_eq!(last_json(&analysis)["unit"], "ms");
+}
+
+#[test]
 fn a_worker_and_the_leader_die_at_once_and_the_index_is_the_same() {
     let crawl = Crawl::new();
     let calm = finish(&mut crawl.command("calm.json", &["-o", "json"]));

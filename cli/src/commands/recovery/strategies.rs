@@ -69,6 +69,7 @@ pub(super) fn text(costs: &[Cost], took_ms: Option<u64>) -> String {
         vec![cost.strategy.to_owned(), restarts, format!("{:.1} s", seconds(cost.redone_ms)), waits.to_owned()]
     });
     let mut text = columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>());
+    text.push_str("work is the time of all restarted roles together, their waits included\n");
     if let Some(took_ms) = took_ms {
         text.push_str(&format!("from the crash until all went on: {took_ms} ms\n"));
     }
@@ -104,6 +105,7 @@ this          B, C      0.7 s
 one-for-one   B         2.0 s            may wait for ever for what others do not say again
 rest-for-one  B, C, D   6.0 s            may wait for ever for what others do not say again
 all-for-one   all 4     8.0 s
+work is the time of all restarted roles together, their waits included
 from the crash until all went on: 40 ms
 "
         );

@@ -6,25 +6,24 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use rekindle_files::Links;
 use rekindle_protocol::image::Image;
 use serde::Deserialize;
+
+use crate::output::shown;
+use crate::watch::Done;
 
 /// Most of a run's size.
 const RUN_BYTES: u64 = 64 << 20;
 /// No event takes longer than a day: so sums of many stay numbers.
 const LONGEST_US: u64 = 24 * 60 * 60 * 1_000_000;
 
-/// A line of the run, as far as it matters here.
+/// The last line of a run, as far as it matters here.
 #[derive(Deserialize)]
-struct Line {
-    event: Option<String>,
+struct Summary {
     #[serde(default)]
-    at_ms: u64,
-    role: Option<String>,
-    #[serde(default)]
-    position: u64,
+    done: BTreeMap<String, Done>,
 }
 
 /// Microseconds for each role.
@@ -35,33 +34,19 @@ pub(super) fn read(file: &Path, image: &Image) -> Result<Vec<u64>> {
 }
 
 fn event_us(text: &str, image: &Image) -> Result<Vec<u64>> {
-    let mut running = None;
-    let mut done = BTreeMap::new();
-    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let line: Line =
-            serde_json::from_str(line).with_context(|| format!("line {number} is no event of a session"))?;
-        match (line.event.as_deref(), line.role) {
-            (Some("running"), _) => running = running.or(Some(line.at_ms)),
-            (Some("role_done"), Some(role)) => {
-                ensure!(
-                    image.role(&role).is_some(),
-                    "protocol `{}` has no role `{role}`: it is the run of another one",
-                    image.name
-                );
-                done.insert(role, (line.at_ms, line.position));
-            }
-            _ => {}
-        }
+    let last = serde_json::Deserializer::from_str(text).into_iter().try_fold(None, |_, next| next.map(Some));
+    let Summary { done } = last.context("it is not the JSON of a session")?.context("it is empty")?;
+    if let Some(role) = done.keys().find(|role| image.role(role).is_none()) {
+        bail!("protocol `{}` has no role `{}`: it is the run of another one", image.name, shown(role));
     }
-    let running = running.unwrap_or_default();
     let of = |role: &String| {
-        let Some((at_ms, events)) = done.get(role) else {
+        let Some(Done { events, after_ms }) = done.get(role) else {
             bail!(
                 "nothing says when role `{role}` was done\nhint: take all that `rekindle run -o json` or `rekindle session \
                  watch -o json` prints of a session that completes"
             );
         };
-        let took_us = at_ms.saturating_sub(running).saturating_mul(1_000);
+        let took_us = after_ms.saturating_mul(1_000);
         // A role without events does none again.
         Ok((took_us / (*events).max(1)).clamp(1, LONGEST_US))
     };
@@ -81,10 +66,7 @@ mod tests {
     #[test]
     fn an_event_takes_its_part_of_the_time_until_its_role_was_done() {
         let run = r#"{"number":1,"at_ms":0,"event":"started"}
-{"number":2,"at_ms":100,"event":"running"}
-{"number":3,"at_ms":120,"event":"role_done","role":"A","position":2}
-{"number":4,"at_ms":300,"event":"role_done","role":"B","position":2}
-{"session":"s","outcome":"completed","duration_ms":300,"recoveries":[]}
+{"session":"s","done":{"A":{"events":2,"after_ms":20},"B":{"events":2,"after_ms":200}}}
 "#;
         assert_eq!(event_us(run, &pair()).expect("a run"), [10_000, 100_000]);
     }
@@ -92,10 +74,10 @@ mod tests {
     #[test]
     fn a_run_that_did_not_end_and_one_of_others_are_refused() {
         let error = |run: &str| format!("{:#}", event_us(run, &pair()).expect_err("no run of it"));
-        let unfinished = error(r#"{"at_ms":120,"event":"role_done","role":"A","position":2}"#);
+        let unfinished = error(r#"{"done":{"A":{"events":2,"after_ms":20}}}"#);
         assert!(unfinished.contains("when role `B` was done"), "{unfinished}");
-        let other = error(r#"{"at_ms":120,"event":"role_done","role":"X","position":2}"#);
+        let other = error(r#"{"done":{"X":{"events":2,"after_ms":20}}}"#);
         assert!(other.contains("no role `X`"), "{other}");
-        assert!(error("text").contains("line 1 is no event"));
+        assert!(error("text").contains("not the JSON of a session"));
     }
 }
