@@ -16,7 +16,7 @@ use clap::ValueEnum;
 use futures::StreamExt;
 use hdrhistogram::Histogram;
 use rekindle_keeper::family::Process;
-use rekindle_proto::client::{Client, ClientError, new_request_id};
+use rekindle_proto::client::{Client, new_request_id};
 use rekindle_proto::secret::ClusterSecret;
 use rekindle_proto::v1;
 use rekindle_statemachine::ids::NodeId;
@@ -29,7 +29,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use self::etcd::Etcd;
 use self::report::{Report, Row, gaps_of, name, text, write_files};
 use super::floors;
-use super::load::TICK_MS;
+use super::load::{self, TICK_MS};
 use crate::args::{BenchCluster, Global};
 use crate::commands::block_on;
 use crate::local::LocalNodes;
@@ -43,8 +43,8 @@ const SHARED: usize = 8;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The same for one try after the leader was killed; the next one asks another node.
 const TRY: Duration = Duration::from_millis(200);
-/// How a command is refused that names no session: it went through the log all the same, and changes nothing.
-const UNKNOWN: &str = "UNKNOWN_SESSION";
+/// A session that is cancelled again and again: the least that goes through the log and succeeds.
+const ENDED: &str = "ended";
 /// Clients that write while the leader is killed.
 const WRITERS: usize = 16;
 /// Between two kills, so that all nodes are there again.
@@ -141,6 +141,7 @@ pub(super) fn run(args: &BenchCluster, global: &Global, output: &Output) -> Resu
 
 impl Site {
     async fn measure(&mut self, args: &BenchCluster, folder: &Path) -> Result<Report> {
+        self.prepare().await.context("the cluster does not begin")?;
         let whats = if args.what.is_empty() { What::value_variants() } else { &args.what };
         let pairs = whats.iter().flat_map(|what| args.clients.iter().map(move |clients| (*what, *clients)));
         let cases = pairs.flat_map(|(what, clients)| {
@@ -166,6 +167,14 @@ impl Site {
             gaps.push(((system, loss), self.lose_leader(system, loss).await?));
         }
         Ok(Report { rows, gaps: gaps_of(&gaps), sync_us: floors::sync(folder)?, call_us: floors::call().await? })
+    }
+
+    /// Registers the protocol that is read, and starts the session that is written to.
+    async fn prepare(&self) -> Result<()> {
+        let client = Client::connect(self.nodes.endpoints())?.with_secret(Some(&self.secret));
+        let protocol = load::register(&client, load::ring("Ring", 3)).await?;
+        client.start_session(load::session(ENDED, &protocol, &["A", "B", "C"], v1::Mode::Restart)).await?;
+        Ok(())
     }
 
     fn systems(&self) -> Vec<System> {
@@ -332,20 +341,18 @@ impl Site {
 
 impl Caller {
     async fn ask(&mut self, what: What, within: Duration) -> Result<()> {
-        let answer = match self {
-            Caller::Rekindle(client) if what == What::Read => client.get_session("nobody", false).await.map(drop),
-            Caller::Rekindle(client) => {
-                let cancel = v1::CancelSessionRequest { session: "nobody".to_owned(), ..Default::default() };
-                client.cancel_session(cancel).await
-            }
-            Caller::Etcd(client) if what == What::Read => return Ok(client.read(within).await?),
-            Caller::Etcd(client) => return Ok(client.write(within).await?),
-        };
-        match answer {
-            Err(ClientError::Refused { reason, .. }) if reason == UNKNOWN => Ok(()),
-            answer => Ok(answer?),
+        match self {
+            Caller::Rekindle(client) if what == What::Read => drop(client.list_protocols(false).await?),
+            Caller::Rekindle(client) => client.cancel_session(write()).await?,
+            Caller::Etcd(client) if what == What::Read => client.read(within).await?,
+            Caller::Etcd(client) => client.write(within).await?,
         }
+        Ok(())
     }
+}
+
+fn write() -> v1::CancelSessionRequest {
+    v1::CancelSessionRequest { session: ENDED.to_owned(), ..Default::default() }
 }
 
 /// Asks again and again until the time is over.
@@ -368,10 +375,9 @@ async fn stream(client: Client, under_way: usize, end: Instant) -> Result<(Histo
     let mut replies = client.execute(UnboundedReceiverStream::new(said)).await?;
     let mut asked = HashMap::new();
     let next = |asked: &mut HashMap<Vec<u8>, Instant>| {
-        let cancel = v1::CancelSessionRequest { session: "nobody".to_owned(), ..Default::default() };
         let request_id = new_request_id().0.to_vec();
         asked.insert(request_id.clone(), Instant::now());
-        let command = Some(v1::command_request::Command::CancelSession(cancel));
+        let command = Some(v1::command_request::Command::CancelSession(write()));
         say.send(v1::CommandRequest { request_id, command }).ok().context("a stream ended")
     };
     for _ in 0..under_way {
@@ -382,7 +388,7 @@ async fn stream(client: Client, under_way: usize, end: Instant) -> Result<(Histo
         let reply = reply.context("a stream ended")??;
         let begin = asked.remove(&reply.request_id).context("an answer to nothing")?;
         match reply.outcome {
-            Some(v1::command_reply::Outcome::Refusal(refusal)) if refusal.reason != UNKNOWN => failed += 1,
+            Some(v1::command_reply::Outcome::Refusal(_)) => failed += 1,
             _ => times.record(micros(begin.elapsed()))?,
         }
         if Instant::now() < end {

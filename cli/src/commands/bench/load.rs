@@ -301,3 +301,31 @@ pub(super) fn ring(name: &str, interactions: usize) -> String {
     }
     text + "}\n"
 }
+
+/// Registers the protocol of one module, and gives its id.
+pub(super) async fn register(client: &Client, text: String) -> Result<String, ClientError> {
+    let path = "protocol.scr".to_owned();
+    let sources = vec![v1::Source { path: path.clone(), text }];
+    client.register_protocol(v1::RegisterProtocolRequest { sources, main: path, ..Default::default() }).await
+}
+
+/// What starts a session whose workers do nothing.
+pub(super) fn session(name: &str, protocol: &str, roles: &[&str], mode: v1::Mode) -> v1::StartSessionRequest {
+    let role = |name: &&str| v1::RoleSpec {
+        role: (*name).to_owned(),
+        mode: mode.into(),
+        command: vec!["true".to_owned()],
+        ..Default::default()
+    };
+    let spec = v1::SessionSpec {
+        retention: v1::Retention::Retained.into(),
+        roles: roles.iter().map(role).collect(),
+        max_restarts: 1_000,
+        window_ms: 1_000,
+        checkpoint_every: 1,
+        folder: "/".to_owned(),
+        ..Default::default()
+    };
+    let (session, protocol_id) = (name.to_owned(), protocol.to_owned());
+    v1::StartSessionRequest { session, protocol_id, spec: Some(spec), ..Default::default() }
+}

@@ -123,12 +123,12 @@ struct Case {
 }
 
 impl Case {
-    fn deployment(&self, args: &BenchMessages, times: &Path) -> String {
+    fn deployment(&self, args: &BenchMessages, program: &Path, times: &Path) -> String {
         let Case { retention, bytes, under_way } = self;
         let retention = retention.word();
-        let (rounds, crash_every, times) = (args.rounds, args.crash_every, times.display());
+        let (rounds, crash_every, program, times) = (args.rounds, args.crash_every, program.display(), times.display());
         let part = format!(
-            "command = [\"rekindle\", \"bench\", \"player\", \"--rounds\", \"{rounds}\", \"--bytes\", \"{bytes}\", \
+            "command = [\"{program}\", \"bench\", \"player\", \"--rounds\", \"{rounds}\", \"--bytes\", \"{bytes}\", \
              \"--crash-every\", \"{crash_every}\", \"--under-way\", \"{under_way}\", \"--times\", \"{times}\"]\n\
              recovery = \"checkpoint\"\nfresh_at_borders = true\n"
         );
@@ -145,7 +145,7 @@ async fn measure(args: &BenchMessages, case: &Case, global: &Global) -> Result<R
     let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
     let (times, rounds) = (folder.path().join("times"), args.rounds);
     std::fs::write(folder.path().join("rounds.scr"), protocol(case.under_way))?;
-    std::fs::write(folder.path().join("rounds.toml"), case.deployment(args, &times))?;
+    std::fs::write(folder.path().join("rounds.toml"), case.deployment(args, &std::env::current_exe()?, &times))?;
     let prepared = prepare(&folder.path().join("rounds.toml"), &[])?;
     let site_folder = folder.path().join("site");
     std::fs::create_dir(&site_folder)?;
@@ -209,8 +209,9 @@ async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, 
         };
         answered = Instant::now();
         curve.look(&shown, folder)?;
+        let summary = shown.summary.as_ref().context("a session without a summary")?;
+        ensure!(summary.phase() != v1::SessionPhase::Paused, "the session is paused: {}", summary.reason);
         if shown.ended_at_ms > 0 {
-            let summary = shown.summary.as_ref().context("a session without a summary")?;
             ensure!(summary.reason.is_empty(), "the session ended: {}", summary.reason);
             return Ok((curve, shown));
         }

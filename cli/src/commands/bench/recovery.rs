@@ -65,10 +65,11 @@ fn own_start(folder: &Path) -> Result<Histogram<u64>> {
 async fn measure(crashes: u32, folder: &Path, times: &Path, global: &Global) -> Result<()> {
     let deployment = format!(
         "protocol = \"ball.scr\"\nmax_restarts = {max}\n\
-         [roles.A]\ncommand = [\"rekindle\", \"bench\", \"worker\", \"--crash-every\", \"0\", \"--times\", \"/dev/null\"]\n\
+         [roles.A]\ncommand = [\"{program}\", \"bench\", \"worker\", \"--crash-every\", \"0\", \"--times\", \"/dev/null\"]\n\
          recovery = \"stateless\"\n\
-         [roles.B]\ncommand = [\"rekindle\", \"bench\", \"worker\", \"--crash-every\", \"{CRASH_EVERY}\", \"--times\", \"{times}\"]\n\
+         [roles.B]\ncommand = [\"{program}\", \"bench\", \"worker\", \"--crash-every\", \"{CRASH_EVERY}\", \"--times\", \"{times}\"]\n\
          recovery = \"stateless\"\n",
+        program = std::env::current_exe()?.display(),
         times = times.display(),
         max = crashes.saturating_mul(2).saturating_add(10),
     );

@@ -9,13 +9,12 @@ use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use rekindle_proto::client::ClientError;
-use rekindle_proto::v1;
-use rekindle_proto::v1::{Mode, Retention};
+use rekindle_proto::v1::Mode;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::stand_in::StandIn;
-use super::{Site, cancel, commit, ring};
+use super::{Site, cancel, commit, register, ring};
 
 const LONG: usize = 200_000;
 const MEDIUM: usize = 9_000;
@@ -81,7 +80,7 @@ impl Kind {
             }
             Kind::Protocol | Kind::Protocols | Kind::Clients | Kind::Leases => String::new(),
         };
-        let protocol = if text.is_empty() { String::new() } else { register(site, text).await? };
+        let protocol = if text.is_empty() { String::new() } else { register(&site.client, text).await? };
         let next = Arc::new(AtomicU64::new(0));
         let agent = match self {
             Kind::Checkpoints | Kind::Agents => Some(StandIn::attach(site, "first").await?),
@@ -120,7 +119,7 @@ impl Ready {
                 loop {
                     let name = format!("Long{}", next.fetch_add(1, Ordering::Relaxed));
                     // It is refused for its size once it is compiled.
-                    is_load(register(&site, ring(&name, LONG)).await, &["LIMIT", "OVERLOADED"])?;
+                    is_load(register(&site.client, ring(&name, LONG)).await, &["LIMIT", "OVERLOADED"])?;
                 }
             });
         }
@@ -183,28 +182,8 @@ impl Ready {
 
     async fn start(&self, roles: &[&str], mode: Mode) -> Result<String> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let role = |name: &&str| v1::RoleSpec {
-            role: (*name).to_owned(),
-            mode: mode.into(),
-            command: vec!["true".to_owned()],
-            ..Default::default()
-        };
         let session = format!("{}-{number}", self.kind);
-        let spec = v1::SessionSpec {
-            retention: Retention::Retained.into(),
-            roles: roles.iter().map(role).collect(),
-            max_restarts: 1_000,
-            window_ms: 1_000,
-            checkpoint_every: 1,
-            folder: "/".to_owned(),
-            ..Default::default()
-        };
-        let request = v1::StartSessionRequest {
-            session: session.clone(),
-            protocol_id: self.protocol.clone(),
-            spec: Some(spec),
-            ..Default::default()
-        };
+        let request = super::session(&session, &self.protocol, roles, mode);
         self.site.client.start_session(request).await?;
         Ok(session)
     }
@@ -232,13 +211,6 @@ fn is_load<T>(answer: Result<T, ClientError>, reasons: &[&str]) -> Result<()> {
         Err(ClientError::Refused { reason, message, .. }) if !reasons.contains(&reason.as_str()) => bail!(message),
         _ => Ok(()),
     }
-}
-
-async fn register(site: &Site, text: String) -> Result<String, ClientError> {
-    let path = "protocol.scr".to_owned();
-    let sources = vec![v1::Source { path: path.clone(), text }];
-    let request = v1::RegisterProtocolRequest { sources, main: path, ..Default::default() };
-    site.client.register_protocol(request).await
 }
 
 /// Tasks that do not end, until they are dropped.
