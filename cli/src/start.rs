@@ -201,8 +201,9 @@ impl Warning {
             Hold::StartsOver => ("can only start over", AT_BORDERS),
             Hold::RunsAgain => ("can only run again from the start, unless checkpoints are saved", AT_BORDERS),
             Hold::NoBorder => (
-                "can go round in a `par`, where there are no borders at which the others save their states too",
-                "Let the loop stand outside of the `par`, or give roles that know nothing from round to round \
+                "can go round in a `par`, or without hearing where a round ends, and so pass no border at which the others save their \
+                 states too",
+                "Let the loop stand outside of the `par` and end alike in all branches, or give roles that know nothing from round to round \
                  `recovery = \"stateless\"`",
             ),
         };

@@ -4,11 +4,10 @@
 //! only the others, so that it waits for a message it may never get, which the later checks report. Parts of a `par` are
 //! interleaved in every way.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::determinise::{MAX_STATES, TooManyStates};
 use super::{Act, ActKind, Local, LocalState, Move};
-use crate::global::inline::MAX_DEPTH;
 use crate::global::{Global, MessageId, NodeId, NodeKind, Role};
 
 /// How much the interleavings of the parts of one `par` may take: moves, and places of all parts.
@@ -298,20 +297,20 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Whether a state is a border, or does nothing but become one.
+    /// Whether a state is a border, or does nothing but become one, whichever way others choose.
     fn is_border(&self, state: u32) -> bool {
-        let mut state = state as usize;
-        // No chain of silent moves is longer than constructs are nested.
-        for _ in 0..=MAX_DEPTH {
-            if self.borders[state] {
-                return true;
-            }
-            match (self.moves[state].is_empty(), self.silent[state].as_slice()) {
-                (true, [only]) => state = *only as usize,
-                _ => return false,
+        let (mut todo, mut seen, mut found) = (vec![state], HashSet::new(), false);
+        while let Some(state) = todo.pop() {
+            let at = state as usize;
+            if self.borders[at] {
+                found = true;
+            } else if !self.moves[at].is_empty() || self.silent[at].is_empty() {
+                return false;
+            } else if seen.insert(state) {
+                todo.extend(&self.silent[at]);
             }
         }
-        false
+        found
     }
 
     /// Gives each state the moves of all states that it reaches silently, and keeps the reachable states.

@@ -24,7 +24,7 @@ pub enum Hold {
     StartsOver,
     /// Its worker has to run again from its start, unless it saves its state.
     RunsAgain,
-    /// It has a loop in a `par`, where the protocol has no borders.
+    /// It has a loop in a `par`, where the protocol has no borders, or one of which it cannot tell where a round ends.
     NoBorder,
 }
 

@@ -30,6 +30,11 @@ pub fn analysis_text(analysis: &NamedAnalysis) -> String {
         || "no single change of the deployment would help much\n".to_owned(),
         |advice| advice_text(advice, unit),
     ));
+    if has_row_per_state(analysis) {
+        text.push_str(
+            "a role is at its next interactions, as `protocol graph` numbers them; `in 70 %` is of its crashes there\n",
+        );
+    }
     let _ = writeln!(text, "found by letting every role crash all over simulated runs of up to {longest_run} events");
     text
 }
@@ -54,15 +59,19 @@ fn rows(analysis: &NamedAnalysis) -> Vec<Vec<String>> {
     };
     let headings = ["CRASH OF", "DONE AGAIN", "OF RESTARTING ALL", "WHO RESTARTS, AT WORST FROM WHERE"];
     let mut rows = vec![headings.map(str::to_owned).to_vec()];
-    if roles.iter().map(|role| role.states.len()).sum::<usize>() > ROWS {
-        rows.extend(roles.iter().map(|role| row(role.role.clone(), &role.cost, &role.restarts)));
-    } else {
+    if has_row_per_state(analysis) {
         for role in roles {
             let of = |state: &str| format!("{} at {state}", role.role);
             rows.extend(role.states.iter().map(|state| row(of(&state.state), &state.cost, &state.restarts)));
         }
+    } else {
+        rows.extend(roles.iter().map(|role| row(role.role.clone(), &role.cost, &role.restarts)));
     }
     rows
+}
+
+fn has_row_per_state(analysis: &NamedAnalysis) -> bool {
+    analysis.roles.iter().map(|role| role.states.len()).sum::<usize>() <= ROWS
 }
 
 /// Who is restarted: those together that are so equally often and from equally far back.

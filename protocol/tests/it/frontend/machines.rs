@@ -77,6 +77,25 @@ fn a_border_is_a_state_of_its_own() {
     check(text, "A", "1: B!x>1\n2: B!x>0");
 }
 
+/// Otherwise the role would save its state no more, and its session would forget nothing.
+#[test]
+fn a_round_ends_at_a_border_though_others_choose_how() {
+    for other in [
+        "continue Inner;",
+        "continue Outer;",
+        "choice at B { u() from B to A; continue Inner; } or { v() from B to A; continue Outer; }",
+    ] {
+        let text = format!(
+            "global protocol P(role A, role B, role C) {{ rec Outer {{ go() from A to B; rec Inner {{
+                ask() from A to C; ok() from C to A;
+                choice at A {{ x() from A to B; continue Inner; }} or {{ y() from A to B; {other} }}
+            }} }} }}"
+        );
+        let image = load(&text).unwrap().compile(None).unwrap();
+        assert!(!image.machines[2].has_loop_without_border(), "{other}");
+    }
+}
+
 #[test]
 fn calls_are_inlined_with_their_arguments() {
     let text = "module protocol; type <rust> \"u64\" from \"std\" as Count;
