@@ -81,10 +81,16 @@ struct Sim {
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// How many seeds; one is run with its story, and with fewer faults if it breaks something
-    #[arg(long, default_value_t = 1)]
-    seeds: u64,
+    #[arg(long)]
+    seeds: Option<u64>,
+    /// For how long seeds are run, one after the other
+    #[arg(long, value_parser = humantime::parse_duration)]
+    duration: Option<Duration>,
+    /// Which kinds of faults, separated by commas; `all`, `none`
+    #[arg(long, default_value = "all")]
+    faults: String,
     /// Faults of the one seed that are left out, separated by commas
-    #[arg(long, value_delimiter = ',', conflicts_with = "seeds")]
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["seeds", "duration"])]
     without: Vec<usize>,
     /// So many real nodes over simulated disks and networks, 3 to 9, instead of an ideal log with sessions
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=9))]
@@ -197,10 +203,10 @@ fn main() -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Command::Sim(sim) => match sim.nodes {
-            None => Ok(simulate(&sim, sim::run)),
+            None => simulate(&sim, sim::kinds(), sim::planned, sim::run),
             Some(nodes) => {
                 let play = Play { program: std::env::current_exe()?, nodes: nodes.into(), mutant: None };
-                Ok(simulate(&sim, |case, traced| play.run(case, traced)))
+                simulate(&sim, play.kinds(), |case| play.planned(case), |case, traced| play.run(case, traced))
             }
         },
         Command::One(one) => {
@@ -254,26 +260,32 @@ fn pronounce(verdict: &Verdict) -> ExitCode {
     run::exit_code(verdict)
 }
 
-fn simulate<C>(wanted: &Sim, play: impl Fn(&Case, bool) -> Outcome<C> + Sync) -> ExitCode
+fn simulate<C>(
+    wanted: &Sim,
+    known: Vec<String>,
+    planned: impl Fn(&Case) -> Vec<(usize, String)> + Sync,
+    play: impl Fn(&Case, bool) -> Outcome<C> + Sync,
+) -> Result<ExitCode>
 where
     C: Default + Send + Display + for<'a> AddAssign<&'a C>,
 {
-    if wanted.seeds == 1 {
-        let case = Case { seed: wanted.seed, without: wanted.without.iter().copied().collect() };
+    let kinds = search::Kinds::read(&wanted.faults, known).map_err(anyhow::Error::msg)?;
+    let narrow = |case: &Case| kinds.narrow(case, planned(case));
+    let seeds = wanted.seeds.unwrap_or(if wanted.duration.is_some() { u64::MAX } else { 1 });
+    if seeds == 1 {
+        let case = narrow(&Case { seed: wanted.seed, without: wanted.without.iter().copied().collect() });
         let holds = play(&case, false).violation.is_none();
         say(&search::tell_with(play, &case));
-        return ExitCode::from(u8::from(!holds));
+        return Ok(ExitCode::from(u8::from(!holds)));
     }
-    let found = search::search_with(&play, wanted.seed, wanted.seeds, wanted.threads);
+    let within = wanted.duration.unwrap_or(Duration::MAX);
+    let found =
+        search::search_with(|case, traced| play(&narrow(case), traced), wanted.seed, seeds, wanted.threads, within);
     say(&format!("{} seeds in {:.1?}: {}\n", found.seeds, found.took, found.coverage));
-    match found.failed {
-        Some((seed, first)) => {
-            say(&format!("seed {seed} broke {}: {}\n", first.invariant, first.what));
-            say(&search::tell_with(play, &Case::from(seed)));
-            ExitCode::FAILURE
-        }
-        None => ExitCode::SUCCESS,
-    }
+    let Some((seed, first)) = found.failed else { return Ok(ExitCode::SUCCESS) };
+    say(&format!("seed {seed} broke {}: {}\n", first.invariant, first.what));
+    say(&search::tell_with(play, &narrow(&Case::from(seed))));
+    Ok(ExitCode::FAILURE)
 }
 
 /// The faults of the list that make sense with so many nodes.

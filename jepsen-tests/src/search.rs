@@ -22,17 +22,44 @@ pub struct Found<C = Coverage> {
     pub took: Duration,
 }
 
-/// Runs `count` seeds from `first` on, with so many threads, until one fails.
-pub fn search(first: u64, count: u64, threads: usize) -> Found {
-    search_with(sim::run, first, count, threads)
+/// Kinds of faults that are wanted; the others of a seed are left out.
+#[derive(Debug)]
+pub struct Kinds(Vec<String>);
+
+impl Kinds {
+    /// Reads `all`, `none`, or some of the `known` names with commas between them. `kill-worker` is `KillWorker`.
+    pub fn read(list: &str, known: Vec<String>) -> Result<Self, String> {
+        let plain = |name: &str| name.trim().replace('-', "").to_lowercase();
+        let find = |name: &str| {
+            let found = known.iter().find(|known| plain(known) == plain(name)).cloned();
+            found.ok_or_else(|| format!("no fault is called `{name}`; there are all, none, {}", known.join(", ")))
+        };
+        match list {
+            "all" => Ok(Kinds(known)),
+            "none" => Ok(Kinds(Vec::new())),
+            _ => list.split(',').map(find).collect::<Result<_, _>>().map(Kinds),
+        }
+    }
+
+    /// A case without the other faults that are `planned` for its seed, each with its number and kind.
+    pub fn narrow(&self, case: &Case, planned: Vec<(usize, String)>) -> Case {
+        let others = planned.into_iter().filter(|(_, kind)| !self.0.contains(kind)).map(|(number, _)| number);
+        Case { seed: case.seed, without: case.without.iter().copied().chain(others).collect() }
+    }
 }
 
-/// The same for cases that are run in this way.
+/// Runs `count` seeds from `first` on, with so many threads, until one fails.
+pub fn search(first: u64, count: u64, threads: usize) -> Found {
+    search_with(sim::run, first, count, threads, Duration::MAX)
+}
+
+/// The same for cases that are run in this way. None is begun after the time `within`.
 pub fn search_with<C>(
     play: impl Fn(&Case, bool) -> Outcome<C> + Sync,
     first: u64,
     count: u64,
     threads: usize,
+    within: Duration,
 ) -> Found<C>
 where
     C: Default + Send + for<'a> AddAssign<&'a C>,
@@ -42,9 +69,9 @@ where
     let start = Instant::now();
     let run = || {
         let (mut seeds, mut coverage, mut failed) = (0, C::default(), None);
-        while !stop.load(Ordering::Relaxed) {
+        while !stop.load(Ordering::Relaxed) && start.elapsed() < within {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= first + count {
+            if seed.wrapping_sub(first) >= count {
                 break;
             }
             let outcome = play(&Case::from(seed), false);

@@ -51,6 +51,7 @@ pub use invariants::Violation;
 use rekindle_session::RoleNow;
 
 use crate::schedule::Dice;
+use faults::Fault;
 use invariants::{replicas, watched};
 use setting::Setting;
 use trace::Trace;
@@ -86,10 +87,25 @@ impl From<u64> for Case {
 
 /// Runs a case, with its story if `traced`.
 pub fn run(case: &Case, traced: bool) -> Outcome {
+    let (setting, faults) = draw(case);
+    run_in(case.seed, setting, faults, traced)
+}
+
+fn draw(case: &Case) -> (Setting, Vec<faults::Planned>) {
     let mut dice = Dice::new(case.seed);
     let setting = Setting::draw(&mut dice).with_labels(case.seed).bounded(case.seed);
     let faults = faults::plan(case.seed, &mut dice, &setting, &case.without);
-    run_in(case.seed, setting, faults, traced)
+    (setting, faults)
+}
+
+/// Names of all kinds of faults.
+pub fn kinds() -> Vec<String> {
+    Fault::ALL.into_iter().chain(Fault::OTHERS).map(|fault| format!("{fault:?}")).collect()
+}
+
+/// Number and kind of each fault of a case.
+pub fn planned(case: &Case) -> Vec<(usize, String)> {
+    draw(case).1.iter().map(|planned| (planned.number, format!("{:?}", planned.fault))).collect()
 }
 
 /// The most that a session took at any moment.

@@ -69,6 +69,16 @@ struct Told {
 }
 
 impl Play {
+    /// Names of all kinds of faults that so many nodes can have.
+    pub fn kinds(&self) -> Vec<String> {
+        faults::Fault::all(self.nodes).iter().map(ToString::to_string).collect()
+    }
+
+    /// Number and kind of each fault of a case.
+    pub fn planned(&self, case: &Case) -> Vec<(usize, String)> {
+        draw(case, self.nodes).1.iter().map(|planned| (planned.number, planned.fault.to_string())).collect()
+    }
+
     /// Runs a case, with its story if `traced`.
     pub fn run(&self, case: &Case, traced: bool) -> Outcome<Coverage> {
         let without: Vec<String> = case.without.iter().map(usize::to_string).collect();
@@ -121,10 +131,14 @@ fn put_in(name: &str) -> bool {
     of_nodes.is_some_and(OfNodes::put_in) || of_protocols.is_some_and(OfProtocols::put_in)
 }
 
-fn play(case: &Case, nodes: usize, traced: bool) -> Told {
+fn draw(case: &Case, nodes: usize) -> (Setting, Vec<faults::Planned>) {
     let mut dice = Dice::new(case.seed);
     let setting = Setting::draw(&mut dice, nodes);
-    let faults = faults::plan(&mut dice, nodes, &case.without);
+    (setting, faults::plan(&mut dice, nodes, &case.without))
+}
+
+fn play(case: &Case, nodes: usize, traced: bool) -> Told {
+    let (setting, faults) = draw(case, nodes);
     let numbers = faults.iter().map(|planned| planned.number).collect();
     let header = traced.then(|| setting.to_string());
     let mut world = None;

@@ -17,7 +17,7 @@ fn a_hundred_seeds_hold() {
     for (nodes, seeds) in SEEDS {
         let play = play(nodes, None);
         let run = |case: &Case, traced| play.run(case, traced);
-        let found = search_with(run, 1, seeds, 2);
+        let found = search_with(run, 1, seeds, 2, std::time::Duration::MAX);
         if let Some((seed, _)) = found.failed {
             panic!("{nodes} nodes: {}", tell_with(run, &Case::from(seed)));
         }

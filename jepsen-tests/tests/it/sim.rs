@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rekindle_jepsen::search::{search, tell};
+use rekindle_jepsen::search::{Kinds, search, tell};
 use rekindle_jepsen::sim::{self, Case, Fate};
 use rekindle_protocol::mutants::{Mutant, with};
 
@@ -59,6 +59,14 @@ fn roles_that_wait_for_each_other_are_found_and_no_others() {
         let count = fates.iter().filter(|it| **it == fate).count();
         assert!(count > 10, "{count} of 400 are {fate:?}");
     }
+}
+
+#[test]
+fn only_the_faults_that_are_named_are_left() {
+    let kinds = Kinds::read("kill-worker, Freeze", sim::kinds()).expect("both are known");
+    let left = (1..100).map(Case::from).flat_map(|case| sim::planned(&kinds.narrow(&case, sim::planned(&case))));
+    assert_eq!(left.map(|(_, kind)| kind).collect::<BTreeSet<_>>(), ["Freeze", "KillWorker"].map(str::to_owned).into());
+    assert!(Kinds::read("flood", sim::kinds()).is_err_and(|error| error.contains("KillAgent")));
 }
 
 #[test]
