@@ -71,7 +71,7 @@ def unapproved(folder: Path, bookings: list[Booking]) -> Iterator[str]:
 
 
 def main() -> None:
-    folder = Path(os.environ.get("ORDERS_RESULTS", "results"))
+    folder = Path(os.environ.get("ORDERS_RESULTS", Path(__file__).with_name("results")))
     log = [json.loads(line) for line in (folder / "effects.jsonl").read_bytes().splitlines()]
     session = log[-1]["session"]
     entries = [entry for entry in log if entry["session"] == session]

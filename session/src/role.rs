@@ -151,8 +151,8 @@ pub(crate) enum Stage {
     Starting,
     /// It runs.
     Alive,
-    /// Killed on purpose; its exit will be reported, with this cause if there is one. Its lines do not count.
-    Dying(Option<FailureCause>),
+    /// Killed on purpose; its exit will be reported, with this cause. Its lines do not count.
+    Dying(FailureCause),
     /// It has exited; what it wrote before counts.
     Exited(Exit),
     /// Failed or done, and reported.

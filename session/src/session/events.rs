@@ -127,7 +127,7 @@ impl Session {
                 self.ready.insert(id);
             }
             Stage::Dying(cause) => {
-                let cause = cause.clone().unwrap_or(exit.cause());
+                let cause = cause.clone();
                 self.fail(id, cause, now);
             }
             Stage::Exited(_) | Stage::Over => {}
@@ -414,7 +414,8 @@ impl Session {
             });
         if crashes {
             self.crashed.insert((id, events));
-            role.stage = Stage::Dying(None);
+            // It may have run ahead, and ended by itself before the signal comes.
+            role.stage = Stage::Dying(Exit::Signal(9).cause());
             role.lines.clear();
             self.effects.push(Effect::Crash { role: id, incarnation: role.incarnation, events });
         }

@@ -82,7 +82,7 @@ impl Session {
                 let patience = timeout.map(|timeout| role.patience(timeout)).unwrap_or_default();
                 let timeout_ms = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
                 let next = role.monitor.next(role.replay.as_ref().map_or(role.monitor.state(), Replay::state));
-                role.stage = Stage::Dying(Some(FailureCause::Silent { timeout_ms, next }));
+                role.stage = Stage::Dying(FailureCause::Silent { timeout_ms, next });
                 role.lines.clear();
                 self.stop(id, false);
             }
