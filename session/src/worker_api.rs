@@ -208,7 +208,7 @@ impl WorkerLine {
             "result" => Ok(WorkerLine::Result { key: string("key", fields.key)?, data: value(fields.data) }),
             "output" => Ok(WorkerLine::Output { data: value(fields.data) }),
             "publish" => Ok(WorkerLine::Publish { data: value(fields.data) }),
-            "log" => Ok(WorkerLine::Log { text: string("text", fields.text)? }),
+            "log" => Ok(WorkerLine::Log { text: words(fields.text)? }),
             "alive" => Ok(WorkerLine::Alive),
             other => Err(format!("a line of unknown type `{}`", printable::excerpt(other, WORD)).into()),
         }
@@ -218,6 +218,12 @@ impl WorkerLine {
 fn string(name: &str, field: Option<&RawValue>) -> Result<String, String> {
     let field = field.ok_or_else(|| format!("a line without `{name}`"))?;
     serde_json::from_str(field.get()).map_err(|_| format!("a line whose `{name}` is no string"))
+}
+
+/// Text for people may have half of a surrogate pair, as the name of a file has in Python that is not UTF-8: it stays as it was written.
+fn words(field: Option<&RawValue>) -> Result<String, String> {
+    let written = field.and_then(|field| field.get().strip_prefix('"')?.strip_suffix('"'));
+    string("text", field).or_else(|error| written.map(str::to_owned).ok_or(error))
 }
 
 fn value(field: Option<&RawValue>) -> Box<RawValue> {
@@ -419,6 +425,8 @@ mod tests {
         assert!(
             matches!(WorkerLine::parse(br#"{"type":"log","text":"hi"}"#), WorkerLine::Log { text } if text == "hi")
         );
+        let odd = WorkerLine::parse(br#"{"type":"log","text":"file \udcff"}"#);
+        assert!(matches!(odd, WorkerLine::Log { text } if text == r"file \udcff"));
     }
 
     #[test]
