@@ -22,6 +22,8 @@ use rekindle_proto::backoff::Backoff;
 use rekindle_proto::secret::variables;
 use tokio::sync::oneshot;
 
+use crate::descriptors;
+
 /// Before a keeper that ended is started again; longer each time that it cannot be.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
@@ -142,6 +144,7 @@ impl Keeper {
         let (their_input, our_input) = io::pipe()?;
         let (our_output, their_output) = io::pipe()?;
         let (our_error, their_error) = io::pipe()?;
+        descriptors::leave_enough(&their_error)?;
         let (born, started) = oneshot::channel();
         let (dead, ended) = oneshot::channel();
         let (stuck, hangs) = oneshot::channel();

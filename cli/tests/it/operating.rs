@@ -1,6 +1,7 @@
 //! What an operator asks of a session that runs, and is told.
 
 use std::fs;
+use std::process::Command;
 
 use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
@@ -114,5 +115,25 @@ fn a_dead_node_is_shown_as_unreachable_and_the_others_speak_for_themselves() {
             }
         };
         (0..3).all(is_as_it_is)
+    });
+}
+
+#[test]
+fn workers_leave_their_local_supervisor_some_descriptors() {
+    const LIMIT: usize = 128;
+    let sleeps = "exec sleep 1000";
+    let site = Site::with(&DEPLOYMENT.replace("west", "east"), sleeps, sleeps);
+    let (east, _west) = (site.agent("east"), site.agent("west"));
+    site.wait_for_agents();
+    let limited = Command::new("prlimit").args([format!("--pid={}", east.pid()), format!("--nofile={LIMIT}")]).status();
+    assert!(limited.expect("prlimit").success());
+    for number in 0..LIMIT / 6 {
+        site.start_session(&["--session", &format!("s{number}")]);
+    }
+    wait_for("a role to wait for descriptors", || {
+        ask(&site, &["session", "list"]).0.contains("needs the last ones itself")
+    });
+    wait_for("some to be free", || {
+        fs::read_dir(format!("/proc/{}/fd", east.pid())).expect("it runs").count() <= LIMIT - LIMIT / 8
     });
 }
