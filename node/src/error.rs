@@ -118,7 +118,7 @@ pub enum FailureCause {
     /// It may not take part. To start it again changes nothing.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// A write hangs.
+    /// A write hangs, or the data folder is gone.
     #[error("{0}")]
     Disk(String),
     /// A part of it stopped.

@@ -6,12 +6,15 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use rekindle_files::Links;
 use rekindle_statemachine::ids::NodeId;
+use tokio::time::sleep;
 
 use crate::error::StartError;
+use crate::raft::threads::beside;
 use crate::storage::rocks::{Create, OpenError, RocksDisk};
 use crate::storage::room::{self, Limits};
 use crate::storage::{Disk, Durability, Op, Table};
@@ -21,6 +24,8 @@ const IDENTITY: &str = "IDENTITY";
 const IDENTITY_BYTES: u64 = 4 << 10;
 const DATABASE: &str = "db";
 const FORMAT: &str = "rekindle data 1";
+/// Between two looks whether the folder is still there.
+const LOOK: Duration = Duration::from_millis(200);
 
 /// The cluster and the number that a folder was made for; `None` for one that was never used.
 pub(crate) fn known(folder: &Path) -> Result<Option<(String, NodeId)>, StartError> {
@@ -151,4 +156,15 @@ fn is_empty(disk: &dyn Disk) -> io::Result<bool> {
 /// Under its name only when it is complete and on disk.
 fn write_identity(folder: &Path, own: &str) -> io::Result<()> {
     rekindle_files::replace(&folder.join(IDENTITY), own.as_bytes())
+}
+
+/// Returns when a folder that was opened is gone. Files that are open can still be written and synced then, and are lost with the process.
+pub(crate) async fn removed(folder: &Path) {
+    loop {
+        sleep(LOOK).await;
+        let identity = folder.join(IDENTITY);
+        if matches!(beside(move || identity.try_exists()).await, Ok(Ok(false))) {
+            return;
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -76,6 +77,8 @@ pub struct RunningNode {
     address: SocketAddr,
     stop: CancellationToken,
     engine: Engine,
+    /// `None` where its disk is somebody else's matter.
+    folder: Option<PathBuf>,
     /// Why it may not take part, or no more; nothing comes as long as it may.
     refused: mpsc::Receiver<Refusal>,
     /// What it does before it ends.
@@ -147,6 +150,7 @@ where
 {
     check(&config)?;
     let Storage { disk, room, limits, reserve } = open_storage(&config, &seams)?;
+    let folder = seams.disk.is_none().then(|| config.data_dir.clone());
     let (tell_space, space) = watch::channel(Space::Enough);
     let recovery = |reason: String| StartError::Recovery { id: config.id, reason };
     let stop = CancellationToken::new();
@@ -202,6 +206,7 @@ where
         address,
         stop,
         engine,
+        folder,
         refused,
         handover,
         observed,
@@ -440,6 +445,11 @@ impl RunningNode {
                 None => std::future::pending().await,
             }
         };
+        let removed = async {
+            let Some(folder) = &self.folder else { return std::future::pending().await };
+            identity::removed(folder).await;
+            format!("its data folder {} is gone: what it acknowledges would be on no disk", folder.display())
+        };
         let [nodes, clients] = &mut self.servers;
         let stopped = |served| match served {
             Ok(Ok(())) => FailureCause::Stopped("it stopped listening".to_owned()),
@@ -452,6 +462,7 @@ impl RunningNode {
             cause = &mut self.engine.failure => {
                 cause.unwrap_or_else(|_| FailureCause::Stopped("it was stopped".to_owned()))
             }
+            reason = removed => FailureCause::Disk(reason),
             served = nodes => stopped(served),
             served = clients => stopped(served),
         };

@@ -84,6 +84,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/founding.rs", "settle", &[Retries("backoff.next_wait()")]),
     ("node/src/handover.rs", "when_stuck", &[For("an entry that is not committed, looked at")]),
     ("node/src/handover.rs", "when_unfit", &[For("a disk that is nearly full, or hangs")]),
+    ("node/src/identity.rs", "removed", &[For("the data folder to be gone, looked at")]),
     ("node/src/joining.rs", "settle", &[Retries("backoff.next_wait()")]),
     ("node/src/leader.rs", "catch_up", &[Retries("backoff.next_wait()")]),
     ("node/src/leader.rs", "serve", &[Retries("backoff.next_wait()")]),

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::stream::Site;
 use crate::support::{REKINDLE, Running, finish, free_port, rekindle, wait_for};
 
 /// A node on its own, whose files may not grow beyond 512 KiB: like a disk that is full.
@@ -49,4 +50,13 @@ fn a_node_whose_disk_is_full_says_so_at_its_end_and_at_its_next_start() {
         let said = fs::read_to_string(folder.path().join("again")).expect("readable");
         said.contains("the last run of this node ended by itself") && said.contains("the disk is full")
     });
+}
+
+#[test]
+fn a_node_whose_folder_is_removed_ends() {
+    let mut site = Site::with("", "", "");
+    wait_for("it to serve", || finish(&mut site.client(&["health"])).status.success());
+    fs::remove_dir_all(site.path("node")).expect("removed");
+    let (status, said) = (site.node.ended(), site.log("node"));
+    assert!(status.code() == Some(12) && said.contains("is gone"), "{status}: {said}");
 }
