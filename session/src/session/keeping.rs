@@ -6,6 +6,7 @@ use rekindle_protocol::history::Base;
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::effect::{RestartOrder, RoleOrder};
+use rekindle_statemachine::ids::Incarnation;
 
 use super::orders::{Ends, floors_for};
 use super::{Effect, Session};
@@ -126,15 +127,21 @@ impl Session {
     }
 
     /// Roles that restart may have lost what they held, with the disk that it was on. Their peers have it on theirs.
-    pub(super) fn send_again(&mut self, orders: &[RoleOrder]) {
+    ///
+    /// So may a role that goes on in a later incarnation than was `known`: the order that restarted it never came here.
+    pub(super) fn send_again(&mut self, orders: &[RoleOrder], known: &[Incarnation]) {
         if !self.is_durable() {
             return;
         }
         for (peer, order) in (0u16..).map(RoleId).zip(orders) {
-            let Some(base) = order.restart.as_ref().and_then(|restart| self.base_of(peer, restart)) else { continue };
+            let base = order.restart.as_ref().and_then(|restart| self.base_of(peer, restart));
+            let missed = known.get(peer.index()).is_some_and(|known| *known < order.incarnation);
+            if base.is_none() && !missed {
+                continue;
+            }
             for (&id, role) in &mut self.roles {
                 if let Some(outbox) = role.outbox(peer) {
-                    outbox.rewind(base.received.get(id));
+                    outbox.rewind(base.as_ref().map_or(0, |base| base.received.get(id)));
                 }
             }
         }

@@ -162,7 +162,8 @@ impl Session {
         self.recovery = order.recovery;
         // How workers are run may have changed while the session was paused.
         self.spec.clone_from(&order.spec);
-        self.incarnations = order.roles.iter().map(|role| role.incarnation).collect();
+        let incarnations = order.roles.iter().map(|role| role.incarnation).collect();
+        let before = std::mem::replace(&mut self.incarnations, incarnations);
         self.learn_floors(&order.roles);
         for (id, role) in (0u16..).map(RoleId).zip(&order.roles) {
             if self.places.get(id.index()).is_none_or(|place| place.agent != self.setup.me) {
@@ -206,7 +207,7 @@ impl Session {
                 }
             }
         }
-        self.send_again(&order.roles);
+        self.send_again(&order.roles, &before);
         if !order.paused {
             self.miss_lost_messages(&order.roles);
         }
