@@ -17,8 +17,10 @@ run: build
 build: setup
 	$(CARGO) build --locked --workspace --bins
 
+# The second run is of what starves the tests beside it.
 test: setup
 	$(CARGO) test --locked --workspace --no-fail-fast
+	$(CARGO) test --locked --workspace --test it -- --ignored crowd::
 
 # Reads only; CI runs it, and `jepsen` and `compose` after it.
 verify: fmt-check clippy test corpus

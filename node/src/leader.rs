@@ -37,7 +37,7 @@ pub(crate) struct Leader {
     pub(crate) levels: Arc<Levels>,
     pub(crate) position_timeout: Duration,
     pub(crate) restore_timeout: Duration,
-    /// A leader that no majority has confirmed for so long may be none any more.
+    /// For so long a leader keeps its agents after it has found that no majority confirms it: it may be none any more.
     pub(crate) isolated_after: Duration,
     pub(crate) hub: Arc<Hub>,
 }
@@ -104,7 +104,7 @@ impl Leader {
 
     async fn keep_leases(&self) {
         let look = (self.leases.ttl() / 10).clamp(SHORTEST_LOOK, LONGEST_LOOK);
-        let (mut debts, mut looks, mut confirmed) = (Debts::new(), Looks::default(), Instant::now());
+        let (mut debts, mut looks, mut alone_since) = (Debts::new(), Looks::default(), None);
         let mut useless = Useless::default();
         loop {
             let (agents, page) = {
@@ -116,9 +116,10 @@ impl Leader {
             let silent: HashSet<Holder> = looks.silent(&self.leases, now, holders).into_iter().collect();
             // Entries would copy what it holds.
             drop(agents);
+            // Not since the look before, which a busy machine may have made long ago.
             if self.consensus.is_confirmed().await {
-                confirmed = now;
-            } else if now.duration_since(confirmed) > self.isolated_after {
+                alone_since = None;
+            } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after {
                 self.hub.refuse_all();
             }
             let late = debts.take(page, now, |debt| self.patience(debt, silent.contains(&debt.holder)));

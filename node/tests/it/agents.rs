@@ -1,7 +1,7 @@
 //! Local supervisors on their stream.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use rekindle_node::NodeConfig;
@@ -21,8 +21,7 @@ use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::limits;
 use tonic::Request;
 
-use crate::harness::{Cluster, PATIENCE, calm, ping, session, wait_until};
-use crate::partition::{cuttable, term};
+use crate::harness::{Cluster, PATIENCE, ping, session, wait_until};
 use crate::stand_in::{Agent, speaker, west};
 
 /// Where the log of the leader ends.
@@ -376,47 +375,6 @@ async fn an_answer_that_was_lost_is_given_again() {
     let first = agent.reply().await;
     agent.report(5, &finish).await;
     assert_eq!(agent.reply().await, first);
-}
-
-/// A leader that no majority has answered for a while takes no entries. It ended the streams of its agents for that, each time
-/// that the machine was busy.
-#[tokio::test]
-async fn a_leader_that_is_alone_for_a_moment_keeps_its_agents() {
-    let (cluster, cuts) = cuttable(3);
-    wait_until("a leader that stays", async || {
-        let (mut agent, granted) = Agent::attach(&cluster, 1).await;
-        let leader = granted.node_id;
-        let term = term(&cluster, leader).await;
-        let cut = Instant::now();
-        cuts.leave(&[]);
-        let alone = async || {
-            let status = cluster.client_of(leader).statuses(false).await.remove(0).1.ok()?;
-            let heard = status.nodes.iter().filter_map(|node| node.heard_ms_ago).min()?;
-            (Duration::from_millis(heard) > calm().election_max).then_some(())
-        };
-        wait_until("the leader to be alone", alone).await;
-        let unknown = Command::FinishRole {
-            session: SessionId("s".into()),
-            generation: Generation(1),
-            role: RoleId(0),
-            incarnation: Incarnation(1),
-            history: History::default(),
-            fault: None,
-        };
-        agent.report(5, &unknown).await;
-        cuts.leave(&[(1, 2), (1, 3), (2, 3)]);
-        let heard = agent.hear().await;
-        // On a machine that is busy it may take longer, and then it is right to end the stream.
-        let was_a_moment = cut.elapsed() < 2 * calm().election_max;
-        let stays = cluster.leader().await == leader && self::term(&cluster, leader).await == term;
-        match heard {
-            Ok(Some(Heard::Reply(_))) => Some(()),
-            // Another node was faster.
-            _ if !stays || !was_a_moment => None,
-            other => panic!("{other:?}"),
-        }
-    })
-    .await;
 }
 
 #[tokio::test]

@@ -2,19 +2,31 @@
 //!
 //! The bridge in network namespaces: `jepsen-tests/regressions/bridge.txt`.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use rekindle_node::Timings;
-use rekindle_proto::client::Client;
+use rekindle_node::{NodeConfig, NodeId, Timings};
+use rekindle_proto::client::{Client, new_request_id};
+use rekindle_proto::{payload, v1};
+use rekindle_protocol::history::History;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
 use crate::cuts::Cuts;
 use crate::harness::{Cluster, PATIENCE, ping, wait_until};
+use crate::stand_in::Agent;
 
 /// A cluster whose links can be cut.
 pub(crate) fn cuttable(count: u64) -> (Cluster, Cuts) {
+    cuttable_with(count, |config| config)
+}
+
+fn cuttable_with(count: u64, config: fn(NodeConfig) -> NodeConfig) -> (Cluster, Cuts) {
     let cuts = Cuts::default();
     let world = cuts.clone();
-    let cluster = Cluster::start_in(count, |config| config, move |id, peers| world.seams(id, peers));
+    let cluster = Cluster::start_in(count, config, move |id, peers| world.seams(id, peers));
     (cluster, cuts)
 }
 
@@ -88,6 +100,79 @@ async fn a_leader_votes_for_the_node_that_it_hands_over_to() {
         client.transfer_leader(None).await.ok()?;
         let new = cluster.leader().await;
         (new != old && term(&cluster, new).await == before + 1).then_some(())
+    })
+    .await;
+}
+
+const ALL_LINKS: [(u64, u64); 3] = [(1, 2), (1, 3), (2, 3)];
+/// Of node 1 in [`led_by_the_first`].
+const LEASE: Duration = Duration::from_millis(500);
+
+/// The others wait for node 1 for longer than any test takes.
+async fn led_by_the_first() -> (Cluster, Cuts) {
+    let (cluster, cuts) = cuttable_with(3, |config| {
+        let election_max = if config.id == NodeId(1) { LEASE } else { 20 * PATIENCE };
+        let timings =
+            Timings { election_min: election_max / 2, election_max, disk_patience: PATIENCE, ..config.timings };
+        NodeConfig { timings, ..config }
+    });
+    let handed_over = async || cluster.client().transfer_leader(Some(1)).await.ok().filter(|leader| *leader == 1);
+    wait_until("node 1 to lead", handed_over).await;
+    (cluster, cuts)
+}
+
+/// For how long node 1 has heard nobody, once that is longer than its lease.
+async fn alone(cluster: &Cluster) -> Duration {
+    wait_until("the leader to be alone", async || {
+        let status = cluster.client_of(1).statuses(false).await.remove(0).1.ok()?;
+        let heard = status.nodes.iter().filter_map(|node| node.heard_ms_ago).min()?;
+        Some(Duration::from_millis(heard)).filter(|heard| *heard > LEASE)
+    })
+    .await
+}
+
+/// A leader that no majority has answered for a while takes no entries. It ended the streams of its agents for that, each time
+/// that the machine was busy.
+#[tokio::test]
+async fn a_leader_that_is_alone_keeps_its_agents_for_another_lease() {
+    let (cluster, cuts) = led_by_the_first().await;
+    let unknown = Command::FinishRole {
+        session: SessionId("s".into()),
+        generation: Generation(1),
+        role: RoleId(0),
+        incarnation: Incarnation(1),
+        history: History::default(),
+        fault: None,
+    };
+    let command = payload::encode_command(&unknown);
+    let kind = Some(v1::agent_message::Kind::Command(v1::AgentCommand { request_id: vec![5; 16], command }));
+    // Again if a machine that stood still has had it sent away before the cut.
+    wait_until("an agent that is kept", async || {
+        cuts.leave(&ALL_LINKS);
+        let (mut agent, _) = Agent::attach(&cluster, 1).await;
+        cuts.leave(&[]);
+        alone(&cluster).await;
+        agent.say.send(v1::AgentMessage { kind: kind.clone() }).await.ok()?;
+        agent.hear().await.expect_err("it is sent away");
+        (alone(&cluster).await > LEASE * 7 / 4).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn what_a_leader_is_asked_while_it_is_alone_is_done_when_its_majority_is_back() {
+    let (cluster, cuts) = led_by_the_first().await;
+    // Again if a busy machine brings the majority back later than a leader waits for it.
+    wait_until("a request that is not refused", async || {
+        let (ask, asked) = mpsc::channel(1);
+        let mut replies = cluster.client_of(1).execute(ReceiverStream::new(asked)).await.ok()?;
+        cuts.leave(&[]);
+        alone(&cluster).await;
+        let command = Some(v1::command_request::Command::RegisterProtocol(ping("Meanwhile")));
+        ask.send(v1::CommandRequest { request_id: new_request_id().0.to_vec(), command }).await.expect("it stands");
+        cuts.leave(&ALL_LINKS);
+        let outcome = replies.message().await.ok()??.outcome?;
+        (!matches!(outcome, v1::command_reply::Outcome::Refusal(_))).then_some(())
     })
     .await;
 }
