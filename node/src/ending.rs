@@ -31,7 +31,7 @@ pub enum Ending {
     NoPart,
     /// The disk is full. It can be started again when there is room.
     DiskFull,
-    /// A write failed, or hangs.
+    /// A write failed or hangs, or a read failed.
     DiskFailed,
     /// A part of it stopped.
     Stopped,

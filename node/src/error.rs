@@ -45,7 +45,7 @@ pub enum StartError {
     /// What is in the folder is not what a node left there.
     #[error(
         "{} is damaged: {reason}\nnothing was changed. The other nodes go on while they are a majority; keep a copy, and do not start this node \
-         on an empty folder: it would have forgotten what it acknowledged",
+         on an empty folder: it would have forgotten what it acknowledged\nhint: `rekindle cluster replace` puts a new node in its place",
         path.display()
     )]
     Corrupt {
@@ -93,7 +93,9 @@ pub enum StartError {
     #[error(transparent)]
     Refused(Refusal),
     /// Log and state could not be recovered.
-    #[error("node {id} cannot recover its log: {reason}")]
+    #[error(
+        "node {id} cannot recover its log: {reason}\nhint: if its folder is damaged, keep a copy, and replace the node: `rekindle cluster replace {id}` says how"
+    )]
     Recovery {
         /// This node.
         id: NodeId,
@@ -118,7 +120,7 @@ pub enum FailureCause {
     /// It may not take part. To start it again changes nothing.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// A write hangs, or the data folder is gone.
+    /// A write hangs, a read fails, or the data folder is gone.
     #[error("{0}")]
     Disk(String),
     /// A part of it stopped.

@@ -536,7 +536,8 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
     }
 }
 
-/// openraft's core stops on a storage error but leaves the process as it is; a write that hangs it does not see at all.
+/// openraft's core stops on a storage error but leaves the process as it is; a write that hangs it does not see at all, nor
+/// what others than itself cannot read.
 async fn watch_for_failure(
     raft: Raft,
     writer: Writer,
@@ -556,7 +557,8 @@ async fn watch_for_failure(
     };
     tokio::select! {
         biased;
+        reason = writer.damage.met() => FailureCause::Disk(reason),
         cause = stopped => cause,
-        reason = hang::watch(writer, timings, tell_hang) => FailureCause::Disk(reason),
+        reason = hang::watch(writer.clone(), timings, tell_hang) => FailureCause::Disk(reason),
     }
 }

@@ -177,7 +177,7 @@ impl LogStore {
                 }
                 // Truncated or purged between the look at the cache and the look at the disk: look again.
                 Err(_) if self.tail().removals != view.removals => {}
-                Err(error) => return Err(error),
+                Err(error) => return self.writer.damage.note(Err(error)),
             }
         }
     }

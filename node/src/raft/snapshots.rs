@@ -64,7 +64,7 @@ impl Data {
         let Some(Description { generation, bytes, .. }) = its()? else { return Ok(None) };
         match snapshots.read(generation, bytes) {
             Err(_) if its()?.is_none() => Ok(None),
-            read => read.map(Some),
+            read => snapshots.writer.damage.note(read).map(Some),
         }
     }
 }
@@ -122,11 +122,11 @@ impl Snapshots {
 
     fn has_chunks_from(&self, generation: u64) -> io::Result<bool> {
         let mut found = false;
-        self.disk.scan(Table::Snapshot, &key(generation, 0), &key(u64::MAX, 0), &mut |_, _| {
+        let read = self.disk.scan(Table::Snapshot, &key(generation, 0), &key(u64::MAX, 0), &mut |_, _| {
             found = true;
             ControlFlow::Break(())
-        })?;
-        Ok(found)
+        });
+        self.writer.damage.note(read).map(|()| found)
     }
 
     /// Bytes of the current snapshot.
@@ -158,8 +158,9 @@ impl Snapshots {
     }
 
     fn description(&self) -> io::Result<Option<Description>> {
-        let Some(bytes) = self.disk.get(Table::Meta, CURRENT)? else { return Ok(None) };
-        DESCRIPTION.decode(&bytes).map(Some).map_err(corrupt)
+        let decode =
+            |bytes: Option<Vec<u8>>| bytes.map(|bytes| DESCRIPTION.decode(&bytes).map_err(corrupt)).transpose();
+        self.writer.damage.note(self.disk.get(Table::Meta, CURRENT).and_then(decode))
     }
 }
 

@@ -155,7 +155,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         if !force && !is_slow && self.replay.entries < snapshot_after {
             return None;
         }
-        let bytes = self.snapshots.size().unwrap_or_default();
+        // The node ends if it cannot be read.
+        let bytes = self.snapshots.size().ok()?;
         let is_early = self.replay.bytes / EXPANSION < bytes && self.replay.takes < replay;
         // Where room is short, the log is not to grow.
         let may_wait = is_early && (self.room)(bytes.saturating_mul(2 * EXPANSION));

@@ -14,6 +14,7 @@ use std::{io, thread};
 
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::damage::Damage;
 use super::room::Space;
 use super::{Disk, Durability, Op, Table};
 use crate::ending::{self, Ending};
@@ -51,6 +52,8 @@ pub(crate) struct Writer {
     queue: mpsc::Sender<Job>,
     stall: Arc<Stall>,
     space: watch::Receiver<Space>,
+    /// Of the disk that it writes to, as readers find it.
+    pub(crate) damage: Damage,
 }
 
 /// Joins the writer's thread.
@@ -97,7 +100,7 @@ impl Writer {
                 None
             }
         };
-        Ok((Writer { queue, stall, space }, WriterThread(thread)))
+        Ok((Writer { queue, stall, space, damage: Damage::default() }, WriterThread(thread)))
     }
 
     /// Queues a job; `done` is called once it is written.

@@ -17,7 +17,6 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::{Addressed, Error, Peer};
-use crate::ending::{self, Ending};
 use crate::raft::SNAPSHOT_HEADER;
 use crate::raft::reception::{Header, patience};
 use crate::raft::snapshots::Data;
@@ -56,8 +55,8 @@ impl Peer {
         let (mut client, soon) = (self.client()?, self.timings.replication_timeout);
         let nothing = SNAPSHOT_HEADER.encode(&Header::of(vote, meta.clone(), &[])).into();
         self.outcome(turn, RPCTypes::InstallSnapshot, soon, timeout(soon, find(&mut client, nothing)).await)?;
-        let read = last(move || read_or_end(data).map(|data| (Header::of(vote, meta, &data), data))).await;
-        let read = read.map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        let read = last(move || Ok(data.read()?.map(|data| (Header::of(vote, meta, &data), data)))).await;
+        let read = read.flatten().map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let replaced = || RPCError::Network(NetworkError::from_string("there is a newer snapshot"));
         let (header, data) = read.ok_or_else(replaced)?;
         let lasts = patience(option.hard_ttl(), data.len() as u64);
@@ -80,13 +79,6 @@ async fn find(client: &mut RaftClient<InterceptedService<Channel, Addressed>>, h
         Err(status) if status.code() == Code::Unimplemented => Ok(0),
         Err(status) => Err(status),
     }
-}
-
-/// A leader that cannot read its snapshot would keep for ever from others what another one could give them.
-fn read_or_end(data: Data) -> Option<Bytes> {
-    data.read().unwrap_or_else(|error| {
-        ending::end(Ending::Stopped, &format!("the node ends, since its snapshot cannot be read: {error}"))
-    })
 }
 
 /// A snapshot without the first bytes, which its receiver has `found`.
