@@ -9,6 +9,7 @@ pub mod order;
 pub mod overlap;
 pub mod replicas;
 pub mod sessions;
+pub mod settling;
 pub mod stalls;
 pub mod upgrades;
 

@@ -27,6 +27,7 @@ use crate::checkers::liveness::Aftermath;
 use crate::checkers::stalls::End;
 use crate::history::nanos;
 use crate::load::commands::{Clients, History};
+use crate::load::following::follow;
 use crate::load::sessions::{Sessions, phase};
 use crate::schedule::{self, Planned};
 use crate::verdict::{Bite, Verdict, Word};
@@ -221,11 +222,12 @@ async fn under_faults(
         stop: Arc::clone(&stop_clients),
     };
     let watching = tokio::spawn(watch.clone().run(Arc::clone(bed)));
-    let asking = tokio::spawn(clients.run(options.clients));
+    let following = tokio::spawn(follow(clients.clone()));
+    let asking = tokio::spawn(clients.clone().run(options.clients));
     let working = tokio::spawn(sessions.clone().run(options.sessions));
     let mut bites = bed.prelude(begin).await?;
     // Whichever of them ends early has failed, and says why when it is joined.
-    let is_whole = || !(watching.is_finished() || asking.is_finished() || working.is_finished());
+    let is_whole = || !(following.is_finished() || [&watching, &asking, &working].iter().any(|it| it.is_finished()));
     bites.extend(strike(&**bed, options, begin, is_whole).await?);
     let healed = history.now();
     sessions.stop.store(true, Ordering::Relaxed);
@@ -233,6 +235,12 @@ async fn under_faults(
     stop_clients.store(true, Ordering::Relaxed);
     joined(asking, "clients").await?;
     joined(working, "sessions").await?;
+    let log = match clients.mark_the_end(options.patience).await {
+        Ok(()) => joined(following, "watchers of the log").await,
+        Err(error) => Err(error.context("no last entry can be made")),
+    };
+    // A cluster that is stuck gets its verdict all the same.
+    let log = log.map_err(|error| format!("{error:#}"));
     let agreed = agree(&watch, options.patience, witness).await?;
     watch.stop();
     joined(watching, "watch").await?;
@@ -241,10 +249,11 @@ async fn under_faults(
     let first = changes.map(|operation| operation.returned).min();
     let aftermath = Aftermath { first_change_ms: first.map(|at| (at - healed) / 1_000_000), ..aftermath };
     let (observations, findings, stalls) = (watch.seen(), bed.take_findings(), witness.stalls()?);
-    Ok(Evidence { operations, observations, aftermath, bites, findings, ends: bed.take_ends(begin)?, stalls, agreed })
+    let ends = bed.take_ends(begin)?;
+    Ok(Evidence { operations, log, observations, aftermath, bites, findings, ends, stalls, agreed })
 }
 
-async fn joined(task: JoinHandle<Result<()>>, what: &str) -> Result<()> {
+async fn joined<T>(task: JoinHandle<Result<T>>, what: &str) -> Result<T> {
     let ended = tokio::time::timeout(START, task).await;
     ended.with_context(|| format!("the {what} do not stop"))?.with_context(|| format!("the {what} were lost"))?
 }

@@ -29,6 +29,10 @@ global protocol Pair(role X, role Y) {
   hello() from X to Y;
 }
 ";
+/// How all names of recorded operations begin.
+pub const PREFIX: &str = "k";
+/// The session that is started after all of them.
+pub(super) const LAST_NAME: &str = "k-last";
 /// Names in use at a time.
 const AT_A_TIME: usize = 8;
 /// Names of a short run.
@@ -96,6 +100,14 @@ impl Clients {
                 tokio::time::sleep(PAUSE * 5).await;
             }
         }
+        Ok(())
+    }
+
+    /// Makes an entry after all that they have asked for, by which who follows the log knows that it has seen everything.
+    pub async fn mark_the_end(&self, patience: Duration) -> Result<()> {
+        let client = self.client()?.with_timeout(patience);
+        let protocol = client.register_protocol(registration("pair.scr", PROTOCOL)).await?;
+        client.start_session(start(LAST_NAME, 0, &protocol)).await?;
         Ok(())
     }
 
@@ -168,8 +180,13 @@ impl Clients {
     }
 }
 
+/// The operations that go through the log: reads are in no entry.
+pub fn logged(operations: &[Asked]) -> Vec<Asked> {
+    operations.iter().filter(|asked| !matches!(asked.call, Call::Get { .. })).cloned().collect()
+}
+
 fn name(number: usize, generation: u128) -> String {
-    format!("k{number}-{generation}")
+    format!("{PREFIX}{number}-{generation}")
 }
 
 /// Cancels sessions that nobody asks for any more, so it is not recorded. Whether the cluster has answered for all.

@@ -10,11 +10,12 @@ use super::{Options, note};
 use crate::checkers::liveness::{self, Aftermath, Span};
 use crate::checkers::names::{Answer, Call, Names};
 use crate::checkers::sessions::{self, Seen};
+use crate::checkers::settling::Log;
 use crate::checkers::stalls::{self, End, Stalls};
 use crate::checkers::{Judgement, linearizable, order, overlap, replicas, upgrades};
 use crate::faults::Fault;
 use crate::history::{Outcome, edn};
-use crate::load::commands::Asked;
+use crate::load::commands::{Asked, logged};
 use crate::verdict::{Bite, Verdict, guarded};
 use crate::{outside, timeline};
 
@@ -24,6 +25,8 @@ const STALL: Duration = Duration::from_secs(8);
 /// Everything that a run has seen.
 pub(super) struct Evidence {
     pub(super) operations: Vec<Asked>,
+    /// Or why it could not be read to its end.
+    pub(super) log: Result<Log, String>,
     pub(super) observations: Vec<replicas::Observation>,
     pub(super) aftermath: Aftermath,
     pub(super) bites: Vec<Bite>,
@@ -77,8 +80,10 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
         (judgement, _) => judgement,
     };
     let [sessions, overlap, workers] = judge_workers(options, &evidence.aftermath)?;
+    let settled = evidence.log.as_ref().map_or_else(|_| operations.clone(), |log| log.settle(operations));
     let mut checked = vec![
-        ("linearizable", guarded(AssertUnwindSafe(|| linearizable::check(&Names, operations, name)))),
+        ("log", evidence.log.clone().and_then(|log| guarded(AssertUnwindSafe(|| log.check(operations))))),
+        ("linearizable", guarded(AssertUnwindSafe(|| linearizable::check(&Names, &settled, name)))),
         ("replicas", guarded(AssertUnwindSafe(replicas))),
         ("sessions", sessions),
         ("overlap", overlap),
@@ -96,9 +101,7 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
         checked
             .push(("progress", guarded(AssertUnwindSafe(|| liveness::progress(&successes, &spans, limit, &stalls)))));
     }
-    // Reads are in no entry.
-    let logged: Vec<Asked> = operations.iter().filter(|it| !matches!(it.call, Call::Get { .. })).cloned().collect();
-    checked.push(("order", guarded(AssertUnwindSafe(|| order::check(&Names, &logged, name)))));
+    checked.push(("order", guarded(AssertUnwindSafe(|| order::check(&Names, &logged(&settled), name)))));
     checked.push(("processes", guarded(AssertUnwindSafe(|| stalls::ends(&evidence.ends, &evidence.stalls)))));
     if !evidence.findings.is_empty() {
         checked.push(("processes", Ok(Judgement::Violated(evidence.findings.clone()))));
@@ -111,6 +114,8 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
     write("history.edn", &edn::history(operations))?;
     write("verdict.json", &serde_json::to_string_pretty(&(&verdict, &evidence.bites))?)?;
     write("timeline.html", &timeline::page(operations, &evidence.bites, &verdict))?;
+    let unknown = |all: &[Asked]| all.iter().filter(|asked| asked.outcome == Outcome::Unknown).count();
+    note(&format!("{} unknown outcomes, of which the log leaves {} open", unknown(operations), unknown(&settled)));
     summary(options, evidence);
     Ok(verdict)
 }

@@ -12,6 +12,7 @@ mod relay;
 mod replicas;
 mod schedule;
 mod sessions;
+mod settling;
 mod sim;
 mod upgrades;
 mod verdict;

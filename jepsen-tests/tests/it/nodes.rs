@@ -26,6 +26,7 @@ fn a_hundred_seeds_hold() {
             assert_eq!(found.coverage.missing(nodes), Vec::<String>::new(), "{}", found.coverage);
             let met = &found.coverage;
             assert!(met.repeated > 0 && met.snapshots > 0 && met.leaders > seeds && met.undecided == 0, "{met}");
+            assert!(met.damaged > 0, "{met}");
         }
     }
 }

@@ -93,16 +93,31 @@ impl World {
                 });
                 leader.is_some()
             }
-            Fault::Remove | Fault::Replace => {
-                let is_lost = planned.fault == Fault::Replace;
+            Fault::Remove => {
                 self.nodes[at].may_leave = true;
-                if is_lost {
-                    self.wipe(at, end);
-                }
-                self.load.operate(&mut self.machines[nodes], |client| operator::renew(client, at, is_lost));
+                self.load.operate(&mut self.machines[nodes], |client| operator::renew(client, at, false));
                 true
             }
+            Fault::Replace => {
+                self.replace(at, end);
+                true
+            }
+            Fault::Damage => {
+                self.nodes[at].may_leave = true;
+                // Most of a disk is read only at a start.
+                if dice.below(3) > 0 {
+                    self.kill(at, end);
+                }
+                self.nodes[at].disk.damage(&mut dice)
+            }
         }
+    }
+
+    /// A node is lost with its disk, and an operator has a new one take its place.
+    pub(super) fn replace(&mut self, at: usize, back: Duration) {
+        self.nodes[at].may_leave = true;
+        self.wipe(at, back);
+        self.load.operate(&mut self.machines[self.nodes.len()], |client| operator::renew(client, at, true));
     }
 
     /// The next run on a machine is that of a new node.

@@ -24,6 +24,8 @@ pub struct Coverage {
     pub not_first: u64,
     /// Snapshots from which a node went on instead of the log.
     pub snapshots: u64,
+    /// Nodes that met damage on their disks, and stopped.
+    pub damaged: u64,
     /// Of how many runs the history could not be judged within bounds.
     pub undecided: u64,
     /// The longest time, in milliseconds, until a majority that had healed acknowledged a change.
@@ -55,6 +57,7 @@ impl AddAssign<&Coverage> for Coverage {
         self.leaders += other.leaders;
         self.not_first += other.not_first;
         self.snapshots += other.snapshots;
+        self.damaged += other.damaged;
         self.undecided += other.undecided;
         self.longest_wait_ms = self.longest_wait_ms.max(other.longest_wait_ms);
     }
@@ -62,10 +65,11 @@ impl AddAssign<&Coverage> for Coverage {
 
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Coverage { answers, entries, repeated, leaders, not_first, snapshots, undecided, .. } = self;
+        let Coverage { answers, entries, repeated, leaders, not_first, snapshots, damaged, undecided, .. } = self;
         writeln!(f, "{answers} answers, {entries} entries, {repeated} requests that came again")?;
         writeln!(f, "{leaders} leaders, {not_first} of them not the first of their term, {snapshots} snapshots sent")?;
         writeln!(f, "a majority that healed went on after {} ms at most", self.longest_wait_ms)?;
+        writeln!(f, "{damaged} nodes stopped at damage on their disks")?;
         writeln!(f, "{undecided} histories could not be judged")?;
         let faults = self.faults.iter().map(|(fault, (done, hit))| format!("{fault} {hit} of {done}"));
         write!(f, "faults that hit: {}", faults.collect::<Vec<_>>().join(", "))

@@ -1,4 +1,6 @@
 //! The disk of a node: what was synced survives everything, and of what was not a part may.
+//!
+//! The database of a real node has checksums, so what is damaged is never read as something else: it cannot be read.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -18,6 +20,8 @@ use crate::schedule::Dice;
 type Pairs = BTreeMap<(Table, Bytes), Bytes>;
 
 const SIZE: u64 = 1 << 40;
+/// What is said to who reads what is damaged.
+pub(super) const DAMAGE: &str = "checksum mismatch";
 
 /// Clones are the same disk.
 #[derive(Clone)]
@@ -45,6 +49,15 @@ struct State {
     full: bool,
     fails: bool,
     failed: bool,
+    damage: Damage,
+}
+
+#[derive(Default)]
+struct Damage {
+    /// The pair that cannot be read, for as long as it has this value.
+    pair: Option<((Table, Bytes), Bytes)>,
+    /// Whether this run of the node has tried.
+    shown: bool,
 }
 
 fn apply(pairs: &mut Pairs, ops: &[Op]) {
@@ -60,6 +73,17 @@ fn apply(pairs: &mut Pairs, ops: &[Op]) {
             }
             Op::DeleteRange { .. } => {}
         }
+    }
+}
+
+impl Damage {
+    /// A pair is about to be read.
+    fn read(&mut self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
+        if self.pair.as_ref().is_some_and(|((of, at), its)| (*of, &at[..], &its[..]) == (table, key, value)) {
+            self.shown = true;
+            return Err(io::Error::new(io::ErrorKind::InvalidData, DAMAGE));
+        }
+        Ok(())
     }
 }
 
@@ -87,6 +111,7 @@ impl Disk {
             full: false,
             fails: false,
             failed: false,
+            damage: Damage::default(),
         };
         Disk { time, net, machine, state: Arc::new(Mutex::new(state)) }
     }
@@ -109,7 +134,37 @@ impl Disk {
     /// Nothing is left.
     pub(super) fn wipe(&self) {
         let mut state = self.state();
-        (state.pairs, state.synced, state.journal) = Default::default();
+        (state.pairs, state.synced, state.journal, state.damage) = Default::default();
+    }
+
+    /// A pair cannot be read from now on, of each table as likely as of the others. Whether there is one.
+    pub(super) fn damage(&self, dice: &mut Dice) -> bool {
+        let mut state = self.state();
+        let mut tables: Vec<Table> = state.pairs.keys().map(|(table, _)| *table).collect();
+        tables.dedup();
+        let Some(table) = tables.get(dice.below(tables.len().max(1))) else { return false };
+        let pairs: Vec<_> = state.pairs.iter().filter(|((of, _), _)| of == table).collect();
+        let (key, value) = pairs[dice.below(pairs.len())];
+        state.damage.pair = Some((key.clone(), value.clone()));
+        true
+    }
+
+    /// Another run of the node begins.
+    pub(super) fn open(&self) {
+        self.state().damage.shown = false;
+    }
+
+    /// Whether this run of the node has met damage.
+    pub(super) fn has_shown_damage(&self) -> bool {
+        self.state().damage.shown
+    }
+
+    /// For who checks the node, and is no part of it.
+    pub(super) fn undamaged<T>(&self, look: impl FnOnce() -> T) -> T {
+        let damaged = self.state().damage.pair.take();
+        let seen = look();
+        self.state().damage.pair = damaged;
+        seen
     }
 
     /// From now on each sync takes so much longer.
@@ -135,7 +190,7 @@ impl Disk {
     /// It is as it should be, from now on.
     pub(super) fn heal(&self) {
         let mut state = self.state();
-        (state.slow, state.full, state.fails) = (Duration::ZERO, false, false);
+        (state.slow, state.full, state.fails, state.damage.pair) = (Duration::ZERO, false, false, None);
     }
 }
 
@@ -176,14 +231,17 @@ impl NodeDisk for Disk {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.state().pairs.get(&(table, Bytes::copy_from_slice(key))).map(|value| value.to_vec()))
+        let mut state = self.state();
+        let Some(value) = state.pairs.get(&(table, Bytes::copy_from_slice(key))).cloned() else { return Ok(None) };
+        state.damage.read(table, key, &value).map(|()| Some(value.to_vec()))
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
         let end = |key: &[u8]| (table, Bytes::copy_from_slice(key));
         if from < to {
-            let state = self.state();
-            for ((_, key), value) in state.pairs.range((Bound::Included(end(from)), Bound::Excluded(end(to)))) {
+            let State { pairs, damage, .. } = &mut *self.state();
+            for ((_, key), value) in pairs.range((Bound::Included(end(from)), Bound::Excluded(end(to)))) {
+                damage.read(table, key, value)?;
                 if visit(key, value) == ControlFlow::Break(()) {
                     break;
                 }
@@ -193,11 +251,12 @@ impl NodeDisk for Disk {
     }
 
     fn last(&self, table: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
-        let state = self.state();
+        let State { pairs, damage, .. } = &mut *self.state();
         // Keys have fewer bytes than this, and none is greater.
         let after = (table, Bytes::from_static(&[u8::MAX; 64]));
-        let last = state.pairs.range(..after).next_back().filter(|((of, _), _)| *of == table);
-        Ok(last.map(|((_, key), value)| (key.to_vec(), value.to_vec())))
+        let last = pairs.range(..after).next_back().filter(|((of, _), _)| *of == table);
+        last.map(|((_, key), value)| damage.read(table, key, value).map(|()| (key.to_vec(), value.to_vec())))
+            .transpose()
     }
 }
 

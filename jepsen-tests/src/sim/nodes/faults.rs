@@ -42,11 +42,13 @@ pub(super) enum Fault {
     Remove,
     /// A node loses its disk, and is replaced.
     Replace,
+    /// Something on a disk cannot be read any more. A node that stops for it is replaced.
+    Damage,
 }
 
 impl Fault {
     /// Of these a run has one at most.
-    const OF_MEMBERS: [Fault; 3] = [Fault::Transfer, Fault::Remove, Fault::Replace];
+    const OF_MEMBERS: [Fault; 4] = [Fault::Transfer, Fault::Remove, Fault::Replace, Fault::Damage];
 
     /// Those that make sense with so many nodes.
     pub(super) fn all(nodes: usize) -> Vec<Fault> {

@@ -10,8 +10,10 @@ use self::logs::Logs;
 use super::super::invariants::broken;
 use super::coverage::Coverage;
 use super::node::Node;
+use crate::load::commands::Asked;
 
 pub(super) mod completeness;
+pub(super) mod damage;
 pub(super) mod decided;
 pub(super) mod leaders;
 pub(super) mod linearizable;
@@ -31,13 +33,14 @@ pub(super) const CONVERGENCE: &str = "convergence";
 pub(super) const CLIENTS: &str = "clients";
 
 /// The names of all.
-pub(super) const ALL: [&str; 12] = [
+pub(super) const ALL: [&str; 13] = [
     ASSERT,
     PROCESS,
     PROGRESS,
     CONVERGENCE,
     CLIENTS,
     completeness::NAME,
+    damage::NAME,
     decided::NAME,
     leaders::NAME,
     linearizable::NAME,
@@ -52,6 +55,8 @@ pub(super) struct Seen {
     now: Option<NodeNow>,
     /// Whose entry the last one is that it has applied, if that was seen.
     before: Option<Reign>,
+    /// Its turns since it has met damage on its disk.
+    damaged: u32,
 }
 
 /// What the invariants remember.
@@ -99,13 +104,14 @@ impl Checks {
         begins.then(|| format!("leads in term {}, with entries up to {:?}", now.reign.term, now.last_log))
     }
 
-    /// All nodes have applied everything.
-    pub(super) fn finish(&self, nodes: &[Node]) {
+    /// All nodes have applied everything. Whether what clients have heard could be judged within bounds.
+    pub(super) fn finish(&self, nodes: &[Node], heard: &[Asked]) -> bool {
         for (at, node) in nodes.iter().enumerate() {
             if let Some(observer) = node.observer() {
                 states::check(at, &observer, &self.decided, true);
             }
         }
+        linearizable::holds(heard, &self.decided.log)
     }
 
     pub(super) fn count(&self, coverage: &mut Coverage) {

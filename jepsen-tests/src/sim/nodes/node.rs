@@ -86,6 +86,7 @@ impl Node {
     ) -> impl Future<Output = ()> + Send + use<> {
         self.run += 1;
         self.seen = Seen::default();
+        self.disk.open();
         self.life = Arc::new(Mutex::new(Life::Begins));
         let id = |at: usize| NodeId(at as u64 + 1);
         let peers: BTreeMap<NodeId, String> = (0..setting.nodes).map(|at| (id(at), endpoint(at))).collect();

@@ -19,7 +19,7 @@ use super::clients::{Load, is_acknowledged};
 use super::coverage::Coverage;
 use super::disk::Disk;
 use super::faults::{LAST, Planned};
-use super::invariants::{ASSERT, CONVERGENCE, Checks, PROCESS, PROGRESS, linearizable};
+use super::invariants::{ASSERT, CONVERGENCE, Checks, PROCESS, PROGRESS, damage};
 use super::machine::{Clocks, Machine, Time};
 use super::network::Net;
 use super::node::{Life, Node};
@@ -98,7 +98,8 @@ impl World {
             // Half of the machines are a majority only once all know who votes.
             self.faults.clear();
             self.heal(&everyone);
-            if !self.pass(SETTLED, |world| !world.load.is_operating() && world.know_the_members()) {
+            let is_whole = |world: &World| !world.nodes.iter().any(|node| node.disk.has_shown_damage());
+            if !self.pass(SETTLED, |world| is_whole(world) && !world.load.is_operating() && world.know_the_members()) {
                 broken(PROGRESS, format!("a node is not renewed, though everything has healed: {}", self.standing()));
             }
         }
@@ -113,8 +114,7 @@ impl World {
         if !self.pass(SETTLED, |world| world.load.has_ended() && world.have_converged()) {
             broken(CONVERGENCE, format!("nodes that have healed are apart: {}", self.standing()));
         }
-        self.checks.finish(&self.nodes);
-        self.coverage.undecided += u64::from(!linearizable::holds(&self.load.heard));
+        self.coverage.undecided += u64::from(!self.checks.finish(&self.nodes, &self.load.heard));
     }
 
     /// After the last fault a random majority heals, and goes on without the others.
@@ -221,13 +221,24 @@ impl World {
         if let Some(what) = panicked {
             broken(ASSERT, format!("n{} panicked: {what}", at + 1));
         }
+        let is_damaged = node.disk.has_shown_damage();
+        if is_damaged {
+            damage::goes_on(at, &mut node.seen);
+        }
         match node.life() {
             Life::Begins => {}
             Life::Runs(observer) => {
-                let news = self.checks.look(at, node.run, &observer, &mut node.seen, &mut self.coverage);
+                let look = || self.checks.look(at, node.run, &observer, &mut node.seen, &mut self.coverage);
+                let news = node.disk.undamaged(look);
                 if let Some(news) = news {
                     self.trace.tell(self.time.now(), &name(at), || news);
                 }
+            }
+            Life::Ended(reason) if is_damaged => {
+                damage::ends(at, &reason);
+                self.trace.tell(self.time.now(), &name(at), || reason);
+                self.coverage.damaged += 1;
+                self.replace(at, self.now() + RESTART);
             }
             Life::Out(reason) if node.may_leave => {
                 self.trace.tell(self.time.now(), &name(at), || reason);

@@ -3,9 +3,12 @@
 use rekindle_node::{Content, Logged, Reign};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::codec::decode_entry;
+use rekindle_statemachine::events::{Happened, SessionEventKind};
 
 use super::broken;
 use super::requests::Requests;
+use crate::checkers::settling::{Change, Deed, Log};
+use crate::load::commands::PREFIX;
 
 pub(crate) const NAME: &str = "decided";
 
@@ -16,6 +19,8 @@ pub(crate) struct Decided {
     entries: Vec<(Reign, Reign)>,
     pub(crate) machine: StateMachine,
     pub(crate) requests: Requests,
+    /// What they did to the names of the clients.
+    pub(crate) log: Log,
 }
 
 impl Decided {
@@ -69,9 +74,20 @@ impl Decided {
                 Ok(entry) => {
                     let applied = self.machine.apply(logged.index, &entry);
                     self.requests.check(&entry, &applied);
+                    self.log.changes.extend(applied.happened.iter().filter_map(|event| change(logged.index, event)));
                 }
                 Err(error) => broken(NAME, format!("entry {} cannot be read: {error}", logged.index)),
             },
         }
     }
+}
+
+fn change(index: u64, happened: &Happened) -> Option<Change> {
+    let deed = match happened.event.kind {
+        SessionEventKind::Started => Deed::Started,
+        SessionEventKind::Ended { .. } => Deed::Cancelled,
+        _ => return None,
+    };
+    let name = Some(happened.session.0.clone()).filter(|name| name.starts_with(PREFIX))?;
+    Some(Change { index, name, deed, seen: u64::MAX })
 }

@@ -1,16 +1,19 @@
-//! What clients heard can be explained: no acknowledged change is lost, and no read is older than what was known.
+//! What clients heard can be explained, and by the log's own order: no acknowledged change is lost, and no read is older than what was
+//! known.
 
 use super::broken;
-use crate::checkers::Judgement;
-use crate::checkers::linearizable::check;
-use crate::checkers::names::Names;
-use crate::load::commands::Asked;
+use crate::checkers::names::{Call, Names};
+use crate::checkers::settling::Log;
+use crate::checkers::{Judgement, linearizable, order};
+use crate::load::commands::{Asked, logged};
 
 pub(crate) const NAME: &str = "linearizable";
 
 /// Whether that could be judged within bounds.
-pub(crate) fn holds(heard: &[Asked]) -> bool {
-    match check(&Names, heard, |call| call.name().to_owned()) {
+pub(crate) fn holds(heard: &[Asked], log: &Log) -> bool {
+    let (settled, name) = (log.settle(heard), |call: &Call| call.name().to_owned());
+    let answers = linearizable::check(&Names, &settled, name).and(order::check(&Names, &logged(&settled), name));
+    match log.check(heard).and(answers) {
         Judgement::Violated(findings) => broken(NAME, findings.join("\n")),
         Judgement::Holds { .. } => true,
         Judgement::Undecided(_) | Judgement::Stalled(_) => false,

@@ -1,0 +1,139 @@
+//! Unknown outcomes, settled from the committed log.
+//!
+//! An operation that stays open excuses much: whatever it may have done, at any later time. The log says what was done. A name is
+//! started once and cancelled once at most, so an operation that made neither entry has changed nothing.
+
+use std::collections::HashMap;
+
+use super::Judgement;
+use super::names::{Answer, Call};
+use crate::history::{Operation, Outcome};
+
+type Asked = Operation<Call, Answer>;
+
+/// What an entry can do to a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Deed {
+    /// It began a session.
+    Started,
+    /// It ended one.
+    Cancelled,
+}
+
+/// An entry of the committed log that changed a name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// Its index.
+    pub index: u64,
+    /// The name.
+    pub name: String,
+    /// What it did.
+    pub deed: Deed,
+    /// It was committed by then, on the clock of the history.
+    pub seen: u64,
+}
+
+/// What is known of the committed log, up to after the last operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Log {
+    /// In the order in which they were told.
+    pub changes: Vec<Change>,
+    /// Of what was asked from then on, no entry is missing.
+    pub whole_since: u64,
+}
+
+impl Deed {
+    fn of(call: &Call) -> Option<Self> {
+        match call {
+            Call::Start { .. } => Some(Deed::Started),
+            Call::Cancel { .. } => Some(Deed::Cancelled),
+            Call::Get { .. } => None,
+        }
+    }
+
+    fn answer(self) -> Answer {
+        match self {
+            Deed::Started => Answer::Started,
+            Deed::Cancelled => Answer::Cancelled,
+        }
+    }
+}
+
+/// The operations that ask for each deed to each name.
+struct Askers<'a>(HashMap<(&'a str, Deed), Vec<&'a Asked>>);
+
+impl<'a> Askers<'a> {
+    fn of(operations: &'a [Asked]) -> Self {
+        let mut askers: HashMap<_, Vec<_>> = HashMap::new();
+        for operation in operations {
+            if let Some(deed) = Deed::of(&operation.call) {
+                askers.entry((operation.call.name(), deed)).or_default().push(operation);
+            }
+        }
+        Askers(askers)
+    }
+
+    /// Those that may have made an entry: the one whose answer names it, if there is one.
+    fn authors(&self, change: &'a Change) -> Vec<&'a Asked> {
+        let may_have = |asked: &&Asked| {
+            let outcome = asked.outcome == Outcome::Unknown || asked.outcome == Outcome::Known(change.deed.answer());
+            outcome && asked.invoked <= change.seen
+        };
+        let all = self.0.get(&(change.name.as_str(), change.deed)).into_iter().flatten().copied().filter(may_have);
+        let named = all.clone().find(|asked| asked.index == Some(change.index));
+        named.map_or_else(|| all.filter(|asked| asked.index.is_none()).collect(), |author| vec![author])
+    }
+}
+
+impl Log {
+    fn by_deed(&self) -> HashMap<(&str, Deed), &Change> {
+        self.changes.iter().map(|change| ((change.name.as_str(), change.deed), change)).collect()
+    }
+
+    /// The history with what the log tells of unknown outcomes. One stays open if several may have made an entry, or if the log is not
+    /// whole where it would be.
+    pub fn settle(&self, operations: &[Asked]) -> Vec<Asked> {
+        let (askers, changes) = (Askers::of(operations), self.by_deed());
+        let settled = |asked: &Asked| {
+            let deed = Deed::of(&asked.call).filter(|_| asked.outcome == Outcome::Unknown)?;
+            let idle = Asked { outcome: Outcome::Failed, ..asked.clone() };
+            let Some(change) = changes.get(&(asked.call.name(), deed)) else {
+                return (asked.invoked >= self.whole_since).then_some(idle);
+            };
+            let authors = askers.authors(change);
+            if !authors.contains(&asked) {
+                return Some(idle);
+            }
+            let outcome = Outcome::Known(deed.answer());
+            (authors.len() == 1).then_some(Asked { outcome, returned: change.seen, index: Some(change.index), ..idle })
+        };
+        operations.iter().map(|asked| settled(asked).unwrap_or_else(|| asked.clone())).collect()
+    }
+
+    /// Whether the log has what was acknowledged, once and in order, and no session that nobody may have started. The load also cancels
+    /// without a record.
+    pub fn check(&self, operations: &[Asked]) -> Judgement {
+        let (askers, changes) = (Askers::of(operations), self.by_deed());
+        let mut findings = Vec::new();
+        for pair in self.changes.windows(2).filter(|pair| pair[0].index >= pair[1].index) {
+            findings.push(format!("entry {} is told after entry {}", pair[1].index, pair[0].index));
+        }
+        for change @ Change { index, name, deed, .. } in &self.changes {
+            let last = changes[&(name.as_str(), *deed)].index;
+            if last != *index {
+                findings.push(format!("`{name}` is {deed:?} twice, by the entries {index} and {last}"));
+            } else if *deed == Deed::Started && askers.authors(change).is_empty() {
+                findings.push(format!("entry {index} starts `{name}`, and nobody who asked for that may have made it"));
+            }
+        }
+        for ((name, deed), asked) in &askers.0 {
+            let is_acknowledged = asked.iter().any(|asked| asked.outcome == Outcome::Known(deed.answer()));
+            let is_covered = asked.iter().all(|asked| asked.invoked >= self.whole_since);
+            if is_acknowledged && is_covered && !changes.contains_key(&(*name, *deed)) {
+                findings.push(format!("`{name}` was acknowledged as {deed:?}, and the log has no such entry"));
+            }
+        }
+        findings.sort();
+        Judgement::from_findings(findings, self.changes.len())
+    }
+}

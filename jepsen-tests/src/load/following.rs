@@ -1,0 +1,54 @@
+//! Follows what the log does to the names of the clients, through all faults, as any watcher of the cluster does.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures::StreamExt;
+use rekindle_proto::client::ClientError;
+use rekindle_proto::status::COMPACTED;
+use rekindle_proto::v1;
+use rekindle_proto::v1::session_event::Kind;
+
+use super::commands::{Clients, LAST_NAME, PREFIX};
+use crate::checkers::settling::{Change, Deed, Log};
+
+/// Before a cluster that nobody leads is asked again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Until the entry of [`Clients::mark_the_end`].
+pub async fn follow(clients: Clients) -> Result<Log> {
+    let (client, mut log, mut after) = (clients.client()?, Log::default(), Some(0));
+    loop {
+        let mut watch = pin!(client.watch_sessions(PREFIX, after));
+        while let Some(told) = watch.next().await {
+            match told {
+                Ok(v1::Changes { revision, changes, .. }) => {
+                    let now = clients.history.now();
+                    if after.replace(revision).is_none() {
+                        log.whole_since = now;
+                    }
+                    for told in changes {
+                        if told.session == LAST_NAME {
+                            return Ok(log);
+                        }
+                        log.changes.extend(change(told, now));
+                    }
+                }
+                // The node that was left to ask has begun with a snapshot.
+                Err(ClientError::Refused { reason, .. }) if reason == COMPACTED => after = None,
+                Err(ClientError::NoLeader { .. }) => tokio::time::sleep(PAUSE).await,
+                Err(error) => return Err(error).context("the log cannot be followed"),
+            }
+        }
+    }
+}
+
+fn change(told: v1::Change, seen: u64) -> Option<Change> {
+    let deed = match told.event?.kind? {
+        Kind::Started(_) => Deed::Started,
+        Kind::Ended(_) => Deed::Cancelled,
+        _ => return None,
+    };
+    Some(Change { index: told.revision, name: told.session, deed, seen })
+}

@@ -1,0 +1,65 @@
+//! What the log says of outcomes that no client has heard.
+
+use rekindle_jepsen::checkers::linearizable;
+use rekindle_jepsen::checkers::names::{Answer, Call, Names};
+use rekindle_jepsen::checkers::settling::{Change, Deed, Log};
+use rekindle_jepsen::history::Operation;
+use rekindle_jepsen::history::Outcome::{self, Failed, Known, Unknown};
+
+use crate::{accepts, cancel, get, operation, rejects, start};
+
+type Asked = Operation<Call, Answer>;
+
+/// All of it was seen at 15.
+fn log(entries: &[(u64, Deed)]) -> Log {
+    let change = |(index, deed): &(u64, Deed)| Change { index: *index, name: "n".to_owned(), deed: *deed, seen: 15 };
+    Log { changes: entries.iter().map(change).collect(), whole_since: 0 }
+}
+
+fn outcomes(log: &Log, history: &[Asked]) -> Vec<Outcome<Answer>> {
+    log.settle(history).into_iter().map(|asked| asked.outcome).collect()
+}
+
+#[test]
+fn an_unknown_outcome_excuses_only_what_the_log_has() {
+    let history = |seen| [operation(0, start(0), Unknown, (0, 10)), operation(1, get(), Known(seen), (20, 30))];
+    let judge = |history: &[Asked]| linearizable::check(&Names, history, |call| call.name().to_owned());
+    let (without, with) = (log(&[]), log(&[(5, Deed::Started)]));
+    for (seen, fits, fits_not) in [(Answer::SeenOpen, &with, &without), (Answer::Absent, &without, &with)] {
+        accepts(&judge(&history(seen)));
+        accepts(&judge(&fits.settle(&history(seen))));
+        rejects(&judge(&fits_not.settle(&history(seen))), "");
+    }
+}
+
+#[test]
+fn an_entry_is_of_who_was_answered_by_it_or_of_the_only_one_who_may_have_made_it() {
+    let log = log(&[(5, Deed::Started)]);
+    let unknown = |client, invoked| operation(client, start(0), Unknown, (invoked, invoked + 10));
+    let heard = operation(9, start(0), Known(Answer::Started), (0, 10));
+    let answered = Operation { index: Some(5), ..heard.clone() };
+    assert_eq!(outcomes(&log, &[unknown(0, 0), answered]), [Failed, Known(Answer::Started)]);
+    assert_eq!(outcomes(&log, &[unknown(0, 0), heard]), [Unknown, Known(Answer::Started)]);
+    assert_eq!(outcomes(&log, &[unknown(0, 0), unknown(1, 0)]), [Unknown, Unknown]);
+    assert_eq!(outcomes(&log, &[unknown(0, 0), unknown(1, 16)]), [Known(Answer::Started), Failed]);
+    assert_eq!(log.settle(&[unknown(0, 0)])[0].index, Some(5));
+}
+
+#[test]
+fn where_the_log_is_not_whole_nothing_is_concluded_from_it() {
+    let log = Log { whole_since: 5, ..log(&[]) };
+    let history = [operation(0, cancel(), Unknown, (0, 10)), operation(1, cancel(), Unknown, (5, 10))];
+    assert_eq!(outcomes(&log, &history), [Unknown, Failed]);
+    accepts(&log.check(&[operation(0, start(0), Known(Answer::Started), (0, 10))]));
+}
+
+#[test]
+fn a_log_that_does_not_fit_the_answers_is_rejected() {
+    let started = |outcome| [operation(0, start(0), outcome, (0, 10))];
+    let heard = started(Known(Answer::Started));
+    accepts(&log(&[(5, Deed::Started), (6, Deed::Cancelled)]).check(&heard));
+    rejects(&log(&[]).check(&heard), "the log has no such entry");
+    rejects(&log(&[(5, Deed::Started), (6, Deed::Started)]).check(&heard), "twice, by the entries 5 and 6");
+    rejects(&log(&[(5, Deed::Started), (4, Deed::Cancelled)]).check(&heard), "entry 4 is told after entry 5");
+    rejects(&log(&[(5, Deed::Started)]).check(&started(Failed)), "nobody who asked");
+}
