@@ -45,6 +45,7 @@ use crate::log::archive::Archive;
 use crate::log::{LogSink, tracing_sink};
 use crate::sayings;
 use crate::sessions::{Figures, Said, Sessions};
+use crate::store::room::Room;
 use crate::store::writer::Store;
 use crate::worker::Versions;
 
@@ -451,7 +452,7 @@ fn open_store(
     };
     let opened = rekindle_files::own_folder(&folder, &["CURRENT"], Links::Refused)
         .map_err(|error| error.to_string())
-        .and_then(|()| Store::open(&folder, failed));
+        .and_then(|()| Store::open(&folder, Room::beside(folder.clone()), failed));
     opened.map(Some).map_err(|reason| StartError::Messages { folder, reason })
 }
 

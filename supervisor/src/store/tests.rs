@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use proptest::prelude::*;
 use rekindle_protocol::history::{Base, History};
@@ -15,6 +16,8 @@ use serde_json::value::RawValue;
 
 use super::disk::{Batch, Disk};
 use super::keys::{self, Head, Subject};
+use super::room::Room;
+use super::writer::Store;
 use crate::channel::carrier::Named;
 
 #[path = "../../../proto/src/payload/recorded.rs"]
@@ -249,4 +252,42 @@ fn tear(folder: &Path) {
     let newest = logs.filter(|path| path.extension().is_some_and(|end| end == "log")).max().expect("a log");
     let mut log = std::fs::File::options().append(true).open(newest).expect("writable");
     std::io::Write::write_all(&mut log, &[0x5a, 0x01, 0x02, 0x03, 0x40, 0x00, 0x01, 0x77]).expect("written");
+}
+
+#[test]
+fn without_room_changes_wait_and_the_agent_does_not() {
+    let (folder, free) = (tempfile::tempdir().expect("a folder"), Arc::new(AtomicU64::new(99)));
+    let left = Arc::clone(&free);
+    let room = Room::by(Box::new(move || Ok((1_600, left.load(Ordering::Relaxed)))));
+    let (store, writer) = Store::open(folder.path(), room, |error| panic!("{error}")).expect("a store");
+    let begin = |name| {
+        let change = Change::Begin { role: RoleId(0), incarnation: Incarnation(1), history: History::default() };
+        store.keep(session(name, 1), vec![change])
+    };
+    let roles = || store.reached().blocking_recv().expect("an answer").len();
+    let mut synced = begin("first");
+    for short in [99, 124] {
+        free.store(short, Ordering::Relaxed);
+        assert_eq!((roles(), store.waits_for_room()), (0, true), "{short} bytes");
+        synced.try_recv().expect_err("nobody is told");
+    }
+    free.store(125, Ordering::Relaxed);
+    synced.blocking_recv().expect("it is written");
+    assert_eq!((roles(), store.waits_for_room()), (1, false));
+    free.store(0, Ordering::Relaxed);
+    let synced = begin("second");
+    drop(store);
+    writer.join().expect("it ends without room");
+    synced.blocking_recv().expect_err("nobody is told");
+}
+
+#[test]
+fn nothing_is_acknowledged_once_the_folder_is_gone() {
+    let (folder, (fail, failed)) = (tempfile::tempdir().expect("a folder"), std::sync::mpsc::channel());
+    let room = Room::beside(folder.path().to_owned());
+    let (store, _writer) = Store::open(folder.path(), room, move |error| drop(fail.send(error))).expect("a store");
+    folder.close().expect("removed");
+    let synced = store.keep(session("s", 1), vec![Change::Leave { role: RoleId(0) }]);
+    synced.blocking_recv().expect_err("nobody is told");
+    assert!(failed.recv().expect("a reason").contains("No such file"));
 }

@@ -1,7 +1,8 @@
 //! The one thread that writes to an agent's disk: what all sessions ask for meanwhile shares a sync.
 //!
 //! Invariants
-//! * jobs are done in the order in which they were given;
+//! * jobs are done in the order in which they were given; only the question how far roles got does not wait for room, since the lease
+//!   may depend on it;
 //! * nobody hears of a change before it is synced;
 //! * after a write that failed nothing is written, and nobody hears of anything: the agent ends, and what comes after it
 //!   finds on disk whatever anybody was told of.
@@ -9,10 +10,13 @@
 //! The queue needs no bound of its own: a session has at most one batch of changes in it, and what it may add to the next one
 //! is bounded: by `unsynced_bytes` for its senders here, and by their windows for those elsewhere.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::path::Path;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use rekindle_session::store::{Change, Kept};
 use rekindle_statemachine::agents::OnDisk;
@@ -20,16 +24,20 @@ use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 use tokio::sync::oneshot;
 
 use super::disk::{Batch, Disk};
+use super::room::Room;
 use crate::channel::carrier::Named;
 
 /// A batch takes no more than this.
 const BATCH_BYTES: usize = 8 << 20;
+/// How often it looks whether there is room again.
+const LOOK: Duration = Duration::from_millis(200);
 
 /// Gives jobs to the writer. It ends when every clone is gone.
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
     jobs: Sender<Job>,
     id: StoreId,
+    short: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -46,23 +54,29 @@ impl Store {
     /// Opens the store in `folder`. Should it fail later, `failed` is told why, once.
     pub(crate) fn open(
         folder: &Path,
+        room: Room,
         failed: impl FnOnce(String) + Send + 'static,
     ) -> Result<(Self, JoinHandle<()>), String> {
         let mut disk = Disk::open(folder)?;
-        let id = disk.id();
+        let (id, short) = (disk.id(), Arc::clone(&room.short));
         let (jobs, queue) = channel();
         let writer = move || {
-            if let Err(error) = run(&mut disk, &queue) {
+            if let Err(error) = run(&mut disk, &room, &queue) {
                 failed(error);
             }
         };
         let thread = thread::Builder::new().name("message-writer".to_owned()).spawn(writer);
-        Ok((Store { jobs, id }, thread.map_err(|error| error.to_string())?))
+        Ok((Store { jobs, id, short }, thread.map_err(|error| error.to_string())?))
     }
 
     /// Which store it was when it was opened.
     pub(crate) fn id(&self) -> StoreId {
         self.id
+    }
+
+    /// Whether it waits for room on the disk.
+    pub(crate) fn waits_for_room(&self) -> bool {
+        self.short.load(Ordering::Relaxed)
     }
 
     /// Writes changes of a session. Answered once they are synced; never, if the store has failed.
@@ -109,46 +123,67 @@ impl Store {
     }
 }
 
-fn run(disk: &mut Disk, queue: &Receiver<Job>) -> Result<(), String> {
+fn run(disk: &mut Disk, room: &Room, queue: &Receiver<Job>) -> Result<(), String> {
+    let mut jobs = VecDeque::new();
     while let Ok(first) = queue.recv() {
-        let (mut batch, mut done) = (Batch::default(), Vec::new());
-        let mut next = Some(first);
-        while let Some(job) = next {
-            match job {
-                Job::Keep { session, changes, done: told } => {
-                    for change in &changes {
-                        batch.add(&session, change);
-                    }
-                    done.push(told);
-                }
-                Job::Forget { session } => batch.forget(&session),
-                Job::Load { session, kept } => {
-                    flush(disk, &mut batch, &mut done)?;
-                    // Whoever asked may have gone.
-                    drop(kept.send(disk.load(&session)?));
-                }
-                Job::Reached { told } => {
-                    flush(disk, &mut batch, &mut done)?;
-                    // As above.
-                    drop(told.send(disk.reached()?));
-                }
-                Job::StartOver { told } => {
-                    flush(disk, &mut batch, &mut done)?;
-                    // As above.
-                    let _ = told.send(disk.start_over()?);
-                }
-                Job::Retain { standing } => {
-                    flush(disk, &mut batch, &mut done)?;
-                    let over = disk.sessions()?.into_iter();
-                    over.filter(|(name, generation)| standing.get(name) != Some(generation))
-                        .for_each(|session| batch.forget(&session));
-                }
+        jobs.push_back(first);
+        while room.is_short()? {
+            match jobs.pop_back() {
+                // Whoever asked may have gone.
+                Some(Job::Reached { told }) => drop(told.send(disk.reached()?)),
+                other => jobs.extend(other),
             }
-            next = if batch.size() < BATCH_BYTES { queue.try_recv().ok() } else { None };
+            match queue.recv_timeout(LOOK) {
+                Ok(job) => jobs.push_back(job),
+                Err(RecvTimeoutError::Timeout) => {}
+                // Nobody was told of what is left.
+                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            }
         }
-        flush(disk, &mut batch, &mut done)?;
+        jobs.extend(queue.try_iter());
+        carry_out(disk, jobs.drain(..))?;
     }
     Ok(())
+}
+
+fn carry_out(disk: &mut Disk, jobs: impl Iterator<Item = Job>) -> Result<(), String> {
+    let (mut batch, mut done) = (Batch::default(), Vec::new());
+    for job in jobs {
+        match job {
+            Job::Keep { session, changes, done: told } => {
+                for change in &changes {
+                    batch.add(&session, change);
+                }
+                done.push(told);
+            }
+            Job::Forget { session } => batch.forget(&session),
+            Job::Load { session, kept } => {
+                flush(disk, &mut batch, &mut done)?;
+                // Whoever asked may have gone.
+                drop(kept.send(disk.load(&session)?));
+            }
+            Job::Reached { told } => {
+                flush(disk, &mut batch, &mut done)?;
+                // As above.
+                drop(told.send(disk.reached()?));
+            }
+            Job::StartOver { told } => {
+                flush(disk, &mut batch, &mut done)?;
+                // As above.
+                let _ = told.send(disk.start_over()?);
+            }
+            Job::Retain { standing } => {
+                flush(disk, &mut batch, &mut done)?;
+                let over = disk.sessions()?.into_iter();
+                over.filter(|(name, generation)| standing.get(name) != Some(generation))
+                    .for_each(|session| batch.forget(&session));
+            }
+        }
+        if batch.size() >= BATCH_BYTES {
+            flush(disk, &mut batch, &mut done)?;
+        }
+    }
+    flush(disk, &mut batch, &mut done)
 }
 
 /// Writes what is gathered, and tells whoever waits for it.

@@ -8,6 +8,7 @@ use rekindle_protocol::image::Direction;
 use rekindle_session::{Published, RoleEvent, RoleNow};
 
 use super::Actor;
+use crate::store::writer::Store;
 use crate::worker::Worker;
 
 /// A process that waits for the kernel for so long hangs.
@@ -27,6 +28,8 @@ impl Actor {
 
     fn shown(&self, role: RoleNow) -> v1::RoleNow {
         let pid = self.workers.get(&role.role).and_then(Worker::pid).unwrap_or_default();
+        let is_stuck = self.writing.is_some() && self.host.store.as_ref().is_some_and(Store::waits_for_room);
+        let waits_for = if is_stuck { "waits for room on the disk of its host".to_owned() } else { role.waits_for };
         v1::RoleNow {
             role: role.role.0.into(),
             incarnation: role.incarnation.0,
@@ -34,7 +37,7 @@ impl Actor {
             position: role.position,
             state: role.state,
             next: role.next,
-            waits_for: role.waits_for,
+            waits_for,
             idle_ms: u64::try_from(role.idle.as_millis()).unwrap_or(u64::MAX),
             kept_bytes: role.kept_bytes as u64,
             border: role.border,

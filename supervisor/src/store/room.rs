@@ -1,0 +1,52 @@
+//! Whether there is room on the disk. Without it nothing is written, so sessions wait: a write that fails would end the agent.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nix::sys::statvfs::statvfs;
+
+/// What is left to the database for its own work: a sixteenth of the disk, and no more than this.
+const MOST_LEFT: u64 = 128 << 20;
+
+/// Bytes of a file system: in all, and free.
+type Look = Box<dyn Fn() -> io::Result<(u64, u64)> + Send>;
+
+/// See the module.
+pub(crate) struct Room {
+    look: Look,
+    /// What the last look has found.
+    pub(super) short: Arc<AtomicBool>,
+}
+
+impl Room {
+    /// On the file system that a folder is on.
+    pub(crate) fn beside(folder: PathBuf) -> Self {
+        Room::by(Box::new(move || {
+            let found = statvfs(&folder)?;
+            let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
+            Ok((bytes(found.blocks()), bytes(found.blocks_available())))
+        }))
+    }
+
+    pub(super) fn by(look: Look) -> Self {
+        Room { look, short: Arc::default() }
+    }
+
+    /// Looks. An error if the folder is gone: what is written then is on no disk.
+    pub(super) fn is_short(&self) -> Result<bool, String> {
+        let (total, free) = (self.look)().map_err(|error| format!("the folder of the messages: {error}"))?;
+        let (left, was) = ((total / 16).min(MOST_LEFT), self.short.load(Ordering::Relaxed));
+        // A quarter more, so that it does not go to and fro.
+        let needed = left + left / 4;
+        let short = free < if was { needed } else { left };
+        match (was, short) {
+            (false, true) => tracing::warn!(free, needed, "the disk is nearly full: durable sessions wait for room"),
+            (true, false) => tracing::warn!(free, "there is room on the disk again"),
+            (false, false) | (true, true) => {}
+        }
+        self.short.store(short, Ordering::Relaxed);
+        Ok(short)
+    }
+}
