@@ -8,10 +8,12 @@
 //! * an answer that does not come in time is not waited for any more, nor is any after it: it would be taken for that of the next.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use openraft::LinearizerOption;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::WriteResult;
 use rekindle_proto::status::RequestError;
@@ -33,8 +35,8 @@ pub(super) struct Submission {
     /// Those that are not answered.
     entries: VecDeque<EntryBytes>,
     results: BoxStream<'static, Result<WriteResult<TypeConfig>, RequestError>>,
-    /// How long a leader without a majority may take to find one.
-    deadline: Instant,
+    /// When they were handed over first.
+    begun: Instant,
     /// An answer did not come in time.
     given_up: bool,
 }
@@ -43,7 +45,7 @@ impl Submission {
     /// Hands them over, in order.
     pub(super) async fn begin(raft: Raft, entries: Vec<EntryBytes>) -> Result<Self, RequestError> {
         let results = write(&raft, entries.clone()).await?;
-        Ok(Submission { raft, entries: entries.into(), results, deadline: Instant::now() + PATIENCE, given_up: false })
+        Ok(Submission { raft, entries: entries.into(), results, begun: Instant::now(), given_up: false })
     }
 
     /// The answers, in the same order, each when its entry is applied.
@@ -63,6 +65,9 @@ impl Submission {
                     if forward.reason == ForwardReason::LeaseExpired && self.hand_over_again().await {
                         continue;
                     }
+                    if forward.reason == ForwardReason::LeadershipTransfer {
+                        self.wait_for_the_successor().await;
+                    }
                     Err(not_leader(forward))
                 }
                 Ok(Some(Ok(Ok(written)))) => Ok(Committed { index: written.log_id.index, reply: written.response }),
@@ -79,11 +84,20 @@ impl Submission {
         }
     }
 
+    /// Who is sent there before it leads finds no leader, and then waits for longer than the hand-over takes.
+    async fn wait_for_the_successor(&mut self) {
+        let (mut metrics, patience) = (self.raft.server_metrics(), self.raft.config().election_timeout_min);
+        let follows = metrics.wait_until(|now| now.current_leader.is_some_and(|leader| leader != now.id));
+        // Whether it leads by then or not, it is the best guess.
+        drop(timeout_at(self.begun + Duration::from_millis(patience), follows).await);
+    }
+
     /// Waits for a majority. Entries of one submission are refused together, so the rest of them was, too.
     async fn hand_over_again(&mut self) -> bool {
-        let wait = self.deadline.saturating_duration_since(Instant::now());
+        let deadline = self.begun + PATIENCE;
+        let wait = deadline.saturating_duration_since(Instant::now());
         let option = LinearizerOption::new(None, true).with_wait_timeout(wait);
-        let confirmed = timeout_at(self.deadline, self.raft.get_read_linearizer(option)).await;
+        let confirmed = timeout_at(deadline, self.raft.get_read_linearizer(option)).await;
         if !matches!(confirmed, Ok(Ok(_))) {
             return false;
         }
