@@ -16,8 +16,10 @@ use serde_json::value::RawValue;
 
 use self::states::{Large, States};
 
-/// The only one so far.
-const FORMAT: u32 = 1;
+/// The format of a file that has all states in it.
+const WHOLE: u32 = 1;
+/// That of one with states beside it. A release that knows nothing of those must not begin without them.
+const WITH_LARGE_STATES: u32 = 2;
 /// Most of a file's size: a checkpoint of 64 KiB for each of the most roles that a protocol can have, and some more.
 const BYTES: u64 = 128 << 20;
 
@@ -78,7 +80,11 @@ impl Snapshot {
         let file: File =
             serde_json::from_str(&text).with_context(|| format!("{} is no snapshot of a session", path.display()))?;
         let found = file.rekindle_snapshot;
-        ensure!(found == FORMAT, "{} has format {found}, this release reads {FORMAT}", path.display());
+        ensure!(
+            (WHOLE..=WITH_LARGE_STATES).contains(&found),
+            "{} has format {found}, this release reads {WHOLE} to {WITH_LARGE_STATES}",
+            path.display()
+        );
         let states = States::beside(path);
         for (role, large) in file.large() {
             states.check(large).with_context(|| format!("the state of role `{role}` in {}", path.display()))?;
@@ -124,7 +130,11 @@ impl File {
             Ok((role.role.clone(), known))
         };
         Ok(File {
-            rekindle_snapshot: FORMAT,
+            rekindle_snapshot: if saved.roles.iter().any(|role| role.blob.is_some()) {
+                WITH_LARGE_STATES
+            } else {
+                WHOLE
+            },
             session: saved.session.clone(),
             generation: saved.generation,
             protocol: saved.protocol_id.clone(),

@@ -121,6 +121,7 @@ fn large_states_go_with_a_snapshot_to_another_cluster() {
         let written = finish(&mut first.client(&["session", "snapshot", "s", file, "--blobs", &store(&first)]));
         assert!(written.status.success(), "{written:?}");
     }
+    assert!(fs::read_to_string(file).expect("a file").contains("\"rekindle_snapshot\": 2"), "for no release before");
     let states = fs::read_dir(second.path("saved.json.states")).expect("a folder");
     let states: Vec<PathBuf> = states.map(|state| state.expect("a file").path()).collect();
     assert_eq!(states.len(), 2, "those of the first snapshot are gone");
