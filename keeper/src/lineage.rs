@@ -12,9 +12,14 @@ use crate::family::Process;
 /// More than anybody sets as a limit; the id of the worker is added.
 const BASE: u64 = 1 << 30;
 
+/// The limit of all that descends from the worker with this id.
+pub fn mark(worker: u32) -> u64 {
+    BASE + u64::from(worker)
+}
+
 /// Marks this process, and all that it starts.
 pub(crate) fn begin() {
-    let mark = BASE + u64::from(std::process::id());
+    let mark = mark(std::process::id());
     // Where the hard limit is lower, process group and environment are all that tells.
     let _ = setrlimit(Resource::Locks, Rlimit { current: Some(mark), ..getrlimit(Resource::Locks) });
 }

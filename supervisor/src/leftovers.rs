@@ -245,7 +245,7 @@ mod tests {
         let data = tempfile::tempdir().expect("a folder");
         let records = Records::open(data.path()).expect("records");
         let mut worker = sleeper();
-        let marked = format!("ulimit -S -x {}; echo; exec sleep 1000", (1 << 30) + worker.id());
+        let marked = format!("ulimit -S -x {}; echo; exec sleep 1000", lineage::mark(worker.id()));
         let mut daemon = Command::new("bash");
         let mut daemon =
             daemon.args(["-c", &marked]).process_group(0).stdout(Stdio::piped()).spawn().expect("a process");

@@ -174,7 +174,7 @@ impl Report {
 fn text(report: &Report) -> String {
     let Report { role, events, killed, recoveries, .. } = report;
     let mut lines = vec![format!(
-        "{role} does {events} events; it was killed {killed} times, each after another one, for {recoveries} recoveries"
+        "{role} does {events} events; it was killed after {killed} of them, which took {recoveries} recoveries"
     )];
     if !report.unsteady.is_empty() {
         lines.push(format!("never the same twice, so not compared: {}", report.unsteady.join(", ")));
@@ -214,7 +214,7 @@ mod tests {
         report.take(4, &played(End::Stopped("it is paused".into()), vec![time]), &unsteady);
         assert_eq!(
             text(&report),
-            "B does 4 events; it was killed 4 times, each after another one, for 4 recoveries\n\
+            "B does 4 events; it was killed after 4 of them, which took 4 recoveries\n\
              never the same twice, so not compared: `price`.time\n\
              killed after event 2, 3: its message 1 to A differs\n\
              killed after event 4: it is paused\n"

@@ -4,32 +4,23 @@
 //! `launch.txt` has the same steps one by one.
 
 mod arguments;
+mod commands;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use datadriven::TestCase;
-use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::{Image, RoleId};
-use rekindle_protocol::recovery::policy::FailureKind;
-use rekindle_protocol::recovery::table::{Policy, RecoveryTable, recovery_table};
-use rekindle_statemachine::access::{Access, Right, TokenDigest};
-use rekindle_statemachine::command::{Command, Duty, FailureCause, Hold, Reply, ResumeFrom, Saying, Version, Warning};
-use rekindle_statemachine::ids::{
-    AgentId, AgentInstance, Generation, Incarnation, ProtocolId, RequestId, SessionId, SessionSecret, StoreId,
-    TokenName,
-};
-use rekindle_statemachine::protocols::protocol_id;
-use rekindle_statemachine::saved::{Blob, BlobName, Content, SavedState};
+use rekindle_statemachine::command::{Command, Reply};
+use rekindle_statemachine::ids::{AgentId, AgentInstance, RequestId, SessionId, StoreId, TokenName};
 use rekindle_statemachine::session::{Phase, Role, Session};
 use rekindle_statemachine::tokens::Token;
-use rekindle_statemachine::traits::{Traits, namespace_label};
-use rekindle_statemachine::waiting::{Awaits, Blocked};
+use rekindle_statemachine::traits::Traits;
 use rekindle_statemachine::{Applied, StateMachine};
 
-use self::arguments::{Arguments, cause, spec};
+use self::arguments::Arguments;
 use crate::fixture::Fixture;
-use crate::images::{TALK, history, image};
+use crate::images::{TALK, image};
 use crate::{levels, trace};
 
 macro_rules! scripts {
@@ -238,263 +229,6 @@ impl Script {
         self.fixture.time += 10;
         let reply = self.fixture.apply(command).reply;
         assert!(!matches!(reply, Reply::Rejected(_)), "a step of a preamble: {reply:?}");
-    }
-
-    fn entry(&mut self, directive: &str, input: &str, arguments: &mut Arguments<'_>) -> String {
-        self.fixture.time = arguments.number("time").unwrap_or(self.fixture.time + 10);
-        let request = arguments.number("request");
-        let request = request.map(|number| RequestId([u8::try_from(number).expect("a small number"); 16]));
-        let repeat = arguments.number("times").unwrap_or(1);
-        let command = match directive {
-            "protocol" => {
-                let image = image(&arguments.word("name").expect("name="), events(input));
-                self.protocols.insert(image.name.clone(), image.clone());
-                Command::RegisterProtocol { image }
-            }
-            "start" => self.start(arguments),
-            "cancel" => {
-                let (session, generation) = (arguments.session(), arguments.generation());
-                Command::CancelSession { session, generation }
-            }
-            "register" => {
-                let (agent, instance) = (arguments.agent(), arguments.instance());
-                let address = arguments.word("port").map_or(format!("{agent}:1"), |port| format!("{agent}:{port}"));
-                let store = arguments.number("disk").map_or(StoreId::NONE, StoreId);
-                // `labels=(gpu,zone.a)`
-                let labels = arguments.words("labels").into_iter().map(|label| label.replace('.', "="));
-                let labels = labels.chain(arguments.words("namespaces").iter().map(|it| namespace_label(it))).collect();
-                let capacity = arguments.number("capacity").map(|number| u32::try_from(number).expect("small"));
-                Command::RegisterAgent { agent, instance, address, store, traits: Traits { labels, capacity } }
-            }
-            "lost" => Command::LoseAgent { agent: arguments.agent() },
-            "cordon" => Command::CordonAgent { agent: arguments.agent(), duty: Duty::Cordoned },
-            "uncordon" => Command::CordonAgent { agent: arguments.agent(), duty: Duty::Open },
-            "drain" => Command::CordonAgent { agent: arguments.agent(), duty: Duty::Draining },
-            "lease" => Command::SetLease { ttl_ms: arguments.number("ttl").expect("ttl=") },
-            "resume" => {
-                let (session, generation) = (arguments.session(), arguments.generation());
-                let from = match arguments.word("role").map(|role| self.role(&session, &role)) {
-                    Some(role) => ResumeFrom::StableOf(role),
-                    None if arguments.flag("stable") => ResumeFrom::Stable,
-                    None => ResumeFrom::Line,
-                };
-                Command::ResumeSession { session, generation, from }
-            }
-            "say" => {
-                let (session, generation) = (arguments.session(), arguments.generation());
-                let role = self.role(&session, &arguments.word("role").expect("role="));
-                let to = self.role(&session, &arguments.word("to").expect("to="));
-                let (label, payload) = (arguments.word("label").expect("label="), b"null".to_vec());
-                let saying = Saying { to, label, payload };
-                match arguments.number("after") {
-                    Some(after) => Command::Answer { session, generation, role, saying, after },
-                    None => Command::Say { session, generation, role, saying },
-                }
-            }
-            "save" => {
-                let (session, generation) = (arguments.session(), arguments.generation());
-                let role = arguments.word("role").map(|role| self.role(&session, &role));
-                let border = arguments.number("border").expect("border=");
-                Command::SaveSession { session, generation, border, role }
-            }
-            "restart" => {
-                let (session, generation) = (arguments.session(), arguments.generation());
-                let role = self.role(&session, &arguments.word("role").expect("role="));
-                Command::RestartRole { session, generation, role }
-            }
-            "move" => {
-                let (session, generation) = (arguments.session(), arguments.generation());
-                let role = self.role(&session, &arguments.word("role").expect("role="));
-                Command::MoveRole { session, generation, role, to: arguments.word("to").map(AgentId) }
-            }
-            "delete" => {
-                let (session, generation) = (arguments.session(), arguments.generation());
-                Command::DeleteSession { session, generation }
-            }
-            "delete-protocol" => {
-                let name = arguments.word("name").expect("name=");
-                let protocol = self.protocols.get(&name).map_or_else(|| ProtocolId(name), protocol_id);
-                Command::DeleteProtocol { protocol }
-            }
-            "token" => {
-                let right = match arguments.word("right").expect("right=").as_str() {
-                    "read" => Right::Read,
-                    "operate" => Right::Operate,
-                    "admin" => Right::Admin,
-                    other => panic!("no right `{other}`"),
-                };
-                let access = Access { right, sessions: arguments.word("sessions").unwrap_or_default() };
-                let token = TokenName(arguments.word("name").expect("name="));
-                Command::CreateToken { token, digest: TokenDigest([7; 32]), access }
-            }
-            "revoke" => Command::RevokeToken { token: TokenName(arguments.word("name").expect("name=")) },
-            "relieve" => {
-                let (session, generation, agent) = (arguments.session(), arguments.generation(), arguments.agent());
-                let current = self.fixture.session(&session.0).revision;
-                let revision = arguments.number("revision").unwrap_or(current);
-                Command::RelieveAgent { session, generation, agent, revision }
-            }
-            "know" => {
-                let token = TokenDigest([u8::try_from(arguments.number("token").expect("token=")).expect("small"); 32]);
-                Command::KnowAgent { agent: arguments.agent(), instance: arguments.instance(), token }
-            }
-            "expire" => Command::ExpireAgent { agent: arguments.agent(), instance: arguments.instance() },
-            _ => self.report(directive, arguments),
-        };
-        (0..repeat).map(|_| self.apply(command.clone(), request)).collect()
-    }
-
-    #[allow(clippy::too_many_lines, reason = "one flat list of directives")]
-    fn report(&mut self, directive: &str, arguments: &mut Arguments<'_>) -> Command {
-        let session = arguments.session();
-        let role = self.role(&session, &arguments.word("role").expect("role="));
-        let incarnation = if directive == "let-go" { Incarnation(0) } else { arguments.incarnation() };
-        let known = self.fixture.machine.session(&session);
-        let current = known.map_or((Generation(0), 0), |known| (known.generation, known.revision));
-        let generation = arguments.number("generation").map_or(current.0, Generation);
-        let revision = arguments.number("revision").unwrap_or(current.1);
-        match directive {
-            "report-failure" => Command::ReportFailure {
-                session,
-                generation,
-                role,
-                incarnation,
-                kind: match arguments.word("kind").as_deref() {
-                    None | Some("worker") => FailureKind::Worker,
-                    Some("supervisor") => FailureKind::Supervisor,
-                    Some(other) => panic!("kind {other}"),
-                },
-                cause: cause(arguments),
-                history: history(arguments.position()),
-                age_ms: arguments.number("age").unwrap_or(0),
-                last_words: arguments.word("words").unwrap_or_default(),
-            },
-            "report-position" => Command::ReportPosition {
-                session,
-                generation,
-                role,
-                incarnation,
-                recovery: arguments.recovery(),
-                history: history(arguments.position()),
-            },
-            "acknowledge" => {
-                let (recovery, revision) = (arguments.recovery(), Some(revision));
-                Command::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision }
-            }
-            "finish" => {
-                let fault = arguments.flag("badly").then_some(FailureCause::Signalled { signal: 11 });
-                let history = history(arguments.position());
-                Command::FinishRole { session, generation, role, incarnation, history, fault }
-            }
-            "let-go" => Command::LetGo { session, generation, role, agent: arguments.agent(), revision },
-            "leave" => {
-                Command::LeaveRole { session, generation, role, incarnation, history: history(arguments.position()) }
-            }
-            "warn" => {
-                let (bytes, limit) = (arguments.number("bytes").expect("bytes="), 100);
-                let warning = Warning::LargeCheckpoint { bytes, limit };
-                Command::Warn { session, generation, role, incarnation, warning }
-            }
-            "version" => {
-                let digest = arguments.number("digest").expect("digest=");
-                let version = Version { digest, since: arguments.number("since").expect("since=") };
-                Command::ReportVersion { session, generation, role, incarnation, version }
-            }
-            "begin-step" => Command::BeginStep {
-                session,
-                generation,
-                role,
-                incarnation,
-                number: arguments.number("number").expect("number="),
-                key: arguments.word("key").expect("key="),
-                position: arguments.position() as u64,
-            },
-            "end-step" => Command::EndStep {
-                session,
-                generation,
-                role,
-                incarnation,
-                key: arguments.word("key").expect("key="),
-                result: arguments.word("result").expect("result=").into_bytes(),
-                position: arguments.position() as u64,
-            },
-            "give-out" => Command::GiveOut {
-                session,
-                generation,
-                role,
-                incarnation,
-                number: arguments.number("number").expect("number="),
-                stands_from: arguments.number("from").expect("from="),
-                data: arguments.word("data").expect("data=").into_bytes(),
-            },
-            "cannot-start" => {
-                let hold = arguments.word("because").map(|message| Hold::CannotStart { message });
-                Command::ReportHold { session, generation, role, incarnation, hold }
-            }
-            "wait" => {
-                let counts = |words: Vec<String>| -> Counts {
-                    words
-                        .chunks(2)
-                        .map(|pair| (self.role(&session, &pair[0]), pair[1].parse().expect("a number")))
-                        .collect()
-                };
-                let roles = |words: Vec<String>| -> Vec<RoleId> {
-                    words.iter().map(|name| self.role(&session, name)).collect()
-                };
-                let (sent, received) = (counts(arguments.words("sent")), counts(arguments.words("received")));
-                let on = match arguments.word("room") {
-                    Some(to) => Awaits::Room { to: self.role(&session, &to) },
-                    None => Awaits::Message { from: roles(arguments.words("from")) },
-                };
-                let blocked = Blocked { on, sent, received, full: roles(arguments.words("full")) };
-                Command::ReportBlocked { session, generation, role, incarnation, blocked, revision }
-            }
-            "goes-on" => Command::ReportHold { session, generation, role, incarnation, hold: None },
-            "checkpoint" => {
-                let after = arguments.number("after").expect("after=");
-                let steps = arguments.position() - usize::try_from(after).expect("a small position");
-                let bytes = arguments.number("bytes").unwrap_or(1);
-                let data = match arguments.number("blob") {
-                    Some(number) => SavedState::Blob(Blob {
-                        store: StoreId(1),
-                        name: BlobName { incarnation, number, position: after + steps as u64 },
-                        bytes,
-                        hash: [0; 32],
-                        content: Content::Json,
-                    }),
-                    None => vec![0; usize::try_from(bytes).expect("a small size")].into(),
-                };
-                Command::StoreCheckpoint {
-                    session,
-                    generation,
-                    role,
-                    incarnation,
-                    after,
-                    steps: vec![0; steps],
-                    raised: Some(Vec::new()),
-                    data,
-                }
-            }
-            other => panic!("no directive `{other}`"),
-        }
-    }
-
-    fn start(&mut self, arguments: &mut Arguments<'_>) -> Command {
-        let session = arguments.session();
-        let name = arguments.word("protocol").unwrap_or_else(|| "P".to_owned());
-        let known = self.protocols.get(&name).cloned();
-        let protocol = known.as_ref().map_or_else(|| ProtocolId(name), protocol_id);
-        let image = known.unwrap_or(Image { name: String::new(), roles: Vec::new(), machines: Vec::new() });
-        let spec = spec(arguments, &image);
-        let modes = spec.roles.iter().map(|role| role.mode).collect();
-        let mut table = recovery_table(&image, &Policy { retention: spec.retention, modes });
-        if arguments.flag("wrong-table") {
-            table = RecoveryTable { rows: Vec::new() };
-        }
-        let secret = Some(SessionSecret::new([7; 32]));
-        let from = arguments.word("from").map(|other| self.fixture.session(&other).saved_roles().collect());
-        let from = from.unwrap_or_default();
-        Command::StartSession { session, protocol, spec, table, generation: None, secret, from }
     }
 
     /// Each role, as it is now, acknowledges the open recovery. Only the last trace is shown.
