@@ -24,6 +24,7 @@ use self::report::{Evidence, is_change, report};
 use self::watch::Watch;
 use self::witness::Witness;
 use crate::checkers::liveness::Aftermath;
+use crate::checkers::settling::Log;
 use crate::checkers::stalls::End;
 use crate::history::nanos;
 use crate::load::commands::{Clients, History};
@@ -235,10 +236,7 @@ async fn under_faults(
     stop_clients.store(true, Ordering::Relaxed);
     joined(asking, "clients").await?;
     joined(working, "sessions").await?;
-    let log = match clients.mark_the_end(options.patience).await {
-        Ok(()) => joined(following, "watchers of the log").await,
-        Err(error) => Err(error.context("no last entry can be made")),
-    };
+    let log = read_to_the_end(following, &clients, options.patience, witness).await;
     // A cluster that is stuck gets its verdict all the same.
     let log = log.map_err(|error| format!("{error:#}"));
     let agreed = agree(&watch, options.patience, witness).await?;
@@ -328,6 +326,26 @@ async fn settle(sessions: &Sessions, patience: Duration, witness: &Witness) -> R
         }
         sleep(LOOK).await;
     }
+}
+
+/// Marks the end of the log until who follows it has come there: it may miss a mark in a part that is compacted.
+async fn read_to_the_end(
+    following: JoinHandle<Result<Log>>,
+    clients: &Clients,
+    patience: Duration,
+    witness: &Witness,
+) -> Result<Log> {
+    let (begin, mut attempt) = (Instant::now(), 0);
+    while !following.is_finished() {
+        attempt += 1;
+        let marked = clients.mark_the_end(attempt).await;
+        sleep(LOOK).await;
+        if witness.elapsed(begin)? > patience {
+            marked.context("no last entry can be made")?;
+            break;
+        }
+    }
+    joined(following, "watchers of the log").await
 }
 
 /// Waits until all nodes stand at one index, without load.

@@ -31,7 +31,7 @@ global protocol Pair(role X, role Y) {
 ";
 /// How all names of recorded operations begin.
 pub const PREFIX: &str = "k";
-/// The session that is started after all of them.
+/// How those begin that are started after all of them.
 pub(super) const LAST_NAME: &str = "k-last";
 /// Names in use at a time.
 const AT_A_TIME: usize = 8;
@@ -103,11 +103,11 @@ impl Clients {
         Ok(())
     }
 
-    /// Makes an entry after all that they have asked for, by which who follows the log knows that it has seen everything.
-    pub async fn mark_the_end(&self, patience: Duration) -> Result<()> {
-        let client = self.client()?.with_timeout(patience);
+    /// Tries to make an entry after all that they have asked for, by which who follows the log knows that it has seen everything.
+    pub async fn mark_the_end(&self, attempt: u32) -> Result<()> {
+        let client = self.client()?;
         let protocol = client.register_protocol(registration("pair.scr", PROTOCOL)).await?;
-        client.start_session(start(LAST_NAME, 0, &protocol)).await?;
+        client.start_session(start(&format!("{LAST_NAME}-{attempt}"), 0, &protocol)).await?;
         Ok(())
     }
 

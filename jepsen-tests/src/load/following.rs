@@ -16,7 +16,7 @@ use crate::checkers::settling::{Change, Deed, Log};
 /// Before a cluster that nobody leads is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Until the entry of [`Clients::mark_the_end`].
+/// Until an entry of [`Clients::mark_the_end`].
 pub async fn follow(clients: Clients) -> Result<Log> {
     let (client, mut log, mut after) = (clients.client()?, Log::default(), Some(0));
     loop {
@@ -29,7 +29,7 @@ pub async fn follow(clients: Clients) -> Result<Log> {
                         log.whole_since = now;
                     }
                     for told in changes {
-                        if told.session == LAST_NAME {
+                        if told.session.starts_with(LAST_NAME) {
                             return Ok(log);
                         }
                         log.changes.extend(change(told, now));

@@ -146,14 +146,14 @@ async fn a_leader_that_is_alone_keeps_its_agents_for_another_lease() {
     };
     let command = payload::encode_command(&unknown);
     let kind = Some(v1::agent_message::Kind::Command(v1::AgentCommand { request_id: vec![5; 16], command }));
-    // Again if a machine that stood still has had it sent away before the cut.
+    // Again if a machine that stood still has ended its stream or its lease before the cut.
     wait_until("an agent that is kept", async || {
         cuts.leave(&ALL_LINKS);
         let (mut agent, _) = Agent::attach(&cluster, 1).await;
         cuts.leave(&[]);
         alone(&cluster).await;
         agent.say.send(v1::AgentMessage { kind: kind.clone() }).await.ok()?;
-        agent.hear().await.expect_err("it is sent away");
+        agent.hear().await.err()?;
         (alone(&cluster).await > LEASE * 7 / 4).then_some(())
     })
     .await;

@@ -116,6 +116,11 @@ impl Disk {
         write(&self.db, batch.0)
     }
 
+    /// Gives back the room of what is deleted. The database does that by itself only as more is written.
+    pub(crate) fn compact(&self) {
+        self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+    }
+
     /// All that is kept of a session.
     pub(crate) fn load(&self, session: &Named) -> Result<Kept, String> {
         let prefix = keys::of_session(session);

@@ -1,4 +1,4 @@
-//! Whether there is room on the disk. Without it nothing is written, so sessions wait: a write that fails would end the agent.
+//! Whether there is room on the disk. Without it no changes are written, so sessions wait: a write that fails would end the agent.
 
 use std::io;
 use std::path::PathBuf;
@@ -12,6 +12,16 @@ const MOST_LEFT: u64 = 128 << 20;
 
 /// Bytes of a file system: in all, and free.
 type Look = Box<dyn Fn() -> io::Result<(u64, u64)> + Send>;
+
+/// How much room there is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Space {
+    Enough,
+    /// Only for the database's own work.
+    Short,
+    /// Somebody else has taken that, too.
+    Exhausted,
+}
 
 /// See the module.
 pub(crate) struct Room {
@@ -34,8 +44,8 @@ impl Room {
         Room { look, short: Arc::default() }
     }
 
-    /// Looks. An error if the folder is gone: what is written then is on no disk.
-    pub(super) fn is_short(&self) -> Result<bool, String> {
+    /// An error if the folder is gone: what is written then is on no disk.
+    pub(super) fn look(&self) -> Result<Space, String> {
         let (total, free) = (self.look)().map_err(|error| format!("the folder of the messages: {error}"))?;
         let (left, was) = ((total / 16).min(MOST_LEFT), self.short.load(Ordering::Relaxed));
         // A quarter more, so that it does not go to and fro.
@@ -47,6 +57,10 @@ impl Room {
             (false, false) | (true, true) => {}
         }
         self.short.store(short, Ordering::Relaxed);
-        Ok(short)
+        Ok(match short {
+            false => Space::Enough,
+            true if free >= left / 4 => Space::Short,
+            true => Space::Exhausted,
+        })
     }
 }

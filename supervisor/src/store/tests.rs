@@ -275,7 +275,12 @@ fn without_room_changes_wait_and_the_agent_does_not() {
     synced.blocking_recv().expect("it is written");
     assert_eq!((roles(), store.waits_for_room()), (1, false));
     free.store(0, Ordering::Relaxed);
-    let synced = begin("second");
+    let (forgotten, loaded, synced) = (begin("first"), begin("second"), begin("third"));
+    store.forget(session("first", 1));
+    forgotten.blocking_recv().expect("nobody waits for what is deleted");
+    assert!(store.load(session("second", 1)).blocking_recv().expect("an answer").roles.is_empty());
+    loaded.blocking_recv().expect_err("it is never written");
+    assert_eq!(roles(), 0);
     drop(store);
     writer.join().expect("it ends without room");
     synced.blocking_recv().expect_err("nobody is told");

@@ -1,8 +1,8 @@
 //! The one thread that writes to an agent's disk: what all sessions ask for meanwhile shares a sync.
 //!
 //! Invariants
-//! * jobs are done in the order in which they were given; only the question how far roles got does not wait for room, since the lease
-//!   may depend on it;
+//! * jobs are done in the order in which they were given, as far as anybody can tell;
+//! * only changes wait for room: the lease, the end of a session and the end of the agent depend on the other jobs;
 //! * nobody hears of a change before it is synced;
 //! * after a write that failed nothing is written, and nobody hears of anything: the agent ends, and what comes after it
 //!   finds on disk whatever anybody was told of.
@@ -10,7 +10,7 @@
 //! The queue needs no bound of its own: a session has at most one batch of changes in it, and what it may add to the next one
 //! is bounded: by `unsynced_bytes` for its senders here, and by their windows for those elsewhere.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,7 @@ use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 use tokio::sync::oneshot;
 
 use super::disk::{Batch, Disk};
-use super::room::Room;
+use super::room::{Room, Space};
 use crate::channel::carrier::Named;
 
 /// A batch takes no more than this.
@@ -48,6 +48,18 @@ enum Job {
     Retain { standing: HashMap<SessionId, Generation> },
     Reached { told: oneshot::Sender<OnDisk> },
     StartOver { told: oneshot::Sender<StoreId> },
+}
+
+impl Job {
+    /// Whether earlier changes of a session are of no use after it. Who loads a session goes on without those of who had it before.
+    fn outdates(&self, of: &Named) -> bool {
+        match self {
+            Job::Forget { session } | Job::Load { session, .. } => session == of,
+            Job::Retain { standing } => standing.get(&of.0) != Some(&of.1),
+            Job::StartOver { .. } => true,
+            Job::Keep { .. } | Job::Reached { .. } => false,
+        }
+    }
 }
 
 impl Store {
@@ -124,24 +136,45 @@ impl Store {
 }
 
 fn run(disk: &mut Disk, room: &Room, queue: &Receiver<Job>) -> Result<(), String> {
-    let mut jobs = VecDeque::new();
-    while let Ok(first) = queue.recv() {
-        jobs.push_back(first);
-        while room.is_short()? {
-            match jobs.pop_back() {
-                // Whoever asked may have gone.
-                Some(Job::Reached { told }) => drop(told.send(disk.reached()?)),
-                other => jobs.extend(other),
-            }
-            match queue.recv_timeout(LOOK) {
-                Ok(job) => jobs.push_back(job),
-                Err(RecvTimeoutError::Timeout) => {}
-                // Nobody was told of what is left.
-                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+    // Changes for which there is no room.
+    let mut waiting = Vec::new();
+    loop {
+        let first = if waiting.is_empty() { queue.recv().map_err(Into::into) } else { queue.recv_timeout(LOOK) };
+        if matches!(first, Err(RecvTimeoutError::Disconnected)) {
+            // Nobody was told of what waits.
+            return Ok(());
+        }
+        let jobs: Vec<Job> = first.into_iter().chain(queue.try_iter()).collect();
+        let space = room.look()?;
+        if space == Space::Enough {
+            carry_out(disk, waiting.drain(..).chain(jobs))?;
+            continue;
+        }
+        for job in jobs {
+            if matches!(job, Job::Keep { .. }) {
+                waiting.push(job);
+            } else {
+                overtake(disk, job, &mut waiting, space)?;
             }
         }
-        jobs.extend(queue.try_iter());
-        carry_out(disk, jobs.drain(..))?;
+    }
+}
+
+/// Does a job before the changes that wait, and gives up those that must not be written after it.
+fn overtake(disk: &mut Disk, job: Job, waiting: &mut Vec<Job>, space: Space) -> Result<(), String> {
+    let deletes = matches!(job, Job::Forget { .. } | Job::Retain { .. } | Job::StartOver { .. });
+    let is_outdated = |earlier: &mut Job| matches!(earlier, Job::Keep { session, .. } if job.outdates(session));
+    let outdated: Vec<Job> = waiting.extract_if(.., is_outdated).collect();
+    let sessions = disk.sessions()?.len();
+    carry_out(disk, [job].into_iter())?;
+    for earlier in outdated {
+        if let (Job::Keep { done, .. }, true) = (earlier, deletes) {
+            // The disk is as if they had been written first. A session that has ended needs no answer.
+            let _ = done.send(());
+        }
+    }
+    if space == Space::Short && disk.sessions()?.len() < sessions {
+        disk.compact();
     }
     Ok(())
 }
