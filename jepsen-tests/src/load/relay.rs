@@ -114,6 +114,10 @@ impl<R: BufRead, W: Write> Player<R, W> {
 
     /// Needs nothing but the name of its state, so it can play `stateless`.
     fn third(&mut self) -> Result<Value> {
+        // Its host was lost before it could say that the role is done.
+        if self.worker.next().is_empty() {
+            return Ok(Value::Null);
+        }
         let mut sending = self.worker.next().iter().any(|event| event == "A!back");
         loop {
             if !sending && self.receive("B")?.label == "bye" {

@@ -26,6 +26,16 @@ fn a_role_writes_down_what_it_does() {
 }
 
 #[test]
+fn a_role_that_begins_after_its_last_event_finishes() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let part = Part { folder: folder.path().to_owned(), rounds: 0, pause: 0 };
+    let start = r#"{"type":"start","session":"s","role":"C","incarnation":2,"position":1,"base":1,"state":"end","next":[],"roles":["A","B","C"],"mode":"stateless","checkpoint":null}"#;
+    play(&part, format!("{start}\n").as_bytes(), Vec::new()).expect("it asks for nothing");
+    let lines = outside::read(folder.path(), "s").expect("a log");
+    assert_eq!(lines.last().map(|line| &line.what), Some(&outside::What::Finish { result: serde_json::Value::Null }));
+}
+
+#[test]
 fn a_line_that_a_kill_cut_off_is_left_out_and_no_other() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = outside::path(folder.path(), "s");
