@@ -45,12 +45,13 @@ fn a_person_takes_part_and_is_heard_once_whatever_fails() {
         let said = say(words);
         assert!(said.status.success(), "{words:?}: {}", String::from_utf8_lossy(&said.stderr));
     };
-    let waits = || -> bool {
+    // On its way back after a failure the editor passes the drafts that it has answered.
+    let waits = |answered: usize| -> bool {
         let session = site.session().unwrap_or_default();
-        let next = session["roles"][1]["now"]["next"].to_string();
-        next.contains("approve") && session["phase"] == "running"
+        let now = &session["roles"][1]["now"];
+        now["next"].to_string().contains("approve") && now["sent"] == answered && session["phase"] == "running"
     };
-    wait_for("the first draft", waits);
+    wait_for("the first draft", || waits(0));
     let runs = |agent: &str| {
         let shown = last_json(&finish(&mut site.client(&["agent", "show", agent, "-o", "json"])));
         shown["runs"].as_array().expect("its roles").len()
@@ -62,7 +63,7 @@ fn a_person_takes_part_and_is_heard_once_whatever_fails() {
     assert!(error.contains("writer!approve"), "{error}");
     assert_eq!(say(&["revise", "not JSON"]).status.code(), Some(2));
     for round in 1..=3 {
-        wait_for("a draft", waits);
+        wait_for("a draft", || waits(round - 1));
         let number = round.to_string();
         must_say(&["revise", &number]);
         // Somebody else answers the same draft, and has not seen the next one.
@@ -76,7 +77,7 @@ fn a_person_takes_part_and_is_heard_once_whatever_fails() {
         agents[round % 2].kill();
         agents[round % 2] = site.agent(["east", "west"][round % 2]);
     }
-    wait_for("the last draft", waits);
+    wait_for("the last draft", || waits(3));
     must_say(&["approve", "true"]);
     let mut session = Value::Null;
     wait_for("the end", || {
