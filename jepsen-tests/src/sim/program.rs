@@ -15,6 +15,9 @@ use super::truth::{Deed, Payload, Truth};
 
 /// Events between the checkpoints of a program that saves often.
 const OFTEN: usize = 3;
+/// So many events after it has had enough, a program no longer trusts its shortest way: that may need the choice of somebody who
+/// counts on this one's.
+const ASTRAY: usize = 400;
 
 /// What all processes of a role have in common.
 #[derive(Clone, Copy, Debug)]
@@ -311,10 +314,15 @@ impl Program {
             || edges.iter().filter(|edge| edge.action.direction == Direction::Send && distance(edge) < u32::MAX);
         let nearest = sends().min_by_key(distance);
         let hash = (self.at as u64 ^ (u64::from(self.mark()) << 20)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
+        let hash = usize::try_from(hash).unwrap_or_default();
         // Left to chance, loops would end before much has happened.
         let others = || sends().filter(|edge| nearest.is_some_and(|nearest| distance(edge) > distance(&nearest)));
-        let any = others().nth(usize::try_from(hash).unwrap_or_default() % others().count().max(1));
-        let chosen = if self.at >= self.character.enough { nearest } else { any.or(nearest) };
+        let any = others().nth(hash % others().count().max(1));
+        let chosen = match self.at.checked_sub(self.character.enough) {
+            None => any.or(nearest),
+            Some(..ASTRAY) => nearest,
+            Some(_) => sends().nth(hash % sends().count().max(1)),
+        };
         chosen.unwrap_or(&edges[0])
     }
 }
