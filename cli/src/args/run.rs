@@ -30,7 +30,8 @@ pub(crate) struct Run {
     /// Id of the session; random without it
     #[arg(long, value_parser = session_name)]
     pub(crate) session: Option<String>,
-    /// Environment variable for every worker, before those of the file; may be given several times. It is stored and shown: a secret goes into `secrets` of the file
+    /// Environment variable for every worker, before those of the file; may be given several times. It is stored and
+    /// shown: a secret goes into `secrets` of the file
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) env: Vec<(String, String)>,
     /// Begin where another session of the protocol stood: a file that `session snapshot` wrote

@@ -32,7 +32,8 @@ pub(crate) enum Session {
         /// With --watch only lines, as without a terminal: no table of the roles below them
         #[arg(long, requires = "watch")]
         plain: bool,
-        /// Environment variable for every worker, before those of the file; may be given several times. It is stored and shown: a secret goes into `secrets` of the file
+        /// Environment variable for every worker, before those of the file; may be given several times. It is stored and
+        /// shown: a secret goes into `secrets` of the file
         #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
         env: Vec<(String, String)>,
         /// How soon the work is wanted, such as `30s`. Workers are told by when; nobody ends the session then

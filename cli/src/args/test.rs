@@ -20,7 +20,8 @@ pub(crate) struct Test {
     /// Play so many events of the role, if the session does not end before
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(crate) events: u64,
-    /// Environment variable for every worker, before those of the file; may be given several times. It is stored and shown: a secret goes into `secrets` of the file
+    /// Environment variable for every worker, before those of the file; may be given several times. It is stored and
+    /// shown: a secret goes into `secrets` of the file
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) env: Vec<(String, String)>,
 }
