@@ -149,13 +149,14 @@ impl Site {
             let owns = if clients > SHARED { &[false, true][..] } else { &[true] };
             owns.iter().map(move |own| Case { what, clients, own: *own })
         });
-        let mut rows = Vec::new();
+        let (mut rows, term) = (Vec::new(), self.term().await?);
         for case in cases {
             for (system, measured) in self.case(case, args).await? {
                 rows.push(Row::new(case, system, &measured)?);
             }
             say(&format!("measured: {} by {} clients", name(case.what), case.clients));
         }
+        let elections = self.term().await?.saturating_sub(term);
         let mut gaps = Vec::new();
         for system in self.systems() {
             for _ in 0..args.kills {
@@ -166,7 +167,13 @@ impl Site {
             let (system, loss) = (System::Rekindle, Loss::HandedOver);
             gaps.push(((system, loss), self.lose_leader(system, loss).await?));
         }
-        Ok(Report { rows, gaps: gaps_of(&gaps), sync_us: floors::sync(folder)?, call_us: floors::call().await? })
+        Ok(Report {
+            rows,
+            elections,
+            gaps: gaps_of(&gaps),
+            sync_us: floors::sync(folder)?,
+            call_us: floors::call().await?,
+        })
     }
 
     /// Registers the protocol that is read, and starts the session that is written to.
@@ -306,6 +313,11 @@ impl Site {
         let client = Client::connect(self.nodes.endpoints())?.with_secret(Some(&self.secret));
         let leader = client.get_status(v1::GetStatusRequest::default()).await?.leader_id;
         Ok((client, NodeId(leader)))
+    }
+
+    /// Each election raises it.
+    async fn term(&self) -> Result<u64> {
+        Ok(self.leader().await?.0.get_status(v1::GetStatusRequest::default()).await?.term)
     }
 
     /// Synced writes of the leader so far; etcd is not asked.

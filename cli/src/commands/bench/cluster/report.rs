@@ -15,6 +15,8 @@ use crate::output::columns;
 #[derive(Serialize)]
 pub(super) struct Report {
     pub(super) rows: Vec<Row>,
+    /// Of Rekindle while the rows were measured, when no node was lost.
+    pub(super) elections: u64,
     pub(super) gaps: Vec<Gap>,
     /// See [`floors`](crate::commands::bench::floors).
     pub(super) sync_us: u64,
@@ -138,6 +140,7 @@ pub(super) fn text(report: &Report) -> String {
         first.chain(times).chain([row.failed.to_string(), format!("{:.0} us", row.cpu_us), row.per_sync()]).collect()
     });
     let mut text = columns(&std::iter::once(heading.map(str::to_owned).to_vec()).chain(rows).collect::<Vec<_>>());
+    let _ = writeln!(text, "rekindle: elections under this load: {}", report.elections);
     for Gap { system, loss, kills, median_ms, max_ms } in &report.gaps {
         let (system, how) = (of(*system), if *loss == Loss::Killed { "was killed" } else { "was to hand over" });
         let _ = writeln!(
