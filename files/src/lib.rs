@@ -11,6 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt,
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
+use nix::sys::statvfs::statvfs;
 
 /// Whether the last part of a path may be a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,6 +154,22 @@ fn regular(file: &File) -> io::Result<()> {
         _ => "something else",
     };
     Err(io::Error::new(ErrorKind::InvalidInput, format!("it is {what}, and only a regular file is read")))
+}
+
+/// Of the file system that a folder is on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Volume {
+    /// Bytes in all.
+    pub total: u64,
+    /// Bytes that this process may still use.
+    pub free: u64,
+}
+
+/// How much room there is where a folder is. May block.
+pub fn volume(folder: &Path) -> io::Result<Volume> {
+    let found = statvfs(folder)?;
+    let unit = found.fragment_size();
+    Ok(Volume { total: found.blocks().saturating_mul(unit), free: found.blocks_available().saturating_mul(unit) })
 }
 
 /// Folders that are for everybody.

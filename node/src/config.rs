@@ -97,7 +97,8 @@ impl Timings {
     }
 }
 
-/// When the log is made into a snapshot, and how much of it is kept.
+/// When the log is made into a snapshot, and how much of it is kept. Large entries count as several: see
+/// [`ENTRY_BYTES`](Compaction::ENTRY_BYTES).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
     /// Entries since the last snapshot.
@@ -177,6 +178,11 @@ impl Default for Timings {
             disk_timeout: Duration::from_mins(1),
         }
     }
+}
+
+impl Compaction {
+    /// Entries count at least as one for each so many bytes that they have together.
+    pub const ENTRY_BYTES: u64 = 64;
 }
 
 impl Default for Compaction {

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use crate::error::StartError;
 use crate::raft::threads::beside;
 use crate::storage::rocks::{Create, OpenError, RocksDisk};
-use crate::storage::room::{self, Limits};
+use crate::storage::room::Limits;
 use crate::storage::{Disk, Durability, Op, Table};
 
 const IDENTITY: &str = "IDENTITY";
@@ -78,7 +78,7 @@ pub(crate) fn fill(
         return Err(StartError::InUse { path: folder.to_owned() });
     }
     claim(folder).map_err(io)?;
-    let limits = Limits::of(room::volume(folder).map_err(io)?.total, None);
+    let limits = Limits::of(rekindle_files::volume(folder).map_err(io)?.total, None);
     let disk = RocksDisk::open(&database, Create::IfMissing, limits).map_err(|error| refused(folder, error))?;
     // A database with this in it, and without an identity beside it, is none that a node would begin with.
     let begun = Bytes::from_static(b"unfinished");

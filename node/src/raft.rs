@@ -3,6 +3,7 @@
 //! * [`consensus`]: the handle that the rest of the node holds: propose, confirm, watch who leads; behind it
 //!   [`submission`] and [`reads`].
 //! * [`log_store`], [`state_store`], [`snapshots`]: openraft's storage on the [`Disk`](crate::storage::Disk).
+//! * [`compaction`]: when a snapshot takes the place of the log.
 //! * [`beginning`]: what they hold in a cluster that begins with a saved state.
 //! * [`network`], [`service`]: openraft's network on gRPC, the two ends of it; [`directory`]: where the other nodes are.
 //! * [`membership`]: who the nodes are, and how that is changed; [`hearsay`]: those that the log here does not name yet.
@@ -15,6 +16,7 @@
 
 mod admission;
 pub(crate) mod beginning;
+mod compaction;
 pub(crate) mod consensus;
 mod directory;
 mod groups;

@@ -12,6 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardToLeader, InitializeError, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, ServerState};
+use rekindle_files::volume;
 use rekindle_proto::complaints::Complaints;
 use rekindle_proto::secret::Guard;
 use rekindle_proto::status::{LeaderHint, RequestError};
@@ -28,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 
 use super::admission::Admission;
+use super::compaction::{Compactor, purge};
 use super::directory::Directory;
 use super::groups::Groups;
 use super::hearsay::Hearsay;
@@ -50,7 +52,7 @@ use crate::config::{NodeConfig, Seams, Timings};
 use crate::error::FailureCause;
 use crate::mutants::Mutant;
 use crate::replica::Replica;
-use crate::storage::room::{Space, volume};
+use crate::storage::room::Space;
 use crate::storage::writer::Writer;
 use crate::storage::{Disk, hang};
 use crate::turns::Turns;
@@ -124,7 +126,7 @@ pub(crate) struct Engine {
     pub(crate) service: InterceptedService<RaftServer<RaftService>, Addressee>,
     /// Ends, with the reason, when the node cannot go on.
     pub(crate) failure: JoinHandle<FailureCause>,
-    tasks: [JoinHandle<()>; 6],
+    tasks: [JoinHandle<()>; 7],
 }
 
 /// Why the consensus did not start.
@@ -177,8 +179,9 @@ pub(crate) async fn start(
         *space.borrow() == Space::Enough && free.is_ok_and(|free| free / 2 >= bytes)
     };
     let spoken = Spoken(config.highest_level);
-    let state = StateStore::new(Arc::clone(&replica), snapshots, received.clone(), spoken, Box::new(has_room));
-    let state = state.compacting(config.compaction);
+    let compactor = Compactor::new(config.compaction, Box::new(has_room));
+    let superfluous = compactor.superfluous();
+    let state = StateStore::new(Arc::clone(&replica), snapshots, received.clone(), spoken, compactor);
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state)
         .await
         .map_err(|fatal| EngineError(fatal.to_string()))?;
@@ -205,7 +208,8 @@ pub(crate) async fn start(
     let turns = Turns::new();
     let (reads, confirming) = Reads::new(raft.clone(), witnesses);
     let (groups, committing) = Groups::new(raft.clone());
-    let tasks = [follow, heartbeat, silence, directory, clients.spawn(confirming), clients.spawn(committing)];
+    let purging = tokio::spawn(purge(raft.clone(), superfluous));
+    let tasks = [follow, heartbeat, silence, directory, purging, clients.spawn(confirming), clients.spawn(committing)];
     let consensus = Consensus {
         id: config.id,
         raft,

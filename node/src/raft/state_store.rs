@@ -9,7 +9,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -19,6 +19,7 @@ use rekindle_statemachine::View;
 use rekindle_statemachine::codec::DecodeError;
 use rekindle_statemachine::command::Reply;
 
+use super::compaction::Compactor;
 use super::consensus::endpoints;
 use super::log_store::corrupt;
 use super::reception::Received;
@@ -26,7 +27,6 @@ use super::snapshots::{Data, Snapshots};
 use super::spoken::Spoken;
 use super::threads::{apart, aside};
 use super::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
-use crate::config::Compaction;
 use crate::replica::Replica;
 
 /// The applied state as openraft sees it.
@@ -37,25 +37,8 @@ pub(crate) struct StateStore {
     last_applied: Option<LogId>,
     membership: Membership,
     spoken: Spoken,
-    room: Room,
-    compaction: Compaction,
-    replay: Replay,
+    compactor: Compactor,
 }
-
-/// The entries since the last snapshot.
-#[derive(Default)]
-struct Replay {
-    entries: u64,
-    bytes: u64,
-    takes: Duration,
-}
-
-/// A log that is so many times its snapshot is worth another one: then a fifth of what is written are snapshots (Ongaro,
-/// *Consensus: Bridging Theory and Practice*, 5.1.2).
-const EXPANSION: u64 = 4;
-
-/// Whether the disk has room for something of this size.
-pub(super) type Room = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
 /// A snapshot that is taken and neither written out nor stored yet: entries are applied meanwhile.
 pub(crate) struct Taken {
@@ -71,25 +54,10 @@ impl StateStore {
         snapshots: Snapshots,
         received: Received,
         spoken: Spoken,
-        room: Room,
+        compactor: Compactor,
     ) -> Self {
         let membership = Membership::default();
-        StateStore {
-            replica,
-            snapshots,
-            received,
-            last_applied: None,
-            membership,
-            spoken,
-            room,
-            compaction: Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() },
-            replay: Replay::default(),
-        }
-    }
-
-    /// The same, which lets snapshots wait.
-    pub(super) fn compacting(self, compaction: Compaction) -> Self {
-        StateStore { compaction, ..self }
+        StateStore { replica, snapshots, received, last_applied: None, membership, spoken, compactor }
     }
 
     fn unreadable(&self, error: DecodeError) -> io::Error {
@@ -101,14 +69,13 @@ impl StateStore {
 
     fn apply_one(&mut self, entry: LogEntry) -> io::Result<Reply> {
         let index = entry.log_id.index;
-        self.replay.entries += 1;
+        self.compactor.count(if let EntryPayload::Normal(bytes) = &entry.payload { bytes.0.len() } else { 0 });
         match entry.payload {
             EntryPayload::Blank => {
                 self.replica.pass(index);
                 Ok(Reply::Done)
             }
             EntryPayload::Normal(bytes) => {
-                self.replay.bytes += bytes.0.len() as u64;
                 // Only a release that writes another format leads here, and to skip the entry would be to diverge.
                 let read = || self.spoken.entry(&bytes.0).map_err(|error| self.unreadable(error));
                 apart(bytes.0.len(), || read().map(|entry| self.replica.apply(index, &entry)))
@@ -144,30 +111,19 @@ impl RaftStateMachine<TypeConfig> for StateStore {
                 responder.send(reply);
             }
         }
-        self.replay.takes += begin.elapsed();
+        self.compactor.spend(begin.elapsed());
         Ok(())
     }
 
-    /// One that nobody needs waits until there is room for it: the database may copy it once.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Taken> {
-        let Compaction { snapshot_after, replay, .. } = self.compaction;
-        let is_slow = !replay.is_zero() && self.replay.takes >= replay;
-        if !force && !is_slow && self.replay.entries < snapshot_after {
-            return None;
-        }
-        // The node ends if it cannot be read.
-        let bytes = self.snapshots.size().ok()?;
-        let is_early = self.replay.bytes / EXPANSION < bytes && self.replay.takes < replay;
-        // Where room is short, the log is not to grow.
-        let may_wait = is_early && (self.room)(bytes.saturating_mul(2 * EXPANSION));
-        if !force && (may_wait || !(self.room)(bytes.saturating_mul(2))) {
-            return None;
-        }
-        Some(self.get_snapshot_builder().await)
+        // The node ends if the size cannot be read.
+        let is_wanted = force || self.compactor.is_due(|| self.snapshots.size().ok());
+        if is_wanted { Some(self.get_snapshot_builder().await) } else { None }
     }
 
     async fn get_snapshot_builder(&mut self) -> Taken {
-        self.replay = Replay::default();
+        let index = self.last_applied.map_or(0, |last| last.index);
+        self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX));
         let view = self.replica.state().view();
         let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
         Taken { snapshots: self.snapshots.clone(), meta, view: Some(view) }
@@ -185,6 +141,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         self.membership = meta.last_membership.clone();
         let named_at = self.membership.log_id().as_ref().map_or(0, |log_id| log_id.index);
         let index = meta.last_log_id.map_or(0, |last| last.index);
+        self.compactor.start_at(index);
         self.replica.install(index, state, named_at, endpoints(&self.membership));
         Ok(())
     }

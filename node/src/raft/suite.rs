@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -10,6 +11,7 @@ use rekindle_statemachine::ids::NodeId;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
+use super::compaction::Compactor;
 use super::log_store::LogStore;
 use super::reception::Received;
 use super::snapshots::Snapshots;
@@ -17,6 +19,7 @@ use super::spoken::Spoken;
 use super::state_store::StateStore;
 use super::types::TypeConfig;
 use crate::clock::SystemClock;
+use crate::config::Compaction;
 use crate::hub::Hub;
 use crate::identity;
 use crate::replica::Replica;
@@ -39,7 +42,9 @@ fn open(folder: &Path, mode: WriterMode) -> (LogStore, StateStore) {
     let log = LogStore::open(Arc::clone(&disk), writer.clone()).expect("an empty log");
     let replica = Arc::new(Replica::new(Arc::new(Hub::default()), Arc::new(SystemClock::default())));
     let (snapshots, spoken) = (Snapshots::new(disk, writer), Spoken(Level::HIGHEST));
-    (log, StateStore::new(replica, snapshots, Received::default(), spoken, Box::new(|_| true)))
+    let always = Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() };
+    let compactor = Compactor::new(always, Box::new(|_| true));
+    (log, StateStore::new(replica, snapshots, Received::default(), spoken, compactor))
 }
 
 #[tokio::test]

@@ -7,6 +7,8 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rocksdb::{
@@ -23,6 +25,8 @@ const INFO_LOGS: usize = 4;
 const INFO_LOG_SIZE: usize = 1 << 20;
 /// Bytes that are written to a file of a table between two syncs: a sync of the log waits behind no more.
 const UNSYNCED: u64 = 1 << 20;
+/// Buffers are emptied at most so often before they are full: each time costs a few syncs.
+const FLUSH_AFTER: Duration = Duration::from_secs(10);
 
 /// Why a folder could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +52,8 @@ pub(crate) enum Create {
 pub(crate) struct RocksDisk {
     db: DB,
     mark: Mark,
+    /// When the buffers were emptied last.
+    flushed: Mutex<Instant>,
 }
 
 impl Table {
@@ -88,8 +94,21 @@ impl RocksDisk {
             Some(synced) if found < synced => Err(OpenError::Corrupt(format!(
                 "the database ends at {found}, but was synced up to {synced}: the end of its log is missing"
             ))),
-            _ => Ok(RocksDisk { db, mark }),
+            _ => Ok(RocksDisk { db, mark, flushed: Mutex::new(Instant::now()) }),
         }
+    }
+
+    /// What is removed stays in the buffers, and in the write-ahead log, until those of all tables are written out. Where little is
+    /// written, they would grow for hours.
+    fn empty_buffers(&self, now: Instant) -> io::Result<()> {
+        {
+            let mut flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
+            if now < *flushed + FLUSH_AFTER {
+                return Ok(());
+            }
+            *flushed = now;
+        }
+        Table::ALL.into_iter().try_for_each(|table| self.db.flush_cf(self.family(table)?).map_err(io_error))
     }
 
     fn family(&self, table: Table) -> io::Result<&ColumnFamily> {
@@ -181,7 +200,7 @@ impl Disk for RocksDisk {
                 self.db.delete_file_in_range_cf(family, first, last).map_err(io_error)?;
             }
         }
-        Ok(())
+        self.empty_buffers(Instant::now())
     }
 
     fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
@@ -205,5 +224,29 @@ impl Disk for RocksDisk {
         let last = self.db.iterator_cf(self.family(table)?, IteratorMode::End).next();
         let pair = last.transpose().map_err(io_error)?;
         Ok(pair.map(|(key, value)| (key.into_vec(), value.into_vec())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_removed_does_not_stay_until_the_buffers_are_full() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("db");
+        let disk = RocksDisk::open(&path, Create::IfMissing, Limits::of(1 << 40, None)).expect("it opens");
+        let put = |table, key, bytes| Op::Put { table, key: Bytes::from_static(key), value: vec![7; bytes].into() };
+        let remove =
+            Op::DeleteRange { table: Table::Log, from: Bytes::from_static(b"a"), to: Bytes::from_static(b"b") };
+        let ops = [put(Table::Log, b"a", 4 << 20), put(Table::Log, b"b", 1), put(Table::Meta, b"vote", 1), remove];
+        disk.write(&ops, Durability::Synced).expect("written");
+        disk.empty_buffers(Instant::now() + FLUSH_AFTER).expect("emptied");
+        assert_eq!(disk.get(Table::Log, b"b").expect("readable"), Some(vec![7]));
+        // Its own threads remove files, and have ended now.
+        drop(disk);
+        let files = fs::read_dir(&path).expect("a folder").flatten();
+        let bytes: u64 = files.map(|file| file.metadata().expect("a file").len()).sum();
+        assert!(bytes < 1 << 20, "{bytes} bytes");
     }
 }

@@ -5,11 +5,11 @@
 //! ends by itself when there is room again.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::statvfs::statvfs;
+use rekindle_files::{Volume, volume};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -19,15 +19,6 @@ use crate::raft::threads::beside;
 /// How often it looks.
 const LOOK: Duration = Duration::from_millis(200);
 const MIB: u64 = 1 << 20;
-
-/// Of the file system that a folder is on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Volume {
-    /// Bytes in all.
-    pub total: u64,
-    /// Bytes that this process may still use.
-    pub free: u64,
-}
 
 /// Says how much room there is.
 pub trait FreeSpace: Send + Sync + 'static {
@@ -42,12 +33,6 @@ impl FreeSpace for FolderSpace {
     fn look(&self) -> io::Result<Volume> {
         volume(&self.0)
     }
-}
-
-pub(crate) fn volume(folder: &Path) -> io::Result<Volume> {
-    let found = statvfs(folder)?;
-    let unit = found.fragment_size();
-    Ok(Volume { total: found.blocks().saturating_mul(unit), free: found.blocks_available().saturating_mul(unit) })
 }
 
 /// What fits a disk of some size: a small one is filled by what a large one does not feel.

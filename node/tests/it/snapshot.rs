@@ -86,3 +86,21 @@ async fn few_entries_that_take_long_to_apply_are_not_left_to_the_next_start() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn few_large_entries_do_not_pile_up() {
+    let disks = Disks::default();
+    let mounts = disks.clone();
+    let compaction = Compaction { replay: PATIENCE, ..Compaction::default() };
+    let cluster =
+        Cluster::start_in(1, move |config| NodeConfig { compaction, ..config }, move |id, _| mounts.mount(id));
+    let client = cluster.client();
+    let mut large = ping("Large");
+    let messages: String = (0..50).map(|at| format!("{}{at}() from A to B;\n", "x".repeat(200))).collect();
+    large.sources[0].text = large.sources[0].text.replace("ping()", &format!("{messages}ping()"));
+    for _ in 0..500 {
+        client.register_protocol(large.clone()).await.expect("registered");
+    }
+    let node = cluster.leader().await;
+    wait_until("most of them to be purged", async || (disks.logs().remove(&node)?.len() < 300).then_some(())).await;
+}

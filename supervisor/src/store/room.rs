@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use nix::sys::statvfs::statvfs;
+use rekindle_files::{Volume, volume};
 
 /// What is left to the database for its own work: a sixteenth of the disk, and no more than this.
 const MOST_LEFT: u64 = 128 << 20;
 
-/// Bytes of a file system: in all, and free.
-type Look = Box<dyn Fn() -> io::Result<(u64, u64)> + Send>;
+type Look = Box<dyn Fn() -> io::Result<Volume> + Send>;
 
 /// How much room there is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,11 +32,7 @@ pub(crate) struct Room {
 impl Room {
     /// On the file system that a folder is on.
     pub(crate) fn beside(folder: PathBuf) -> Self {
-        Room::by(Box::new(move || {
-            let found = statvfs(&folder)?;
-            let bytes = |blocks: u64| blocks.saturating_mul(found.fragment_size());
-            Ok((bytes(found.blocks()), bytes(found.blocks_available())))
-        }))
+        Room::by(Box::new(move || volume(&folder)))
     }
 
     pub(super) fn by(look: Look) -> Self {
@@ -46,7 +41,7 @@ impl Room {
 
     /// An error if the folder is gone: what is written then is on no disk.
     pub(super) fn look(&self) -> Result<Space, String> {
-        let (total, free) = (self.look)().map_err(|error| format!("the folder of the messages: {error}"))?;
+        let Volume { total, free } = (self.look)().map_err(|error| format!("the folder of the messages: {error}"))?;
         let (left, was) = ((total / 16).min(MOST_LEFT), self.short.load(Ordering::Relaxed));
         // A quarter more, so that it does not go to and fro.
         let needed = left + left / 4;

@@ -258,7 +258,8 @@ fn tear(folder: &Path) {
 fn without_room_changes_wait_and_the_agent_does_not() {
     let (folder, free) = (tempfile::tempdir().expect("a folder"), Arc::new(AtomicU64::new(99)));
     let left = Arc::clone(&free);
-    let room = Room::by(Box::new(move || Ok((1_600, left.load(Ordering::Relaxed)))));
+    let room =
+        Room::by(Box::new(move || Ok(rekindle_files::Volume { total: 1_600, free: left.load(Ordering::Relaxed) })));
     let (store, writer) = Store::open(folder.path(), room, |error| panic!("{error}")).expect("a store");
     let begin = |name| {
         let change = Change::Begin { role: RoleId(0), incarnation: Incarnation(1), history: History::default() };

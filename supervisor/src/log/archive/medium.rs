@@ -7,8 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
-use nix::sys::statvfs::statvfs;
 use rekindle_files::Links;
+use rekindle_files::volume;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 
@@ -107,10 +107,7 @@ impl Medium {
     pub(super) fn has_room(&self) -> bool {
         let Medium::Folder(root) = self else { return true };
         // A disk that does not say so is tried.
-        statvfs(root).map_or(true, |disk| {
-            let (free, all) = (disk.blocks_available(), disk.blocks());
-            free.saturating_mul(disk.fragment_size()) >= KEEP_FREE || free >= all / 16
-        })
+        volume(root).map_or(true, |disk| disk.free >= KEEP_FREE.min(disk.total / 16))
     }
 
     /// What an earlier agent left here.
