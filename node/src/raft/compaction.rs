@@ -1,10 +1,11 @@
 //! When a snapshot takes the place of the log, and how much of the log stays behind it.
 //!
-//! Invariant: what a node keeps depends on its state, and neither on its age nor on how large its entries are.
+//! Invariant: what a node keeps depends on its state and on its load, not on its age.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::types::Raft;
 use crate::config::Compaction;
@@ -12,6 +13,8 @@ use crate::config::Compaction;
 /// A log that is so many times its snapshot is worth another one: then a fifth of what is written are snapshots (Ongaro,
 /// *Consensus: Bridging Theory and Practice*, 5.1.2).
 const EXPANSION: u64 = 4;
+/// Entries are not purged for their bytes before they are so old: who is sent a snapshot needs those that come meanwhile.
+const YOUNG: Duration = Duration::from_secs(10);
 
 /// Whether the disk has room for something of this size.
 pub(super) type Room = Box<dyn Fn(u64) -> bool + Send + Sync>;
@@ -21,8 +24,8 @@ pub(super) struct Compactor {
     settings: Compaction,
     room: Room,
     replay: Replay,
-    /// Index of the last snapshot that was begun or installed.
-    last: u64,
+    /// `None` before the first snapshot.
+    kept: Option<Kept>,
     /// Index up to which the log is not worth keeping, however few entries come after it.
     superfluous: watch::Sender<u64>,
 }
@@ -35,9 +38,22 @@ struct Replay {
     takes: Duration,
 }
 
+/// The entries after an earlier snapshot.
+struct Kept {
+    after: u64,
+    since: Instant,
+    bytes: u64,
+}
+
+impl Kept {
+    fn after(index: u64, now: Instant) -> Self {
+        Kept { after: index, since: now, bytes: 0 }
+    }
+}
+
 impl Compactor {
     pub(super) fn new(settings: Compaction, room: Room) -> Self {
-        Compactor { settings, room, replay: Replay::default(), last: 0, superfluous: watch::Sender::default() }
+        Compactor { settings, room, replay: Replay::default(), kept: None, superfluous: watch::Sender::default() }
     }
 
     /// For [`purge`].
@@ -49,6 +65,9 @@ impl Compactor {
     pub(super) fn count(&mut self, bytes: usize) {
         self.replay.entries += 1;
         self.replay.bytes += bytes as u64;
+        if let Some(kept) = &mut self.kept {
+            kept.bytes += bytes as u64;
+        }
     }
 
     /// Some entries took so long to apply.
@@ -61,10 +80,12 @@ impl Compactor {
     pub(super) fn is_due(&self, size: impl FnOnce() -> Option<u64>) -> bool {
         let Compaction { snapshot_after, replay, .. } = self.settings;
         let is_slow = !replay.is_zero() && self.replay.takes >= replay;
-        if !is_slow && self.replay.entries.max(self.weight()) < snapshot_after {
+        let is_wanted = is_slow || self.replay.entries >= snapshot_after;
+        if !is_wanted && self.weight(self.replay.bytes) < snapshot_after {
             return false;
         }
-        let Some(size) = size() else { return false };
+        // Fewer bytes than a snapshot has are no reason for one, however short room is.
+        let Some(size) = size().filter(|size| is_wanted || self.replay.bytes >= *size) else { return false };
         let is_early = self.replay.bytes / EXPANSION < size && self.replay.takes < replay;
         // Where room is short, the log is not to grow.
         let may_wait = is_early && (self.room)(size.saturating_mul(2 * EXPANSION));
@@ -72,22 +93,24 @@ impl Compactor {
     }
 
     /// A snapshot of the log up to `index` is begun, after one of `size` bytes.
-    pub(super) fn begin(&mut self, index: u64, size: u64) {
+    pub(super) fn begin(&mut self, index: u64, size: u64, now: Instant) {
+        self.replay = Replay::default();
+        let Kept { after, since, bytes } = *self.kept.get_or_insert(Kept::after(index, now));
         // Who lacks more than these entries is better off with a snapshot.
-        if self.weight() > self.settings.keep && self.replay.bytes >= size {
-            self.superfluous.send_replace(self.last);
+        if self.weight(bytes) > self.settings.keep && bytes >= size && now >= since + YOUNG {
+            self.superfluous.send_replace(after);
+            self.kept = Some(Kept::after(index, now));
         }
-        self.start_at(index);
     }
 
-    /// The log goes on after a snapshot that ends at `index`.
-    pub(super) fn start_at(&mut self, index: u64) {
-        (self.last, self.replay) = (index, Replay::default());
+    /// The log goes on after a snapshot that was installed, which ends at `index`.
+    pub(super) fn start_at(&mut self, index: u64, now: Instant) {
+        (self.kept, self.replay) = (Some(Kept::after(index, now)), Replay::default());
     }
 
-    /// As how many entries their bytes count.
-    fn weight(&self) -> u64 {
-        if self.settings.replay.is_zero() { 0 } else { self.replay.bytes / Compaction::ENTRY_BYTES }
+    /// As how many entries so many bytes count.
+    fn weight(&self, bytes: u64) -> u64 {
+        if self.settings.replay.is_zero() { 0 } else { bytes / Compaction::ENTRY_BYTES }
     }
 }
 
@@ -95,7 +118,7 @@ impl Compactor {
 pub(super) async fn purge(raft: Raft, mut superfluous: watch::Receiver<u64>) {
     while superfluous.changed().await.is_ok() {
         let index = *superfluous.borrow_and_update();
-        if index > 0 && raft.trigger().purge_log(index).await.is_err() {
+        if raft.trigger().purge_log(index).await.is_err() {
             return;
         }
     }
@@ -107,14 +130,15 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    /// Applies 50,000 entries of one size to a state of another. Where snapshots were made, and up to where the log is superfluous.
-    fn apply(entry: usize, state: u64) -> (Vec<u64>, u64) {
-        let mut compactor = Compactor::new(Compaction::default(), Box::new(|_| true));
-        let mut made = Vec::new();
+    /// Applies 50,000 entries of one size, 500 a second, to a state of another. Where snapshots were made, and up to where the log is
+    /// superfluous.
+    fn apply(entry: usize, state: u64, room: u64) -> (Vec<u64>, u64) {
+        let mut compactor = Compactor::new(Compaction::default(), Box::new(move |bytes| bytes <= room));
+        let (mut made, start) = (Vec::new(), Instant::now());
         for index in 1..=50_000 {
             compactor.count(entry);
             if compactor.is_due(|| Some(state)) {
-                compactor.begin(index, state);
+                compactor.begin(index, state, start + Duration::from_millis(2 * index));
                 made.push(index);
             }
         }
@@ -123,29 +147,22 @@ mod tests {
 
     #[test]
     fn small_entries_are_counted() {
-        assert_eq!(apply(20, 1_000), (vec![20_000, 40_000], 0));
+        assert_eq!(apply(10, 1_000, u64::MAX), (vec![20_000, 40_000], 0));
     }
 
     #[test]
-    fn large_entries_are_weighed() {
-        let (made, superfluous) = apply(1_280, 1_000);
-        assert_eq!((made[0], made.len(), superfluous), (1_000, 50, 49_000));
+    fn large_entries_are_weighed_and_those_of_ten_seconds_are_kept() {
+        let (made, superfluous) = apply(12_800, 1_000, u64::MAX);
+        assert_eq!((made[0], made.len(), superfluous), (100, 500, 40_100));
     }
 
     #[test]
     fn a_large_state_keeps_a_log_that_is_worth_it() {
-        assert_eq!(apply(1_024, 4 * MIB), (vec![16_384, 32_768, 49_152], 32_768));
+        assert_eq!(apply(1_024, 4 * MIB, u64::MAX), (vec![16_384, 32_768, 49_152], 32_768));
     }
 
     #[test]
-    fn a_log_that_is_smaller_than_the_state_is_kept_for_followers() {
-        let mut compactor = Compactor::new(Compaction::default(), Box::new(|_| true));
-        for index in [1, 2] {
-            compactor.count(1 << 20);
-            compactor.spend(Duration::from_secs(1));
-            assert!(compactor.is_due(|| Some(100 * MIB)));
-            compactor.begin(index, 100 * MIB);
-        }
-        assert_eq!(*compactor.superfluous().borrow(), 0);
+    fn a_large_state_on_a_short_disk_is_not_saved_for_every_few_entries() {
+        assert_eq!(apply(1_024, 100 * MIB, 300 * MIB), (vec![20_000, 40_000], 0));
     }
 }

@@ -9,7 +9,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
 
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -18,6 +17,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use rekindle_statemachine::View;
 use rekindle_statemachine::codec::DecodeError;
 use rekindle_statemachine::command::Reply;
+use tokio::time::Instant;
 
 use super::compaction::Compactor;
 use super::consensus::endpoints;
@@ -101,7 +101,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let begin = Instant::now();
+        let begin = std::time::Instant::now();
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let log_id = entry.log_id();
@@ -123,7 +123,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
 
     async fn get_snapshot_builder(&mut self) -> Taken {
         let index = self.last_applied.map_or(0, |last| last.index);
-        self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX));
+        self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX), Instant::now());
         let view = self.replica.state().view();
         let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
         Taken { snapshots: self.snapshots.clone(), meta, view: Some(view) }
@@ -141,7 +141,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         self.membership = meta.last_membership.clone();
         let named_at = self.membership.log_id().as_ref().map_or(0, |log_id| log_id.index);
         let index = meta.last_log_id.map_or(0, |last| last.index);
-        self.compactor.start_at(index);
+        self.compactor.start_at(index, Instant::now());
         self.replica.install(index, state, named_at, endpoints(&self.membership));
         Ok(())
     }

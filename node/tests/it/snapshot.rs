@@ -98,9 +98,20 @@ async fn few_large_entries_do_not_pile_up() {
     let mut large = ping("Large");
     let messages: String = (0..50).map(|at| format!("{}{at}() from A to B;\n", "x".repeat(200))).collect();
     large.sources[0].text = large.sources[0].text.replace("ping()", &format!("{messages}ping()"));
-    for _ in 0..500 {
-        client.register_protocol(large.clone()).await.expect("registered");
-    }
+    let load = async || {
+        for _ in 0..300 {
+            client.register_protocol(large.clone()).await.expect("registered");
+        }
+    };
+    load().await;
+    // Younger entries are kept whatever their size.
+    tokio::time::sleep(Duration::from_secs(10)).await;
     let node = cluster.leader().await;
-    wait_until("most of them to be purged", async || (disks.logs().remove(&node)?.len() < 300).then_some(())).await;
+    wait_until("the first of them to be purged", async || {
+        load().await;
+        let log = disks.logs().remove(&node)?;
+        assert!((log.len() as u64) < compaction.keep, "so many are kept by their number");
+        (!log.contains_key(&1)).then_some(())
+    })
+    .await;
 }
