@@ -95,6 +95,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/levels.rs", "keep", &[For("everybody to speak a higher feature level, looked at")]),
     ("node/src/members.rs", "run", &[For("nodes without a vote to keep up, looked at")]),
     ("node/src/metrics.rs", "follow", &[For("changes of the leadership")]),
+    ("node/src/raft/compaction.rs", "purge", &[For("entries that are superfluous")]),
     ("node/src/raft/consensus.rs", "follow_leadership", &[For("changes of the metrics")]),
     ("node/src/raft/consensus.rs", "watch_for_failure", &[For("changes of the metrics")]),
     ("node/src/raft/directory.rs", "follow", &[For("changes of the nodes")]),

@@ -105,28 +105,33 @@ async fn a_leader_votes_for_the_node_that_it_hands_over_to() {
 }
 
 const ALL_LINKS: [(u64, u64); 3] = [(1, 2), (1, 3), (2, 3)];
-/// Of node 1 in [`led_by_the_first`].
+/// Of node 1 in [`waiting_for_the_first`].
 const LEASE: Duration = Duration::from_millis(500);
 
 /// The others wait for node 1 for longer than any test takes.
-async fn led_by_the_first() -> (Cluster, Cuts) {
-    let (cluster, cuts) = cuttable_with(3, |config| {
+fn waiting_for_the_first() -> (Cluster, Cuts) {
+    cuttable_with(3, |config| {
         let election_max = if config.id == NodeId(1) { LEASE } else { 20 * PATIENCE };
         let timings =
             Timings { election_min: election_max / 2, election_max, disk_patience: PATIENCE, ..config.timings };
         NodeConfig { timings, ..config }
-    });
-    let handed_over = async || cluster.client().transfer_leader(Some(1)).await.ok().filter(|leader| *leader == 1);
-    wait_until("node 1 to lead", handed_over).await;
-    (cluster, cuts)
+    })
 }
 
-/// For how long node 1 has heard nobody, once that is longer than its lease.
-async fn alone(cluster: &Cluster) -> Duration {
+/// All links work, and node 1 leads and has been answered by a majority.
+async fn let_the_first_lead(cluster: &Cluster, cuts: &Cuts) {
+    cuts.leave(&ALL_LINKS);
+    let handed_over = async || cluster.client().transfer_leader(Some(1)).await.ok().filter(|leader| *leader == 1);
+    wait_until("node 1 to lead", handed_over).await;
+    cluster.client().register_protocol(ping("Before")).await.expect("registered");
+}
+
+/// For how long node 1 has heard nobody, once that is longer than its lease. `None` if it leads no more.
+async fn alone(cluster: &Cluster) -> Option<Duration> {
     wait_until("the leader to be alone", async || {
         let status = cluster.client_of(1).statuses(false).await.remove(0).1.ok()?;
-        let heard = status.nodes.iter().filter_map(|node| node.heard_ms_ago).min()?;
-        Some(Duration::from_millis(heard)).filter(|heard| *heard > LEASE)
+        let heard = status.nodes.iter().filter_map(|node| node.heard_ms_ago).min().map(Duration::from_millis);
+        heard.is_none_or(|heard| heard > LEASE).then_some(heard)
     })
     .await
 }
@@ -135,7 +140,7 @@ async fn alone(cluster: &Cluster) -> Duration {
 /// that the machine was busy.
 #[tokio::test]
 async fn a_leader_that_is_alone_keeps_its_agents_for_another_lease() {
-    let (cluster, cuts) = led_by_the_first().await;
+    let (cluster, cuts) = waiting_for_the_first();
     let unknown = Command::FinishRole {
         session: SessionId("s".into()),
         generation: Generation(1),
@@ -148,26 +153,27 @@ async fn a_leader_that_is_alone_keeps_its_agents_for_another_lease() {
     let kind = Some(v1::agent_message::Kind::Command(v1::AgentCommand { request_id: vec![5; 16], command }));
     // Again if a machine that stood still has ended its stream or its lease before the cut.
     wait_until("an agent that is kept", async || {
-        cuts.leave(&ALL_LINKS);
+        let_the_first_lead(&cluster, &cuts).await;
         let (mut agent, _) = Agent::attach(&cluster, 1).await;
         cuts.leave(&[]);
-        alone(&cluster).await;
+        alone(&cluster).await?;
         agent.say.send(v1::AgentMessage { kind: kind.clone() }).await.ok()?;
         agent.hear().await.err()?;
-        (alone(&cluster).await > LEASE * 7 / 4).then_some(())
+        (alone(&cluster).await? > LEASE * 7 / 4).then_some(())
     })
     .await;
 }
 
 #[tokio::test]
 async fn what_a_leader_is_asked_while_it_is_alone_is_done_when_its_majority_is_back() {
-    let (cluster, cuts) = led_by_the_first().await;
+    let (cluster, cuts) = waiting_for_the_first();
     // Again if a busy machine brings the majority back later than a leader waits for it.
     wait_until("a request that is not refused", async || {
+        let_the_first_lead(&cluster, &cuts).await;
         let (ask, asked) = mpsc::channel(1);
         let mut replies = cluster.client_of(1).execute(ReceiverStream::new(asked)).await.ok()?;
         cuts.leave(&[]);
-        alone(&cluster).await;
+        alone(&cluster).await?;
         let command = Some(v1::command_request::Command::RegisterProtocol(ping("Meanwhile")));
         ask.send(v1::CommandRequest { request_id: new_request_id().0.to_vec(), command }).await.expect("it stands");
         cuts.leave(&ALL_LINKS);
