@@ -1,7 +1,7 @@
 //! openraft's own storage suite on the real disk, and what the log must survive besides.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use openraft::StorageError;
@@ -24,35 +24,45 @@ use crate::hub::Hub;
 use crate::identity;
 use crate::replica::Replica;
 use crate::storage::room::{Limits, Space};
-use crate::storage::writer::{Writer, WriterMode};
+use crate::storage::writer::{Writer, WriterMode, WriterThread};
 
-struct Builder(WriterMode);
+struct Builder(WriterMode, mpsc::Sender<WriterThread>);
 
 impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateStore), StorageError<TypeConfig>> {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let (log, state) = open(folder.path(), self.0);
+        let (log, state, thread) = open(folder.path(), self.0);
+        self.1.send(thread).expect("somebody joins it");
         Ok((folder, log, state))
     }
 }
 
-fn open(folder: &Path, mode: WriterMode) -> (LogStore, StateStore) {
+fn open(folder: &Path, mode: WriterMode) -> (LogStore, StateStore, WriterThread) {
     let disk = identity::open(folder, "suite", NodeId(1), Limits::of(1 << 40, None)).expect("an empty folder opens");
-    let (writer, _thread) = Writer::start(Arc::clone(&disk), mode, watch::channel(Space::Enough).1).expect("a writer");
+    let (writer, thread) = Writer::start(Arc::clone(&disk), mode, watch::channel(Space::Enough).1).expect("a writer");
     let log = LogStore::open(Arc::clone(&disk), writer.clone()).expect("an empty log");
     let replica = Arc::new(Replica::new(Arc::new(Hub::default()), Arc::new(SystemClock::default())));
     let (snapshots, spoken) = (Snapshots::new(disk, writer), Spoken(Level::HIGHEST));
     let always = Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() };
     let compactor = Compactor::new(always, Box::new(|_| true));
-    (log, StateStore::new(replica, snapshots, Received::default(), spoken, compactor))
+    (log, StateStore::new(replica, snapshots, Received::default(), spoken, compactor), thread)
 }
 
-#[tokio::test]
-async fn storage_suite_with_a_writer_thread() {
-    Suite::test_all(Builder(WriterMode::Thread)).await.expect("the suite passes");
+fn passes(mode: WriterMode) {
+    let (tell, threads) = mpsc::channel();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(Suite::test_all(Builder(mode, tell))).expect("the suite passes");
+    // Its tasks hold writers. Their threads close the databases, which the end of the process must not overtake.
+    drop(runtime);
+    threads.into_iter().for_each(WriterThread::join);
 }
 
-#[tokio::test]
-async fn storage_suite_with_a_writer_task() {
-    Suite::test_all(Builder(WriterMode::Task)).await.expect("the suite passes");
+#[test]
+fn storage_suite_with_a_writer_thread() {
+    passes(WriterMode::Thread);
+}
+
+#[test]
+fn storage_suite_with_a_writer_task() {
+    passes(WriterMode::Task);
 }
