@@ -100,13 +100,13 @@ impl RocksDisk {
 
     /// What is removed stays in the buffers, and in the write-ahead log, until those of all tables are written out. Where little is
     /// written, they would grow for hours.
-    fn empty_buffers(&self, now: Instant) -> io::Result<()> {
+    fn empty_buffers(&self) -> io::Result<()> {
         {
             let mut flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
-            if now < *flushed + FLUSH_AFTER {
+            if flushed.elapsed() < FLUSH_AFTER {
                 return Ok(());
             }
-            *flushed = now;
+            *flushed = Instant::now();
         }
         Table::ALL.into_iter().try_for_each(|table| self.db.flush_cf(self.family(table)?).map_err(io_error))
     }
@@ -200,7 +200,7 @@ impl Disk for RocksDisk {
                 self.db.delete_file_in_range_cf(family, first, last).map_err(io_error)?;
             }
         }
-        self.empty_buffers(Instant::now())
+        self.empty_buffers()
     }
 
     fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
@@ -241,7 +241,8 @@ mod tests {
             Op::DeleteRange { table: Table::Log, from: Bytes::from_static(b"a"), to: Bytes::from_static(b"b") };
         let ops = [put(Table::Log, b"a", 4 << 20), put(Table::Log, b"b", 1), put(Table::Meta, b"vote", 1), remove];
         disk.write(&ops, Durability::Synced).expect("written");
-        disk.empty_buffers(Instant::now() + FLUSH_AFTER).expect("emptied");
+        *disk.flushed.lock().expect("no panic") -= FLUSH_AFTER;
+        disk.reclaim(Table::Snapshot, b"a", b"b").expect("reclaimed");
         assert_eq!(disk.get(Table::Log, b"b").expect("readable"), Some(vec![7]));
         // Its own threads remove files, and have ended now.
         drop(disk);
