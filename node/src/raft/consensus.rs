@@ -401,24 +401,28 @@ impl Consensus {
         Ok(answers.inspect(move |_| metrics.committed(start)).map(|answer| answer.map(|committed| committed.reply)))
     }
 
-    /// The same once it is the caller's turn, for which it waits no longer than it wants to. The turn lasts until the last answer has
-    /// come, or the answers are dropped: somebody has to wait for them.
+    /// The same once it is the caller's turn, for which it waits no longer than it wants to; the answers come together. The turn lasts
+    /// until they have come, or are dropped: somebody has to wait for them.
     pub(crate) async fn submit_in_turn(
         &self,
         caller: &Arc<str>,
         patience: Duration,
         commands: Vec<(Option<RequestId>, Command)>,
-    ) -> Result<impl Stream<Item = Result<Committed, RequestError>> + Send + Unpin + use<>, RequestError> {
+    ) -> Result<impl Future<Output = Vec<Result<Committed, RequestError>>> + Send + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
         let entries = self.entries(commands)?;
         let bytes = entries.iter().map(|entry| entry.0.len()).sum();
         let turn = timeout(patience, self.turns.next(caller, entries.len().div_ceil(AS_ONE), bytes)).await;
         let turn = turn.map_err(|_| RequestError::Overloaded { what: "others asked for more before".to_owned() })?;
         let answers = self.groups.submit(entries).await?;
-        Ok(answers.inspect(move |_| {
-            let _until_the_last = &turn;
-            metrics.committed(start);
-        }))
+        Ok(async move {
+            let answers = answers.await;
+            drop(turn);
+            for _ in &answers {
+                metrics.committed(start);
+            }
+            answers
+        })
     }
 
     fn entries(&self, commands: Vec<(Option<RequestId>, Command)>) -> Result<Vec<EntryBytes>, RequestError> {

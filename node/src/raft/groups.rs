@@ -9,12 +9,11 @@
 
 use std::time::Duration;
 
-use futures::{Stream, StreamExt, stream};
+use futures::StreamExt;
 use rekindle_proto::status::RequestError;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::consensus::stopping;
 use super::submission::{Committed, Submission};
@@ -28,8 +27,8 @@ const LINGER: Duration = Duration::from_millis(2);
 const LOOKS: usize = 4;
 
 type Answer = Result<Committed, RequestError>;
-/// Its channel has room for all its answers, and no more.
-type Member = (Vec<EntryBytes>, mpsc::Sender<Answer>);
+type Tell = oneshot::Sender<Vec<Answer>>;
+type Member = (Vec<EntryBytes>, Tell);
 
 /// See the module. Clones share it.
 #[derive(Clone)]
@@ -42,17 +41,21 @@ impl Groups {
         (Groups(join), commit(raft, joined))
     }
 
-    /// The answers come in the order of the entries, each when it is applied.
+    /// Gives one answer for each entry, in their order, once the last is applied.
     pub(super) async fn submit(
         &self,
         entries: Vec<EntryBytes>,
-    ) -> Result<impl Stream<Item = Answer> + Send + Unpin + use<>, RequestError> {
+    ) -> Result<impl Future<Output = Vec<Answer>> + Send + use<>, RequestError> {
         let count = entries.len();
-        let (tell, told) = mpsc::channel(count.max(1));
+        let (tell, told) = oneshot::channel();
         if count > 0 {
             self.0.send((entries, tell)).await.map_err(|_| stopping())?;
         }
-        Ok(ReceiverStream::new(told).chain(stream::repeat_with(|| Err(stopping()))).take(count))
+        Ok(async move {
+            let mut answers = told.await.unwrap_or_default();
+            answers.resize_with(count, || Err(stopping()));
+            answers
+        })
     }
 }
 
@@ -73,7 +76,8 @@ pub(super) async fn gather<T>(asked: &mut mpsc::Receiver<T>) -> Option<Vec<T>> {
 async fn commit(raft: Raft, mut joined: mpsc::Receiver<Member>) {
     let mut under_way = JoinSet::new();
     while let Some(group) = gather(&mut joined).await {
-        let (entries, members): (Vec<_>, Vec<_>) = group.into_iter().unzip();
+        let part = |(entries, tell): Member| ((entries.len(), tell), entries);
+        let (members, entries): (Vec<_>, Vec<_>) = group.into_iter().map(part).unzip();
         let Ok(submission) = Submission::begin(raft.clone(), entries.into_iter().flatten().collect()).await else {
             return;
         };
@@ -84,13 +88,11 @@ async fn commit(raft: Raft, mut joined: mpsc::Receiver<Member>) {
     }
 }
 
-async fn answer(submission: Submission, members: Vec<mpsc::Sender<Answer>>) {
+async fn answer(submission: Submission, members: Vec<(usize, Tell)>) {
     let mut answers = submission.answers();
-    for member in members {
-        for _ in 0..member.max_capacity() {
-            let Some(answer) = answers.next().await else { return };
-            // It may have gone.
-            drop(member.try_send(answer));
-        }
+    for (count, tell) in members {
+        let own = answers.by_ref().take(count).collect().await;
+        // It may have gone.
+        drop(tell.send(own));
     }
 }

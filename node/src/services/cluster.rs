@@ -485,8 +485,8 @@ impl ClusterService {
 
     async fn commit(&self, caller: &Caller, prepared: Prepared) -> Result<Committed, RequestError> {
         let (id, command) = prepared?;
-        let mut answers = self.consensus.submit_in_turn(&caller.line(), PATIENCE, vec![(Some(id), command)]).await?;
-        answers.next().await.unwrap_or_else(|| Err(stopping()))
+        let answers = self.consensus.submit_in_turn(&caller.line(), PATIENCE, vec![(Some(id), command)]).await?;
+        answers.await.pop().unwrap_or_else(|| Err(stopping()))
     }
 }
 

@@ -1,6 +1,5 @@
 //! `Execute`: many changes over one stream. What is there is proposed together, and answered one by one.
 
-use futures::StreamExt;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::command_reply::Outcome;
@@ -31,7 +30,7 @@ pub(super) async fn execute(
     }
     match service.consensus.submit_in_turn(&caller.line(), PATIENCE, commands).await {
         Ok(answers) => {
-            let answers: Vec<_> = answers.map(|answer| answer.map(|committed| committed.reply)).collect().await;
+            let answers = answers.await.into_iter().map(|answer| answer.map(|committed| committed.reply));
             replies.extend(asked.into_iter().zip(answers).map(|((id, kind), answer)| reply(id, kind, answer)));
         }
         Err(error) => replies.extend(asked.into_iter().map(|(id, _)| refusal(id, &error))),

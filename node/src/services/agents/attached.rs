@@ -208,17 +208,12 @@ impl Attached {
                 asked.push((request_id, again));
                 commands.push((Some(id), command));
             }
-            let mut answers = consensus.submit_in_turn(&line, Duration::MAX, commands).await?;
-            let answered = async move {
-                let mut answered = Vec::with_capacity(asked.len());
-                for (request_id, again) in asked {
-                    let stopped = || RequestError::OutcomeUnknown { message: "this node is stopping".to_owned() };
-                    let answer =
-                        answers.next().await.unwrap_or_else(|| Err(stopped())).map(|committed| committed.reply);
-                    answered.push(Answered { request_id, answer, again });
-                }
-                answered
-            };
+            let answers = consensus.submit_in_turn(&line, Duration::MAX, commands).await?;
+            let answered = answers.map(|answers| {
+                let answers = answers.into_iter().map(|answer| answer.map(|committed| committed.reply));
+                let answered = asked.into_iter().zip(answers);
+                answered.map(|((request_id, again), answer)| Answered { request_id, answer, again }).collect()
+            });
             Ok(answered.boxed())
         };
         submitting.boxed()
