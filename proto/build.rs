@@ -30,7 +30,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     compiler.include_source_info(true).include_imports(true).open_files(FILES)?;
     let described = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(described, compiler.encode_file_descriptor_set())?;
-    let mut builder = tonic_prost_build::configure().boxed(LARGE_COMMAND);
+    let mut builder = tonic_prost_build::configure().codec_path("crate::codec::Codec").boxed(LARGE_COMMAND);
     for path in SHARED_BYTES {
         builder = builder.bytes(path);
     }

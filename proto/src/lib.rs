@@ -1,6 +1,7 @@
 //! The wire: generated messages and services, conversions between wire and domain, errors and statuses, the client.
 //!
 //! * [`v1`]: what is generated from `proto/rekindle/v1`.
+//! * [`codec`]: how its messages are written and read.
 //! * [`complaints`]: refusals in the log, as often as anybody reads them.
 //! * [`convert`]: requests to commands, state to views.
 //! * [`payload`]: the state machine's own values inside `bytes` fields.
@@ -14,6 +15,7 @@
 
 pub mod backoff;
 pub mod client;
+pub mod codec;
 pub mod complaints;
 pub mod convert;
 pub mod payload;

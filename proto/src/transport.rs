@@ -6,6 +6,7 @@
 //! * who is refused is told why, and the log of the other side says it, too;
 //! * files that change count for connections that begin after that; files that cannot be used change nothing.
 
+mod coalescing;
 mod files;
 mod network;
 mod opened;
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
@@ -31,6 +33,7 @@ use tonic::codegen::http::Uri;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 
+pub use self::coalescing::Coalescing;
 use self::files::Loaded;
 pub use self::files::{TlsError, TlsFiles};
 use self::network::Through;
@@ -110,7 +113,7 @@ impl Transport {
     /// A connection that stands.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
         match &self.0 {
-            Kind::Plain => endpoint.connect().await,
+            Kind::Plain => endpoint.connect_with_connector(Plain).await,
             Kind::Tls(tls) => endpoint.connect_with_connector(Dial { tls: Arc::clone(tls), tells: false }).await,
             Kind::Other(network) => endpoint.connect_with_connector(Through(Arc::clone(network))).await,
         }
@@ -119,7 +122,7 @@ impl Transport {
     /// A channel that connects when it is first used, and again whenever it must. The log says who refuses it.
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
         match &self.0 {
-            Kind::Plain => endpoint.connect_lazy(),
+            Kind::Plain => endpoint.connect_with_connector_lazy(Plain),
             Kind::Tls(tls) => endpoint.connect_with_connector_lazy(Dial { tls: Arc::clone(tls), tells: true }),
             Kind::Other(network) => endpoint.connect_with_connector_lazy(Through(Arc::clone(network))),
         }
@@ -130,9 +133,9 @@ impl Transport {
     where
         IO: AsyncRead + AsyncWrite + Connected + Unpin,
     {
-        let Kind::Tls(tls) = &self.0 else { return Some(Secured::Plain(io)) };
+        let Kind::Tls(tls) = &self.0 else { return Some(Secured::Plain(Coalescing::new(io))) };
         let refused = match timeout(HANDSHAKE, tls.accept(io)).await {
-            Ok(Ok(stream)) => return Some(Secured::Tls(Box::new(stream))),
+            Ok(Ok(stream)) => return Some(Secured::Tls(Box::new(Coalescing::new(stream)))),
             Ok(Err(error)) => words::why(&error),
             Err(_) => Some("it does not say who it is"),
         };
@@ -271,6 +274,26 @@ async fn say_that_tls_is_spoken(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) 
     Ok(())
 }
 
+/// Connects as it is.
+struct Plain;
+
+impl Service<Uri> for Plain {
+    type Response = TokioIo<Coalescing<TcpStream>>;
+    type Error = <HttpConnector as Service<Uri>>::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        let stream = connector.call(uri);
+        Box::pin(async move { Ok(TokioIo::new(Coalescing::new(stream.await?.into_inner()))) })
+    }
+}
+
 /// Connects over TLS.
 #[derive(Clone)]
 struct Dial {
@@ -280,7 +303,7 @@ struct Dial {
 }
 
 impl Service<Uri> for Dial {
-    type Response = TokioIo<client::TlsStream<TcpStream>>;
+    type Response = TokioIo<Coalescing<client::TlsStream<TcpStream>>>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
 
@@ -292,7 +315,7 @@ impl Service<Uri> for Dial {
         let Dial { tls, tells } = self.clone();
         Box::pin(async move {
             let error = match tls.dial(&uri).await {
-                Ok(stream) => return Ok(TokioIo::new(stream)),
+                Ok(stream) => return Ok(TokioIo::new(Coalescing::new(stream))),
                 Err(error) => error,
             };
             let Some(reason) = words::why(&error) else { return Err(error) };
@@ -308,9 +331,9 @@ impl Service<Uri> for Dial {
 /// A connection that is let in.
 pub enum Secured<IO> {
     /// As it is.
-    Plain(IO),
+    Plain(Coalescing<IO>),
     /// With certificates on both sides.
-    Tls(Box<server::TlsStream<Opened<IO>>>),
+    Tls(Box<Coalescing<server::TlsStream<Opened<IO>>>>),
 }
 
 impl<IO: Connected> Connected for Secured<IO> {
@@ -318,8 +341,8 @@ impl<IO: Connected> Connected for Secured<IO> {
 
     fn connect_info(&self) -> IO::ConnectInfo {
         match self {
-            Secured::Plain(io) => io.connect_info(),
-            Secured::Tls(stream) => stream.get_ref().0.connect_info(),
+            Secured::Plain(io) => io.get_ref().connect_info(),
+            Secured::Tls(stream) => stream.get_ref().get_ref().0.connect_info(),
         }
     }
 }

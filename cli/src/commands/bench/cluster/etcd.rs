@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rekindle_proto::codec::Codec;
+use rekindle_proto::transport::Transport;
 use tokio::time::{sleep, timeout};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
-use tonic_prost::ProstCodec;
 
 const NODES: usize = 3;
 /// For a cluster to begin.
@@ -84,7 +85,7 @@ impl Etcd {
     pub(super) fn client(&self) -> Result<Client> {
         let connect = |[clients, _]: &[String; 2]| {
             let endpoint = Endpoint::from_shared(clients.clone())?.tcp_nodelay(true);
-            anyhow::Ok(endpoint.connect_lazy())
+            anyhow::Ok(Transport::default().connect_lazy(&endpoint))
         };
         Ok(Client { nodes: self.addresses.iter().map(connect).collect::<Result<_>>()?, at: 0 })
     }
@@ -188,7 +189,7 @@ where
 {
     let mut client = Grpc::new(channel);
     client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
-    let codec = ProstCodec::<Q, R>::default();
+    let codec = Codec::<Q, R>::default();
     Ok(client.unary(Request::new(question), PathAndQuery::from_static(path), codec).await?.into_inner())
 }
 
