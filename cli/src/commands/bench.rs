@@ -9,6 +9,7 @@ mod plain;
 mod player;
 mod plot;
 mod recovery;
+mod scratch;
 pub(crate) mod strategies;
 mod worker;
 
@@ -18,6 +19,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::ValueEnum;
 
+use self::scratch::Scratch;
 use crate::args::{Bench, Global};
 use crate::output::Output;
 
@@ -26,12 +28,12 @@ pub(crate) fn run(bench: Bench, global: &Global, output: &Output) -> Result<Exit
         Bench::Load { kinds, seconds } => {
             let all = load::Kind::value_variants();
             let kinds = if kinds.is_empty() { all } else { &kinds };
-            load::run(kinds, Duration::from_secs(seconds), global, output)
+            Scratch::with(|scratch| load::run(kinds, Duration::from_secs(seconds), scratch, global, output))
         }
-        Bench::Cluster(args) => cluster::run(&args, global, output),
-        Bench::Recovery { crashes } => recovery::run(crashes, global, output),
-        Bench::Messages(args) => messages::run(&args, global, output),
-        Bench::Strategies(args) => strategies::run(&args, global, output),
+        Bench::Cluster(args) => Scratch::with(|scratch| cluster::run(&args, scratch, global, output)),
+        Bench::Recovery { crashes } => Scratch::with(|scratch| recovery::run(crashes, scratch, global, output)),
+        Bench::Messages(args) => Scratch::with(|scratch| messages::run(&args, scratch, global, output)),
+        Bench::Strategies(args) => Scratch::with(|scratch| strategies::run(&args, scratch, global, output)),
         Bench::Part { plan } => strategies::play_part(&plan),
         Bench::Player { rounds, bytes, crash_every, under_way, times } => {
             player::run(&player::Part { rounds, bytes, crash_every, under_way }, &times)

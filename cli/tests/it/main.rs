@@ -7,6 +7,7 @@ mod attacks;
 mod audited;
 mod bad_input;
 mod beforehand;
+mod benchmarks;
 mod blobs;
 mod browser;
 mod cluster;

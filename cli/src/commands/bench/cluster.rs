@@ -30,6 +30,7 @@ use self::etcd::Etcd;
 use self::report::{Report, Row, gaps_of, name, text, write_files};
 use super::floors;
 use super::load::{self, TICK_MS};
+use super::scratch::Scratch;
 use crate::args::{BenchCluster, Global};
 use crate::commands::block_on;
 use crate::local::LocalNodes;
@@ -114,13 +115,12 @@ struct Measured {
 }
 
 /// Measures what was asked for.
-pub(super) fn run(args: &BenchCluster, global: &Global, output: &Output) -> Result<ExitCode> {
-    let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
+pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
     let report = block_on(async {
-        let secret_file = folder.path().join("secret");
+        let secret_file = scratch.path().join("secret");
         let secret = trust::of_folder(&secret_file)?;
-        let nodes = LocalNodes::start(folder.path(), &secret_file, &global.log)?;
-        let etcd = match Box::pin(Etcd::start(&args.etcd, folder.path())).await {
+        let nodes = LocalNodes::start(scratch.path(), &secret_file, &global.log)?;
+        let etcd = match Box::pin(Etcd::start(&args.etcd, scratch.path())).await {
             Ok(etcd) => Some(etcd),
             Err(error) => {
                 say(&format!("etcd is left out: {error:#}"));
@@ -128,7 +128,7 @@ pub(super) fn run(args: &BenchCluster, global: &Global, output: &Output) -> Resu
             }
         };
         let mut site = Site { nodes, secret, etcd };
-        let measured = Box::pin(site.measure(args, folder.path())).await;
+        let measured = scratch.unless_interrupted(Box::pin(site.measure(args, scratch.path()))).await;
         site.nodes.stop().await;
         measured
     })?;

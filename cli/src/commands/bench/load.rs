@@ -25,6 +25,7 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) use self::kinds::Kind;
 use self::probe::Measured;
+use super::scratch::Scratch;
 use crate::args::Global;
 use crate::commands::block_on;
 use crate::local::LocalNodes;
@@ -59,16 +60,21 @@ impl Site {
 }
 
 /// Puts each kind of load on a new cluster for so long. Succeeds if it stays calm under all of them.
-pub(super) fn run(kinds: &[Kind], each: Duration, global: &Global, output: &Output) -> Result<ExitCode> {
-    let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
+pub(super) fn run(
+    kinds: &[Kind],
+    each: Duration,
+    scratch: &Scratch,
+    global: &Global,
+    output: &Output,
+) -> Result<ExitCode> {
     let report = block_on(async {
-        let secret_file = folder.path().join("secret");
+        let secret_file = scratch.path().join("secret");
         let secret = trust::of_folder(&secret_file)?;
-        let nodes = LocalNodes::start(folder.path(), &secret_file, &global.log)?;
+        let nodes = LocalNodes::start(scratch.path(), &secret_file, &global.log)?;
         let endpoints = nodes.endpoints().to_vec();
         let client = Client::connect(&endpoints)?.with_secret(Some(&secret)).with_timeout(PATIENCE);
-        let site = Site { endpoints, secret, client, folder: folder.path().to_owned() };
-        let measured = Box::pin(measure(&site, kinds, each)).await;
+        let site = Site { endpoints, secret, client, folder: scratch.path().to_owned() };
+        let measured = scratch.unless_interrupted(Box::pin(measure(&site, kinds, each))).await;
         nodes.stop().await;
         measured
     })?;

@@ -18,6 +18,7 @@ use serde::Serialize;
 
 use self::curve::Curve;
 use super::neighbour::{Neighbour, SECOND};
+use super::scratch::Scratch;
 use super::{floors, plain};
 use crate::args::{BenchMessages, Global};
 use crate::commands::{block_on, block_on_beside_workers};
@@ -87,7 +88,7 @@ struct Row {
 }
 
 /// Measures every combination that was asked for.
-pub(super) fn run(args: &BenchMessages, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn run(args: &BenchMessages, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
     let mut rows = Vec::new();
     let mut plain = Vec::new();
     for (&bytes, &under_way) in
@@ -95,14 +96,13 @@ pub(super) fn run(args: &BenchMessages, global: &Global, output: &Output) -> Res
     {
         for &retention in &args.retention {
             say(&format!("{} rounds of {bytes} bytes, {}, {under_way} at a time", args.rounds, retention.word()));
-            rows.push(block_on_beside_workers(measure(args, &Case { retention, bytes, under_way }, global))?);
+            rows.push(block_on_beside_workers(measure(args, &Case { retention, bytes, under_way }, scratch, global))?);
         }
         if args.apart {
-            plain.push(block_on(without(args.rounds, bytes, under_way))?);
+            plain.push(block_on(scratch.unless_interrupted(without(args.rounds, bytes, under_way)))?);
         }
     }
-    let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
-    let report = Report { rows, plain, echo_us: floors::echo()?, sync_us: floors::sync(folder.path())? };
+    let report = Report { rows, plain, echo_us: floors::echo()?, sync_us: floors::sync(scratch.path())? };
     output.value(&report, text)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -141,8 +141,8 @@ impl Case {
     }
 }
 
-async fn measure(args: &BenchMessages, case: &Case, global: &Global) -> Result<Row> {
-    let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
+async fn measure(args: &BenchMessages, case: &Case, scratch: &Scratch, global: &Global) -> Result<Row> {
+    let folder = tempfile::tempdir_in(scratch.path())?;
     let (times, rounds) = (folder.path().join("times"), args.rounds);
     std::fs::write(folder.path().join("rounds.scr"), protocol(case.under_way))?;
     std::fs::write(folder.path().join("rounds.toml"), case.deployment(args, &std::env::current_exe()?, &times))?;
@@ -158,8 +158,8 @@ async fn measure(args: &BenchMessages, case: &Case, global: &Global) -> Result<R
         let session = random_session();
         prepared.start(&client, &session).await?;
         watch(&client, &session, &site_folder).await
-    }
-    .await;
+    };
+    let played = scratch.unless_interrupted(Box::pin(played)).await;
     site.stop().await;
     let (curve, shown) = played?;
     let (median_us, p99_us) = rounds_of(&std::fs::read_to_string(&times)?)?;

@@ -10,6 +10,7 @@ use rekindle_proto::client::Client;
 use rekindle_proto::v1::Recovery;
 use serde::Serialize;
 
+use super::scratch::Scratch;
 use crate::args::Global;
 use crate::commands::block_on_beside_workers;
 use crate::local::{LocalSite, SiteConfig};
@@ -32,11 +33,10 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const STARTS_MEASURED: usize = 20;
 
 /// Measures `crashes` recoveries and prints the distribution of each part.
-pub(super) fn run(crashes: u32, global: &Global, output: &Output) -> Result<ExitCode> {
-    let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
-    let times = folder.path().join("times");
-    let own_start = own_start(folder.path())?;
-    block_on_beside_workers(measure(crashes, folder.path(), &times, global))?;
+pub(super) fn run(crashes: u32, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
+    let times = scratch.path().join("times");
+    let own_start = own_start(scratch.path())?;
+    block_on_beside_workers(measure(crashes, scratch, &times, global))?;
     let report = Report::new(&std::fs::read_to_string(&times)?, &own_start)?;
     output.value(&report, text)?;
     Ok(ExitCode::SUCCESS)
@@ -62,7 +62,8 @@ fn own_start(folder: &Path) -> Result<Histogram<u64>> {
     Ok(starts)
 }
 
-async fn measure(crashes: u32, folder: &Path, times: &Path, global: &Global) -> Result<()> {
+async fn measure(crashes: u32, scratch: &Scratch, times: &Path, global: &Global) -> Result<()> {
+    let folder = scratch.path();
     let deployment = format!(
         "protocol = \"ball.scr\"\nmax_restarts = {max}\n\
          [roles.A]\ncommand = [\"{program}\", \"bench\", \"worker\", \"--crash-every\", \"0\", \"--times\", \"/dev/null\"]\n\
@@ -79,13 +80,13 @@ async fn measure(crashes: u32, folder: &Path, times: &Path, global: &Global) -> 
     let config = SiteConfig::new(folder.to_owned(), &global.log);
     let (told, _faults) = tokio::sync::mpsc::unbounded_channel();
     let site = LocalSite::start(config, told).await?;
-    let outcome = async {
+    let played = async {
         let client = site.client()?.with_timeout(global.timeout);
         let session = random_session();
         prepared.start(&client, &session).await?;
         enough(&client, &session, crashes).await
-    }
-    .await;
+    };
+    let outcome = scratch.unless_interrupted(Box::pin(played)).await;
     site.stop().await;
     outcome
 }

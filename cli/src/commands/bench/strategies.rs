@@ -38,6 +38,7 @@ use self::site::Site;
 pub(crate) use self::workload::Kind;
 use self::workload::Workload;
 use super::neighbour::Neighbour;
+use super::scratch::Scratch;
 use crate::args::{BenchStrategies, Global};
 use crate::commands::block_on_beside_workers;
 use crate::local::{LocalSite, SiteConfig};
@@ -114,8 +115,7 @@ struct Counts {
 }
 
 /// Measures everything that was asked for.
-pub(super) fn run(args: &BenchStrategies, global: &Global, output: &Output) -> Result<ExitCode> {
-    let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
+pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
     let kinds = if args.workload.is_empty() { Kind::value_variants() } else { &args.workload };
     let crashes = if args.crashes.is_empty() { (0..=8).collect() } else { args.crashes.clone() };
     let site = Site::start()?;
@@ -130,9 +130,9 @@ pub(super) fn run(args: &BenchStrategies, global: &Global, output: &Output) -> R
         }
     }
     // Both mostly wait, and so they meet the same machine.
-    let in_erlang = erlang::Playing::start(&cases, folder.path())?;
-    let pipes_ms = on_pipes(&cases, folder.path())?;
-    let mut runs = block_on_beside_workers(on_a_cluster(&cases, folder.path(), global))?;
+    let in_erlang = erlang::Playing::start(&cases, scratch.path())?;
+    let pipes_ms = on_pipes(&cases, scratch)?;
+    let mut runs = block_on_beside_workers(on_a_cluster(&cases, scratch, global))?;
     match in_erlang {
         Some(playing) => runs.extend(playing.finish()?),
         None => say("Erlang is left out: `erlc` is not there"),
@@ -230,7 +230,8 @@ impl Counts {
     }
 }
 
-async fn on_a_cluster(cases: &[Case], folder: &Path, global: &Global) -> Result<Vec<Run>> {
+async fn on_a_cluster(cases: &[Case], scratch: &Scratch, global: &Global) -> Result<Vec<Run>> {
+    let folder = scratch.path();
     let (told, _faults) = tokio::sync::mpsc::unbounded_channel();
     let site = LocalSite::start(SiteConfig::new(folder.join("site"), &global.log), told).await?;
     let played = async {
@@ -256,8 +257,8 @@ async fn on_a_cluster(cases: &[Case], folder: &Path, global: &Global) -> Result<
             }
         }
         anyhow::Ok(runs)
-    }
-    .await;
+    };
+    let played = scratch.unless_interrupted(Box::pin(played)).await;
     site.stop().await;
     played
 }
@@ -338,10 +339,11 @@ async fn ends(client: &Client, session: &str, marks: &Path, patience: Duration) 
 }
 
 /// Milliseconds that the same workers take on plain pipes without crashes, by workload and unit.
-fn on_pipes(cases: &[Case], folder: &Path) -> Result<BTreeMap<(Kind, u64), Vec<f64>>> {
+fn on_pipes(cases: &[Case], scratch: &Scratch) -> Result<BTreeMap<(Kind, u64), Vec<f64>>> {
     let mut times: BTreeMap<(Kind, u64), Vec<f64>> = BTreeMap::new();
     for case in cases.iter().filter(|case| case.crashes.is_empty()) {
-        let (plan, _) = case.plan(folder)?;
+        scratch.go_on()?;
+        let (plan, _) = case.plan(scratch.path())?;
         let took = pipes::run(&case.workload.roles, &plan)?;
         times.entry((case.kind, case.unit_ms)).or_default().push(as_ms(took));
     }
