@@ -113,7 +113,10 @@ impl Transport {
     /// A connection that stands.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
         match &self.0 {
-            Kind::Plain => endpoint.connect_with_connector(Plain).await,
+            Kind::Plain => {
+                let (endpoint, plain) = Plain::to(endpoint);
+                endpoint.connect_with_connector(plain).await
+            }
             Kind::Tls(tls) => endpoint.connect_with_connector(Dial { tls: Arc::clone(tls), tells: false }).await,
             Kind::Other(network) => endpoint.connect_with_connector(Through(Arc::clone(network))).await,
         }
@@ -122,7 +125,10 @@ impl Transport {
     /// A channel that connects when it is first used, and again whenever it must. The log says who refuses it.
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
         match &self.0 {
-            Kind::Plain => endpoint.connect_with_connector_lazy(Plain),
+            Kind::Plain => {
+                let (endpoint, plain) = Plain::to(endpoint);
+                endpoint.connect_with_connector_lazy(plain)
+            }
             Kind::Tls(tls) => endpoint.connect_with_connector_lazy(Dial { tls: Arc::clone(tls), tells: true }),
             Kind::Other(network) => endpoint.connect_with_connector_lazy(Through(Arc::clone(network))),
         }
@@ -275,21 +281,30 @@ async fn say_that_tls_is_spoken(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) 
 }
 
 /// Connects as it is.
-struct Plain;
+struct Plain(HttpConnector);
+
+impl Plain {
+    /// It keeps the time itself, which it divides among the addresses of a name. The endpoint's own clock is put out of the way: what
+    /// it breaks off is no [`tonic::ConnectError`], by which callers know that nothing was sent.
+    fn to(endpoint: &Endpoint) -> (Endpoint, Self) {
+        let (mut connector, patience) = (HttpConnector::new(), endpoint.get_connect_timeout());
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(patience);
+        (endpoint.clone().connect_timeout(Duration::MAX), Plain(connector))
+    }
+}
 
 impl Service<Uri> for Plain {
     type Response = TokioIo<Coalescing<TcpStream>>;
     type Error = <HttpConnector as Service<Uri>>::Error;
     type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Poll::Ready(Ok(()))
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.0.poll_ready(cx)
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        let stream = connector.call(uri);
+        let stream = self.0.call(uri);
         Box::pin(async move { Ok(TokioIo::new(Coalescing::new(stream.await?.into_inner()))) })
     }
 }
@@ -394,5 +409,33 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<IO> {
             Secured::Plain(io) => io.is_write_vectored(),
             Secured::Tls(stream) => stream.is_write_vectored(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::error::Error;
+
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_does_not_come_about_in_time_is_known_to_have_carried_nothing() {
+        // Once its queue is full, a listener that accepts nobody is as silent as a host that is gone.
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let listener = socket.listen(0).expect("it listens");
+        let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().expect("its address")));
+        let endpoint = endpoint.expect("an endpoint").connect_timeout(Duration::from_millis(50));
+        let mut queued = Vec::new();
+        let error = loop {
+            match Transport::default().connect(&endpoint).await {
+                Ok(channel) => queued.push(channel),
+                Err(error) => break error,
+            }
+        };
+        let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+        assert!(causes.any(<dyn Error>::is::<tonic::ConnectError>), "{error:?}");
     }
 }

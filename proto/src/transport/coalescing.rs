@@ -6,7 +6,7 @@
 //! Invariants
 //! * nothing is kept here: a write is put off, and its bytes stay with the writer, who adds to them meanwhile;
 //! * a write waits for no clock, only for tasks that are ready to run;
-//! * the first write after a pause does not wait at all.
+//! * the first write after a pause does not wait at all, nor does one to which nothing can be added.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -22,6 +22,8 @@ use tokio::time::Instant;
 
 /// A connection is busy for so long after a write.
 const BUSY: Duration = Duration::from_micros(200);
+/// A write of so many bytes is worth its system call.
+const ENOUGH: usize = 8 << 10;
 
 /// A connection whose writes let other tasks go first while it is busy.
 pub struct Coalescing<IO> {
@@ -70,9 +72,12 @@ impl<IO> Coalescing<IO> {
     fn poll_in_turn(
         &mut self,
         cx: &mut Context<'_>,
+        may_grow: bool,
         write: impl FnOnce(&mut IO, &mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_turn(cx));
+        if may_grow {
+            ready!(self.poll_turn(cx));
+        }
         let written = ready!(write(&mut self.io, cx));
         (self.written, self.turn) = (Some(Instant::now()), None);
         Poll::Ready(written)
@@ -87,7 +92,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Coalescing<IO> {
 
 impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalescing<IO> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_in_turn(cx, |io, cx| Pin::new(io).poll_write(cx, bytes))
+        self.get_mut().poll_in_turn(cx, bytes.len() < ENOUGH, |io, cx| Pin::new(io).poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -95,7 +100,9 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalescing<IO> {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_in_turn(cx, |io, cx| Pin::new(io).poll_write_vectored(cx, bytes))
+        // A second piece is a payload that HTTP/2 does not copy. It takes no other frame before that is written.
+        let may_grow = matches!(bytes, [only] if only.len() < ENOUGH);
+        self.get_mut().poll_in_turn(cx, may_grow, |io, cx| Pin::new(io).poll_write_vectored(cx, bytes))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -144,5 +151,16 @@ mod tests {
         assert_eq!(poll_fn(more).await.expect("written"), 2);
         assert!(other.is_finished());
         assert_eq!(connection.io, b"abc");
+    }
+
+    #[tokio::test]
+    async fn what_cannot_grow_does_not_wait() {
+        let (large, small) = ([7; ENOUGH], io::IoSlice::new(b"a"));
+        for pieces in [&[io::IoSlice::new(&large)][..], &[small, small]] {
+            let mut connection = Coalescing::new(Vec::new());
+            connection.written = Some(Instant::now() + Duration::from_hours(1));
+            assert!(connection.write_vectored(&[small]).now_or_never().is_none());
+            connection.write_vectored(pieces).now_or_never().expect("at once").expect("written");
+        }
     }
 }
