@@ -43,6 +43,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("cli/src/commands/bench/plain.rs", "measure", &[For("callers to be through")]),
     ("cli/src/commands/bench/recovery.rs", "enough", &[For("recoveries, looked at ten times a second")]),
     ("cli/src/commands/bench/strategies.rs", "ends", &[For("the end of a session, and marks of its workers")]),
+    ("cli/src/commands/bench/strategies/erlang.rs", "finish", &[For("the end of its machine, looked at")]),
     ("cli/src/commands/bench/strategies/part.rs", "crash_if_due", &[For("the moment of a crash")]),
     ("cli/src/commands/changes.rs", "watch", &[For("events of sessions; the client retries")]),
     ("cli/src/commands/cluster/members.rs", "follow", &[For("a node to catch up, looked at")]),

@@ -120,8 +120,9 @@ pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, outpu
         let secret_file = scratch.path().join("secret");
         let secret = trust::of_folder(&secret_file)?;
         let nodes = LocalNodes::start(scratch.path(), &secret_file, &global.log)?;
-        let etcd = match Box::pin(Etcd::start(&args.etcd, scratch.path())).await {
+        let etcd = match scratch.unless_interrupted(Box::pin(Etcd::start(&args.etcd, scratch.path()))).await {
             Ok(etcd) => Some(etcd),
+            Err(_) if scratch.go_on().is_err() => None,
             Err(error) => {
                 say(&format!("etcd is left out: {error:#}"));
                 None

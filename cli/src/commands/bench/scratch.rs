@@ -4,14 +4,19 @@
 
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use crate::commands::Interrupts;
 use crate::commands::run::signalled;
+
+/// Signals within this time are one: some programs tell a process, and then its group.
+const ECHO: Duration = Duration::from_secs(1);
 
 /// What a measurement is given.
 pub(super) struct Scratch {
@@ -24,12 +29,15 @@ pub(super) struct Scratch {
 impl Scratch {
     /// Measures, and ends as a shell expects it of an interrupted program, if it was.
     pub(super) fn with(measure: impl FnOnce(&Scratch) -> Result<ExitCode>) -> Result<ExitCode> {
-        let listening = Builder::new_multi_thread().worker_threads(1).enable_io().build()?;
+        let listening = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let mut interrupts = listening.block_on(async { Interrupts::new() })?;
         let (tell, signal) = watch::channel(None);
         listening.spawn(async move {
             tell.send_replace(Some(interrupts.next().await));
-            std::process::exit(128 + interrupts.next().await);
+            sleep(ECHO).await;
+            if let Ok(mut again) = Interrupts::new() {
+                std::process::exit(128 + again.next().await);
+            }
         });
         let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
         let scratch = Scratch { folder, signal, _listening: listening };

@@ -134,7 +134,7 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
     let pipes_ms = on_pipes(&cases, scratch)?;
     let mut runs = block_on_beside_workers(on_a_cluster(&cases, scratch, global))?;
     match in_erlang {
-        Some(playing) => runs.extend(playing.finish()?),
+        Some(playing) => runs.extend(playing.finish(scratch)?),
         None => say("Erlang is left out: `erlc` is not there"),
     }
     let report = Report::new(args.seed, args.length, &runs, &pipes_ms);

@@ -6,14 +6,18 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 use super::part::Crash;
 use super::workload::Step;
 use super::{Case, Counts, Outcome, Run};
+use crate::commands::bench::scratch::Scratch;
 
 const MODULE: &str = include_str!("work.erl");
+/// Between two looks at whether it has ended.
+const LOOK: Duration = Duration::from_millis(50);
 /// As the module calls them, and as they are printed.
 pub(super) const STRATEGIES: [&str; 3] = ["one_for_one", "rest_for_one", "one_for_all"];
 
@@ -48,8 +52,11 @@ impl<'a> Playing<'a> {
         Ok(Some(Playing { machine, asked, results }))
     }
 
-    pub(super) fn finish(mut self) -> Result<Vec<Run>> {
-        self.machine.wait()?;
+    pub(super) fn finish(mut self, scratch: &Scratch) -> Result<Vec<Run>> {
+        while self.machine.try_wait()?.is_none() {
+            scratch.go_on()?;
+            std::thread::sleep(LOOK);
+        }
         let text = std::fs::read_to_string(&self.results)?;
         let runs = text.lines().zip(&self.asked).map(|(line, (case, strategy))| read(line, case, strategy));
         let runs: Vec<Run> = runs.collect::<Result<_>>()?;
