@@ -12,7 +12,7 @@ fn a_measurement_that_is_interrupted_leaves_nothing_behind() {
         &["cluster", "write", "--clients", "1", "--seconds", "600"],
         &["load", "--seconds", "600"],
         &["messages", "--rounds", "100000000"],
-        &["recovery", "--crashes", "100000"],
+        &["recovery", "--crashes", "10000"],
         &["strategies", "ring", "--crashes", "2", "--runs", "100"],
     ];
     for arguments in endless {
