@@ -134,7 +134,8 @@ impl Case {
         );
         let place = |agent: &str| if args.apart { format!("agent = \"{agent}\"\n") } else { String::new() };
         format!(
-            "protocol = \"rounds.scr\"\nretention = \"{retention}\"\nmax_restarts = 1000\n[roles.A]\n{part}{}[roles.B]\n{part}{}",
+            "protocol = \"rounds.scr\"\nretention = \"{retention}\"\nmax_restarts = 1000\nwindow = \"1s\"\n\
+             [roles.A]\n{part}{}[roles.B]\n{part}{}",
             place("local"),
             place(SECOND)
         )

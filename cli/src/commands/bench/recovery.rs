@@ -65,14 +65,13 @@ fn own_start(folder: &Path) -> Result<Histogram<u64>> {
 async fn measure(crashes: u32, scratch: &Scratch, times: &Path, global: &Global) -> Result<()> {
     let folder = scratch.path();
     let deployment = format!(
-        "protocol = \"ball.scr\"\nmax_restarts = {max}\n\
+        "protocol = \"ball.scr\"\nmax_restarts = 1000\nwindow = \"1s\"\n\
          [roles.A]\ncommand = [\"{program}\", \"bench\", \"worker\", \"--crash-every\", \"0\", \"--times\", \"/dev/null\"]\n\
          recovery = \"stateless\"\n\
          [roles.B]\ncommand = [\"{program}\", \"bench\", \"worker\", \"--crash-every\", \"{CRASH_EVERY}\", \"--times\", \"{times}\"]\n\
          recovery = \"stateless\"\n",
         program = std::env::current_exe()?.display(),
         times = times.display(),
-        max = crashes.saturating_mul(2).saturating_add(10),
     );
     std::fs::write(folder.join("ball.scr"), PROTOCOL)?;
     std::fs::write(folder.join("ball.toml"), deployment)?;
