@@ -44,7 +44,7 @@ fix: setup
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	$(CARGO) fmt --all
 
-# Writes every golden anew: diagnostics, pictures, traces of scripts, tables, docs/cli.md, docs/errors.md. `REWRITE` is the one
+# Writes every golden anew: diagnostics, pictures, traces of scripts, tables, docs/reference/cli.md, docs/reference/errors.md. `REWRITE` is the one
 # variable that all of them look at. Read the difference: `git diff`.
 bless: setup
 	REWRITE=1 $(CARGO) test --locked --workspace --tests -- golden up_to_date scripts:: formats:: \
@@ -55,12 +55,12 @@ bench: setup bench-protocol
 	$(CARGO) run --locked --release --bin rekindle -- bench recovery
 	$(CARGO) run --locked --release --bin rekindle -- bench load
 
-# Writes the figures and pictures of docs/evaluation.md anew: half an hour on a machine that does nothing else. Erlang is in them if
+# Writes the figures and pictures of docs/reference/benchmarks.md anew: half an hour on a machine that does nothing else. Erlang is in them if
 # `erl` is there.
 evaluation: setup
 	$(CARGO) build --locked --release --bin rekindle
-	$(TARGET)/release/rekindle bench strategies --out docs/evaluation
-	$(TARGET)/release/rekindle bench strategies ring --crashes 0 --runs 3 --length 20 --out docs/evaluation/long
+	$(TARGET)/release/rekindle bench strategies --out docs/reference/benchmarks
+	$(TARGET)/release/rekindle bench strategies ring --crashes 0 --runs 3 --length 20 --out docs/reference/benchmarks/long
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.
 bench-protocol:

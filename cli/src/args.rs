@@ -1,4 +1,4 @@
-//! The command line: every verb and flag, those of each noun in a file of their own. `docs/cli.md` is generated from it; a
+//! The command line: every verb and flag, those of each noun in a file of their own. `docs/reference/cli.md` is generated from it; a
 //! test compares the two.
 
 mod agent;

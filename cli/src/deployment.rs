@@ -1,6 +1,6 @@
 //! The deployment file: which protocol, and for each role how it is run.
 //!
-//! Every key is listed in `docs/deployment.md`; a test compares the two.
+//! Every key is listed in `docs/reference/deployment.md`; a test compares the two.
 
 use std::collections::BTreeMap;
 use std::fmt;

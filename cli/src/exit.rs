@@ -1,5 +1,5 @@
 //! Exit statuses: 0 done, 1 refused or invalid, 2 usage, 3 outcome unknown, 4 no leader reachable; a node has its own for
-//! what whoever starts it again should know (`docs/cli.md`).
+//! what whoever starts it again should know (`docs/reference/cli.md`).
 
 use std::ffi::OsString;
 use std::fmt;

@@ -66,7 +66,7 @@ pub enum StartError {
     #[error(
         "--peers does not name the nodes that node {id} knows from its log: {}\nnothing was changed. Start it with --peers \
          {known}; nodes are added and replaced by commands to the cluster, and one that is to live elsewhere is started there \
-         with --join instead of --peers (docs/nodes.md)",
+         with --join instead of --peers (docs/guides/nodes.md)",
         differences.join("; ")
     )]
     PeersChanged {

@@ -117,7 +117,7 @@ fn advice(round_trip: Duration, timings: &Timings) -> Option<String> {
     Some(format!(
         "the way to this node and back takes {} ms, which is more than half of the shortest election timeout, {} ms: no leader may be \
          found, or none may stay one; start every node with --heartbeat {}ms --election-timeout {}ms --lease-ttl {}ms, or more \
-         (docs/networks.md)",
+         (docs/guides/networks.md)",
         round_trip.as_millis(),
         timings.election_min.as_millis(),
         ms(round_trip),

@@ -37,7 +37,7 @@ pub const MAX_NESTING: usize = 40;
 
 /// A global protocol, ready to be drawn.
 ///
-/// As JSON it is `{"protocol":"P","explicit":false,"roles":["A","B"],"steps":[…]}`; `docs/scribble.md` has the steps.
+/// As JSON it is `{"protocol":"P","explicit":false,"roles":["A","B"],"steps":[…]}`; `docs/reference/scribble.md` has the steps.
 #[derive(Clone, Debug)]
 pub struct Graph {
     protocol: String,

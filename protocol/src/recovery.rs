@@ -1,6 +1,6 @@
 //! Recovery: what a failure costs each role of a session, and why.
 //!
-//! The definitions are those of `docs/recovery.md`: cuts, availability of messages, recovery points, the recovery
+//! The definitions are those of `docs/internals/recovery.md`: cuts, availability of messages, recovery points, the recovery
 //! line as the greatest valid cut, and the recovery table that bounds it before anything runs.
 //!
 //! * [`run`]: one run at the moment of a failure, and the answer; no module below it but [`policy`];

@@ -8,7 +8,7 @@
 //! * `role`: one role's monitor, replay, borders and checkpoints.
 //! * `channel`: messages between roles: inboxes, outboxes, fencing.
 //! * [`store`]: what is kept on disk of sessions with retention `durable`, and what waits for that.
-//! * [`worker_api`]: lines of JSON from and to workers, see `docs/worker-api.md`.
+//! * [`worker_api`]: lines of JSON from and to workers, see `docs/reference/worker-api.md`.
 //!
 //! Invariants
 //! * no I/O, no clock, no randomness: the same inputs give the same effects;

@@ -1,4 +1,4 @@
-//! Lines of JSON from and to workers, as `docs/worker-api.md` defines them.
+//! Lines of JSON from and to workers, as `docs/reference/worker-api.md` defines them.
 
 mod cutter;
 

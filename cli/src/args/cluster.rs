@@ -52,7 +52,7 @@ pub(crate) enum Cluster {
         #[arg(value_name = "NODE")]
         to: Option<u64>,
     },
-    /// Show the feature level, and what a higher one waits for: see docs/nodes.md
+    /// Show the feature level, and what a higher one waits for: see docs/guides/nodes.md
     Level {
         /// Raise it now, without waiting for a time of calm. No release can be run from then on that does not speak it
         #[arg(long)]

@@ -1,4 +1,4 @@
-//! The command line against `docs/cli.md`.
+//! The command line against `docs/reference/cli.md`.
 //!
 //! `make bless` writes the document anew.
 
@@ -103,13 +103,16 @@ fn row(argument: &clap::Arg) -> String {
 
 #[test]
 fn the_document_lists_every_command_and_flag() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cli.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/cli.md");
     let document = document();
     if std::env::var_os("REWRITE").is_some() {
-        std::fs::write(&file, &document).expect("docs/cli.md is writable");
+        std::fs::write(&file, &document).expect("docs/reference/cli.md is writable");
     }
     let written = std::fs::read_to_string(&file).unwrap_or_default();
-    assert!(written == document, "docs/cli.md differs from the code; run `make bless` and read the difference");
+    assert!(
+        written == document,
+        "docs/reference/cli.md differs from the code; run `make bless` and read the difference"
+    );
 }
 
 #[test]

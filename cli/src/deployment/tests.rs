@@ -1,4 +1,4 @@
-//! The deployment file against `docs/deployment.md`, and its errors.
+//! The deployment file against `docs/reference/deployment.md`, and its errors.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::*;
 
-const DOCUMENT: &str = include_str!("../../../docs/deployment.md");
+const DOCUMENT: &str = include_str!("../../../docs/reference/deployment.md");
 
 /// The field names that serde knows, from its own message about an unknown one.
 fn fields<T: DeserializeOwned>() -> BTreeSet<String> {

@@ -1,4 +1,4 @@
-//! `--config`: the files and the units of `docs/nodes.md` are good, and what counts is said.
+//! `--config`: the files and the units of `docs/guides/nodes.md` are good, and what counts is said.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use crate::support::{Running, finish, free_port, last_json, rekindle, root, wait
 
 /// The blocks of a language in the page.
 fn blocks(language: &str) -> Vec<String> {
-    let page = fs::read_to_string(root().join("docs/nodes.md")).expect("the page");
+    let page = fs::read_to_string(root().join("docs/guides/nodes.md")).expect("the page");
     let fence = format!("```{language}\n");
     page.split(&fence).skip(1).filter_map(|rest| Some(rest.split("```").next()?.to_owned())).collect()
 }

@@ -1,8 +1,8 @@
-//! `docs/limits.md` against the code.
+//! `docs/reference/limits.md` against the code.
 
 use std::collections::BTreeMap;
 
-const PAGE: &str = include_str!("../../../docs/limits.md");
+const PAGE: &str = include_str!("../../../docs/reference/limits.md");
 const CLUSTER: &str = include_str!("../../../statemachine/src/limits.rs");
 const SUPERVISOR: &str = include_str!("../../../session/src/limits.rs");
 

@@ -9,7 +9,7 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 
 const RUNS: u64 = 1_000;
 
-/// The example of `docs/recovery.md`.
+/// The example of `docs/internals/recovery.md`.
 const TALK: &str = "module talk;
 global protocol Talk(role A, role B, role C, role D, role E) {
   m1() from B to E;

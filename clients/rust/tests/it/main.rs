@@ -316,13 +316,13 @@ fn a_worker_is_told_why_it_is_to_end() {
     assert_eq!((worker.refused(), worker.stored()), (Some(3), None));
 }
 
-/// The table at the end of `docs/worker-api.md` has every line, and each client has what it says.
+/// The table at the end of `docs/reference/worker-api.md` has every line, and each client has what it says.
 #[test]
 fn both_clients_know_every_line() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |path: &str| std::fs::read_to_string(folder.join(path)).expect("a file of the repository");
     let (page, python, rust) = (
-        read("docs/worker-api.md"),
+        read("docs/reference/worker-api.md"),
         read("clients/python/rekindle_worker/worker.py"),
         read("clients/rust/src/worker.rs"),
     );

@@ -58,7 +58,7 @@ fn every_code_is_explained_and_found_by_its_text() {
 
 #[test]
 fn the_page_lists_every_code() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/scribble.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/scribble.md")).unwrap();
     for code in Code::ALL {
         assert!(page.contains(&format!("| {} | `{}` |", code.as_str(), code.kind())), "{}", code.as_str());
     }
@@ -66,7 +66,7 @@ fn the_page_lists_every_code() {
 
 #[test]
 fn the_page_of_explanations_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/errors.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/errors.md");
     if std::env::var_os("REWRITE").is_some() {
         std::fs::write(path, page()).unwrap();
     }

@@ -1,6 +1,6 @@
 //! The recovery line by its definition: look at every cut.
 //!
-//! Written from `docs/recovery.md` alone, with counting where the definition counts. It shares no code with the crate
+//! Written from `docs/internals/recovery.md` alone, with counting where the definition counts. It shares no code with the crate
 //! but the names of modes, retentions and kinds.
 
 use std::collections::BTreeSet;

@@ -237,7 +237,7 @@ fn fenced<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 
 #[test]
 fn the_documented_example_gives_the_documented_answer() {
-    let page = include_str!("../../../../docs/recovery.md");
+    let page = include_str!("../../../../docs/internals/recovery.md");
     let mut image = sequence("Booking", &["A", "B"], &[("A", "B"), ("B", "A")]);
     for machine in &mut image.machines {
         for (state, label) in machine.states.iter_mut().zip(["order", "price"]) {
