@@ -26,7 +26,7 @@ The long way, for workers that do not come in rounds: `Worker.start()`, and then
 `rekindle_worker.testing` plays the supervisor in a program's own tests.
 """
 
-from .errors import BadLine, Misuse, NotSendable, OutcomeUnknown, Stopped, TooLarge, WorkerError
+from .errors import BadLine, ConversionWarning, Misuse, NotSendable, OutcomeUnknown, Stopped, TooLarge, WorkerError
 from .lines import CHECKPOINT_LIMIT, LINE_LIMIT, OUTPUT_LIMIT, RESULT_LIMIT
 from .role import DONE, Role, on
 from .undoing import Undoing, Undone
@@ -39,6 +39,7 @@ __all__ = [
     "OUTPUT_LIMIT",
     "RESULT_LIMIT",
     "BadLine",
+    "ConversionWarning",
     "Limits",
     "Message",
     "Misuse",

@@ -1,6 +1,6 @@
 """What can go wrong between a worker and its supervisor."""
 
-__all__ = ["BadLine", "Misuse", "NotSendable", "OutcomeUnknown", "Stopped", "TooLarge", "WorkerError"]
+__all__ = ["BadLine", "ConversionWarning", "Misuse", "NotSendable", "OutcomeUnknown", "Stopped", "TooLarge", "WorkerError"]
 
 
 class Stopped(SystemExit):
@@ -29,6 +29,13 @@ class NotSendable(WorkerError, ValueError):
 
 class TooLarge(NotSendable):
     """A message or a state is longer than the worker API allows. Nothing was written: the worker may go on."""
+
+
+class ConversionWarning(UserWarning):
+    """A payload or an output arrives as another type, such as a tuple as a list.
+
+    `warnings.simplefilter("error", ConversionWarning)` rejects such values before anything is written.
+    """
 
 
 class BadLine(WorkerError):

@@ -4,6 +4,7 @@ import json
 import math
 from typing import Any, Optional
 
+from . import values
 from .errors import BadLine, NotSendable, TooLarge
 
 LINE_LIMIT = 1 << 20
@@ -38,9 +39,21 @@ def encode(value: object, what: str) -> bytes:
         raise NotSendable(f"{what} has no form in JSON: {fault}") from None
 
 
+def encode_plain(value: object, what: str) -> bytes:
+    """A value that another program reads."""
+    text = encode(value, what)
+    values.check_plain(value, what)
+    return text
+
+
+def encode_exact(value: object, what: str) -> bytes:
+    """A value that this role reads again, with `values.unpack`."""
+    return encode(values.pack(value, what), what)
+
+
 def encode_state(data: object, limit: int = CHECKPOINT_LIMIT) -> bytes:
     """A state to be saved."""
-    text = encode(data, "the state")
+    text = encode_exact(data, "the state")
     if len(text) > limit:
         hint = "keep large things in files and save their names, or have `agent start --blobs` store more"
         raise TooLarge(f"the state takes {len(text)} bytes, more than {limit} are not stored; {hint}")
@@ -50,7 +63,7 @@ def encode_state(data: object, limit: int = CHECKPOINT_LIMIT) -> bytes:
 def encode_result(key: str, result: object) -> bytes:
     """What came of a step."""
     what = f"the result of step `{key}`"
-    text = encode(result, what)
+    text = encode_exact(result, what)
     if len(text) > RESULT_LIMIT:
         hint = "keep large things elsewhere and return their names"
         raise TooLarge(f"{what} takes {len(text)} bytes, more than {RESULT_LIMIT} are not remembered; {hint}")
@@ -59,18 +72,15 @@ def encode_result(key: str, result: object) -> bytes:
 
 def encode_output(data: object) -> bytes:
     """What a role gives out."""
-    text = encode(data, "the output")
+    text = encode_plain(data, "the output")
     if len(text) > OUTPUT_LIMIT:
         hint = "give it out in pieces, or the name of a file"
         raise TooLarge(f"the output takes {len(text)} bytes, more than {OUTPUT_LIMIT} are not allowed; {hint}")
     return text
 
 
-def find_fault(value: object, exact: bool = False, place: str = "", depth: int = 0) -> Optional[str]:
-    """The first thing in a value that JSON does not have, with its place and what to do about it.
-
-    With `exact` also what JSON would give back as something else: tuples, and keys that are no texts.
-    """
+def find_fault(value: object, place: str = "", depth: int = 0) -> Optional[str]:
+    """The first thing in a value that JSON does not have, with its place and what to do about it."""
     at = f"at {place}: " if place else ""
     if depth > _DEEPEST:
         return f"{at}it is nested too deeply, or contains itself"
@@ -80,17 +90,15 @@ def find_fault(value: object, exact: bool = False, place: str = "", depth: int =
         return None if math.isfinite(value) else f"{at}{value} is not in JSON; give None or a text instead"
     if value is None or isinstance(value, int):
         return None
-    if isinstance(value, tuple) and exact:
-        return f"{at}a tuple comes back as a list; use a list"
     if isinstance(value, (list, tuple)):
-        faults = (find_fault(item, exact, f"{place}[{index}]", depth + 1) for index, item in enumerate(value))
+        faults = (find_fault(item, f"{place}[{index}]", depth + 1) for index, item in enumerate(value))
         return next((fault for fault in faults if fault), None)
     if isinstance(value, dict):
         for key, item in value.items():
-            if not isinstance(key, str) and (exact or not isinstance(key, (int, float)) and key is not None):
+            if not isinstance(key, (str, int, float)) and key is not None:
                 return f"{at}the key {key!r} is no text; use str(key)"
-            fault = find_fault(key, exact, f"{place} (a key)") if isinstance(key, str) else None
-            fault = fault or find_fault(item, exact, f"{place}[{key!r}]", depth + 1)
+            fault = find_fault(key, f"{place} (a key)") if isinstance(key, str) else None
+            fault = fault or find_fault(item, f"{place}[{key!r}]", depth + 1)
             if fault:
                 return fault
         return None

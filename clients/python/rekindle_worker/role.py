@@ -4,7 +4,7 @@ import copy
 import inspect
 from typing import Any, Callable, Final, Optional, TypeVar, final
 
-from . import lines
+from . import coroutines
 from .errors import Misuse, NotSendable
 from .undoing import Undoing, Undone
 from .worker import Message, Mode, Worker
@@ -33,12 +33,13 @@ def on(label: str, from_: Optional[str] = None) -> Callable[[_Handler], _Handler
     """Marks the method of a `Role` that handles the messages of this label: those of one peer, or of all that have no
     handler of their own.
 
-    It is called with the payload, or with nothing if it takes nothing.
+    It is called with the payload, or with nothing if it takes nothing. It may be an `async def`.
     """
     if not isinstance(label, str):
         raise Misuse('`on` takes the label of a message: @on("order")')
 
     def mark(method: _Handler) -> _Handler:
+        coroutines.refuse_generator(method, f"the handler of `{label}`")
         setattr(method, _MARK, (*getattr(method, _MARK, ()), (label, from_)))
         return method
 
@@ -57,13 +58,15 @@ class Role:
     """
 
     state: Any = None
-    """What the role knows: lists, dicts with texts as keys, texts, numbers, truth values and `None`. The class gives what
-    the role begins with."""
+    """What the role knows: JSON data, tuples, and subclasses of these such as `Counter`, which keep their types. The class
+    gives what the role begins with."""
 
     message: Message
     """The message that is being handled."""
 
     _handlers: dict[_Event, str] = {}
+    # The coroutines that `handle` has left for an `async def round` to await.
+    _handed_over: tuple[Any, ...] = ()
 
     def __init__(self, worker: Worker) -> None:
         self.worker = worker
@@ -108,10 +111,10 @@ class Role:
             role._settle(at_end=True)
             return
         if worker.mode is Mode.STATELESS and worker.base > 0:
-            role.resume()
+            role._complete(role.resume, "`resume`")
         while True:
             worker.at_border(role._state_to_save)
-            if role.round() is DONE:
+            if role._complete(role.round, "`round`") is DONE:
                 role._settle(at_end=True)
                 return
 
@@ -130,7 +133,20 @@ class Role:
             raise Misuse(f"{type(self).__name__} has no handler for `{message.label}` from {message.from_}; {way_out}")
         handler = getattr(self, name)
         self.message = message
-        return handler(message.payload) if inspect.signature(handler).parameters else handler()
+        result = handler(message.payload) if inspect.signature(handler).parameters else handler()
+        if inspect.iscoroutine(result) and coroutines.loop_is_running():
+            self._handed_over = (*self._handed_over, result)
+            return result
+        return coroutines.complete(result, f"the handler `{name}`")
+
+    def _complete(self, method: Callable[[], object], what: str) -> object:
+        result = coroutines.complete(method(), what)
+        handed_over, self._handed_over = self._handed_over, ()
+        for handler in handed_over:
+            if inspect.getcoroutinestate(handler) == inspect.CORO_CREATED:
+                handler.close()
+                raise Misuse(f"the async handler `{handler.__name__}` was never run; write `await self.handle(message)`")
+        return result
 
     def undoable(
         self,
@@ -185,10 +201,8 @@ class Role:
 
 def savable(role: type[Any], state: object) -> object:
     """The state of a role, if the next process would be given the same."""
-    fault = lines.find_fault(state, exact=True)
     if state is None and role.state is not None:
         fault = "None comes back as what the class begins with; keep it in a dict or list"
-    if fault is not None:
         raise NotSendable(f"the state of {role.__name__} cannot be saved as it is: {fault}")
     return state
 

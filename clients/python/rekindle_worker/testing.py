@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Optional, Union
 
-from . import typed
+from . import typed, values
 from .errors import Misuse
 from .role import Role
 from .worker import Message, Mode, Worker
@@ -83,11 +83,13 @@ class Supervisor:
         self.published = None
         self._start: dict[str, Any] = {
             "type": "start", "session": "s-test", "role": role, "incarnation": 1, "position": 0, "base": 0, "state": "1",
-            "next": [], "roles": [], "mode": mode, "checkpoint": checkpoint,
+            "next": [], "roles": [], "mode": mode, "checkpoint": None,
             "limits": {"checkpoint_file": _FILE_LIMIT}, **start,
         }  # fmt: skip
         if isinstance(checkpoint, bytes):
-            self._start.update(checkpoint=None, checkpoint_path=self._copy(checkpoint))
+            self._start.update(checkpoint_path=self._copy(checkpoint))
+        else:
+            self._start.update(checkpoint=values.pack(checkpoint, "the checkpoint"))
         self._saves = mode in (Mode.CHECKPOINT, Mode.REPLAY)
         self._crash_after = crash_after
         self._messages: list[Message] = []
@@ -155,7 +157,7 @@ class Supervisor:
         elif kind == "border":
             self._answers.append({"type": "border", "number": self._events, "save": self._saves})
         elif kind == "checkpoint":
-            self.states.append(Path(fields["path"]).read_bytes() if "path" in fields else fields["data"])
+            self.states.append(Path(fields["path"]).read_bytes() if "path" in fields else values.unpack(fields["data"]))
             if self._saves:
                 self._saved, self._base = self.states[-1], self._start["base"] + self._events
                 self._standing, self._given, self._again = len(self.sent), len(self.outputs), []
@@ -164,7 +166,7 @@ class Supervisor:
         elif kind == "step":
             self._answers.append({"type": "step", "key": fields["key"], **self._know(fields["key"], fields["idempotent"])})
         elif kind == "result":
-            self.steps[fields["key"]] = fields["data"]
+            self.steps[fields["key"]] = values.unpack(fields["data"])
             self._answers.append({"type": "remembered", "key": fields["key"]})
         elif kind == "output":
             self.outputs.append(fields["data"])
@@ -186,7 +188,7 @@ class Supervisor:
             self.steps[key] = UNKNOWN
             return {"state": "new"}
         result = self.steps[key]
-        return {"state": "unknown"} if result is UNKNOWN else {"state": "done", "result": result}
+        return {"state": "unknown"} if result is UNKNOWN else {"state": "done", "result": values.pack(result, key)}
 
     def _next(self, from_: Optional[str]) -> dict[str, Any]:
         for message in self._messages:

@@ -8,6 +8,7 @@ import copy
 from abc import ABC
 from typing import Any, Callable, ClassVar, Mapping, Optional
 
+from . import coroutines
 from .errors import BadLine, Misuse
 from .role import savable
 from .worker import Mode, Worker
@@ -77,8 +78,8 @@ class Role(ABC):
     """
 
     state: Any = None
-    """What the role knows: lists, dicts with texts as keys, texts, numbers, truth values and `None`. The class gives what
-    the role begins with."""
+    """What the role knows: JSON data, tuples, and subclasses of these such as `Counter`, which keep their types. The class
+    gives what the role begins with."""
 
     mode: ClassVar[str]
     """The recovery mode that the class is for."""
@@ -105,7 +106,7 @@ class Role(ABC):
             if worker.mode in (Mode.CHECKPOINT, Mode.REPLAY):
                 worker.at_border(lambda: savable(type(self), self.state))
             handler = self.handlers[type(at)]
-            at = getattr(self, handler)(at)
+            at = coroutines.complete(getattr(self, handler)(at), f"the handler `{handler}`")
             if not isinstance(at, End) and type(at) not in self.handlers:
                 raise Misuse(f"`{handler}` returned {at!r}, which is no state that the role may be left in")
 

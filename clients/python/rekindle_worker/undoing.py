@@ -13,6 +13,7 @@ Invariants
 from dataclasses import dataclass
 from typing import Any, Callable, NoReturn, Optional
 
+from . import coroutines, values
 from .worker import Worker
 
 __all__ = ["Undoing", "Undone"]
@@ -55,6 +56,7 @@ class Undoing:
 
     def __init__(self, worker: Worker, undo: Callable[[Undone], object], mark: Any = None) -> None:
         """Reads what was done since the state was saved that has this mark. `undo` undoes a step."""
+        coroutines.refuse_generator(undo, "`undo`")
         self._worker, self._undo = worker, undo
         self._last, left = (0, []) if mark is None else mark
         self._steps = {number: _Step(*step) for number, *step in left}
@@ -79,14 +81,20 @@ class Undoing:
     ) -> Any:
         """As `Worker.step`, but what is done is undone if a failure takes the role back before it, and the role does not come to it
         again when it has done as much as then. `about` is any value that JSON has, for whoever undoes it."""
+        what = f"the function of step `{key}`"
+        coroutines.check_runnable(act, what)
         number = next((number for number, step in self._steps.items() if step.key == key), None)
         if number is None:
             at = self._worker.done
+            # A copy, as after a crash; and a value that cannot be saved must not begin an entry of the journal.
+            about = values.unpack(values.pack(about, f"`about` of step `{key}`"))
             number = self._write({"key": key, "about": about, "at": at})
             self._steps[number] = _Step(key, about, at)
         self._steps[number].stands = True
-        find_out = None if unknown is None else lambda: [unknown()]
-        (result,) = self._worker.step(f"{key} {number}", lambda: [act()], unknown=find_out, idempotent=idempotent)
+        find_out = None if unknown is None else lambda: [coroutines.complete(unknown(), what)]
+        (result,) = self._worker.step(
+            f"{key} {number}", lambda: [coroutines.complete(act(), what)], unknown=find_out, idempotent=idempotent
+        )
         return result
 
     def settle(self, *, at_end: bool = False) -> Any:
@@ -133,7 +141,7 @@ class Undoing:
         if result:
 
             def undo(again: bool) -> None:
-                self._undo(Undone(step.key, step.about, result[0], known, again))
+                coroutines.complete(self._undo(Undone(step.key, step.about, result[0], known, again)), "`undo`")
 
             self._worker.step(f"undo {number}", lambda: undo(False), unknown=lambda: undo(True))
         if not known:

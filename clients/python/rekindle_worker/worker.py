@@ -1,8 +1,11 @@
 """The worker's side of the conversation with its supervisor."""
 
+import contextlib
+import functools
 import json
 import os
 import signal
+import sys
 import threading
 import time
 from dataclasses import dataclass
@@ -10,7 +13,7 @@ from enum import Enum
 from types import FrameType
 from typing import Any, Callable, NoReturn, Optional, Protocol, Union
 
-from . import lines, stdio
+from . import coroutines, lines, stdio, values
 from .errors import Misuse, OutcomeUnknown, Stopped, TooLarge, WorkerError
 
 __all__ = ["Limits", "Message", "Mode", "Reader", "Worker", "Writer"]
@@ -19,6 +22,12 @@ _GONE = "the supervisor is gone"
 _ALIVE = b'{"type":"alive"}'
 # Seconds between two signs of life of a worker that sleeps.
 _LIVES = 0.25
+
+
+def _to_stderr(text: str) -> None:
+    # The agent that reads standard error may be gone.
+    with contextlib.suppress(OSError, ValueError):
+        print(text, file=sys.stderr, flush=True)
 
 
 class Mode(str, Enum):
@@ -83,6 +92,9 @@ class Worker:
 
     Threads may share it. Their calls exclude each other: while one waits in `receive`, the others wait with theirs, as the
     supervisor takes nothing from a worker that waits for a message. Forked processes cannot use it.
+
+    Cleanup code may use it after `Stopped`: `log` writes to standard error, and the other calls that need no answer are
+    skipped. A call that needs an answer raises `Stopped` again. Both cases are reported on standard error.
     """
 
     session: str
@@ -113,8 +125,6 @@ class Worker:
     """By when the work of the session is wanted, as `time.time()` has it; `None` if nobody said so."""
     limits: Limits
     """How much this worker may give at once."""
-    checkpoint: Any
-    """The state that was saved at `base`; `None` where none was."""
     checkpoint_path: Optional[str]
     """The file that was saved at `base`, if the state was saved as one. This process may read it, change it, or move it away; it
     is gone with the process."""
@@ -129,6 +139,7 @@ class Worker:
         self._lock = threading.RLock()
         self._stopped: Optional[str] = None
         self._main_thread_knows = False
+        self._this_thread = threading.local()
         self._is_copy = False
         self.stored = self.refused = None
         first = self._read()
@@ -145,9 +156,15 @@ class Worker:
             self.wanted_by = None if wanted_by_ms is None else int(wanted_by_ms) / 1000
         except (AttributeError, KeyError, TypeError, ValueError) as error:
             raise lines.bad_line(first, f"`start` is not understood: {error!r}") from None
-        self.done, self.checkpoint = self.base, first.get("checkpoint")
+        self.done, self._checkpoint = self.base, first.get("checkpoint")
         self.checkpoint_path = first.get("checkpoint_path")
         self.generation = int(os.environ.get("REKINDLE_GENERATION", "0"))
+
+    @functools.cached_property
+    def checkpoint(self) -> Any:
+        """The state that was saved at `base`; `None` where none was."""
+        # Rebuilt on first use, because the program may define its classes after `Worker.start`.
+        return values.unpack(self._checkpoint)
 
     @classmethod
     def start(cls) -> "Worker":
@@ -161,6 +178,9 @@ class Worker:
         worker = cls(reader, writer)
 
         def leave_to_parent() -> None:
+            # The hook is inherited. In a grandchild the two descriptor numbers belong to other files.
+            if worker._is_copy:
+                return
             # A thread that is not here may have held the lock.
             worker._is_copy, worker._lock = True, threading.RLock()
             reader.close()
@@ -181,10 +201,12 @@ class Worker:
         """Sends a message. The payload is any value that JSON has. May block while the receiver is slow."""
         what = f"the payload of `{label}` to {to}"
         head = lines.encode({"type": "send", "to": to, "label": label}, f"`{label}` to {to}")
-        line = b'%s,"payload":%s}' % (head[:-1], lines.encode(payload, what))
+        line = b'%s,"payload":%s}' % (head[:-1], lines.encode_plain(payload, what))
         if len(line) > self.limits.line:
             hint = "send it in pieces, or the name of a file, or allow more with `max_line` in the deployment file"
             raise TooLarge(f"{what} takes {len(line)} bytes, more than {self.limits.line} are not allowed; {hint}")
+        if self._skipped(f"`send` of `{label}` to {to}"):
+            return
         with self._lock:
             self._write(line)
             self.done += 1
@@ -200,8 +222,7 @@ class Worker:
     def save_checkpoint(self, data: object) -> None:
         """Saves the worker's state as it is after the last send or receive. Does not wait until it is stored."""
         line = b'{"type":"checkpoint","data":%s}' % lines.encode_state(data, self.limits.checkpoint)
-        with self._lock:
-            self._write(line)
+        self._tell(line, "`save_checkpoint`")
 
     def save_checkpoint_file(self, path: Union[str, "os.PathLike[str]"]) -> None:
         """Saves the worker's state as it is after the last send or receive, which this file has: for states that are too large for
@@ -213,8 +234,8 @@ class Worker:
         if size > limit:
             hint = "have `agent start --blobs` store more" if limit else "that needs a blob store: `agent start --blobs`"
             raise TooLarge(f"the state in {path} takes {size} bytes, more than {limit} are not stored; {hint}")
-        with self._lock:
-            self._write(lines.encode({"type": "checkpoint", "path": os.fspath(path)}, "the name of the file"))
+        line = lines.encode({"type": "checkpoint", "path": os.fspath(path)}, "the name of the file")
+        self._tell(line, "`save_checkpoint_file`")
 
     def border(self) -> bool:
         """Whether to save the state here. To be asked at a border of the protocol: between two of its statements or at the
@@ -222,6 +243,8 @@ class Worker:
 
         Where the next event can only be a receive, this waits until its message is there.
         """
+        if self._skipped("`border`"):
+            return False
         with self._lock:
             return bool(self._ask({"type": "border"}, "border")["save"])
 
@@ -234,7 +257,7 @@ class Worker:
             raise Misuse("`at_border` takes a function that gives the state: at_border(lambda: state)")
         if not self.border():
             return False
-        text = lines.encode(state(), "the state")
+        text = lines.encode_exact(coroutines.complete(state(), "the function that returns the state"), "the state")
         line = b'{"type":"checkpoint","data":%s}' % text
         if len(line) > self.limits.line:
             self.log(f"the state is not saved: it takes {len(text)} bytes, more than a line may have (`max_line`)")
@@ -268,12 +291,15 @@ class Worker:
         finds that out, does what is left to do, and returns the result. Without it, `OutcomeUnknown` is raised. With
         `idempotent`, `act` is just called again: for what does no harm if it is done twice.
 
-        The result is any value that JSON has. An exception of `act` leaves open what came of the step: return what can be said.
+        The result is any value that a state may hold, and keeps its type. An exception of `act` leaves open what came of the
+        step: return what can be said. `act` and `unknown` may be `async def`.
         """
+        what = f"the function of step `{key}`"
+        coroutines.check_runnable(act, what)
         with self._lock:
             known = self._ask({"type": "step", "key": key, "idempotent": idempotent}, "step")
         if known["state"] == "done":
-            return known.get("result")
+            return values.unpack(known.get("result"))
         if known["state"] == "unknown":
             if unknown is None:
                 raise OutcomeUnknown(
@@ -281,13 +307,13 @@ class Worker:
                     "finds out, or `idempotent=True` if it may be done again"
                 )
             act = unknown
-        result = lines.encode_result(key, act())
+        result = lines.encode_result(key, coroutines.complete(act(), what))
         line = b'%s,"data":%s}' % (lines.encode({"type": "result", "key": key}, "a key")[:-1], result)
         with self._lock:
             self._write(line)
             self._await("remembered")
         # The same as after a crash.
-        return json.loads(result)
+        return values.unpack(json.loads(result))
 
     def input(self, key: str, read: Callable[[], Any]) -> Any:
         """Takes something in from the world: `read` is called, which asks for the time, the answer of a service or the words of a
@@ -320,27 +346,45 @@ class Worker:
         """Gives something out to the world: any value that JSON has. Whoever reads it with `rekindle session output` gets it once no
         failure can undo it, and only once."""
         line = b'{"type":"output","data":%s}' % lines.encode_output(data)
-        with self._lock:
-            self._write(line)
+        self._tell(line, "`output`")
 
     def publish(self, data: object) -> None:
         """Says something of this role to whoever asks with `rekindle session query`, in place of what it said before: how far it is,
         for example. Any value that JSON has."""
         line = b'{"type":"publish","data":%s}' % lines.encode_output(data)
-        with self._lock:
-            self._write(line)
+        if not self._stop_was_raised():
+            self._tell(line, "`publish`")
 
     def log(self, text: object) -> None:
         """Writes a line to the supervisor's log. What does not fit into a line of the worker API is cut off."""
         # In JSON a byte takes at most six.
         fits = str(text).encode(errors="backslashreplace")[: lines.LINE_LIMIT // 8]
+        if not self._is_copy and (self._main_thread_knows or self._stop_was_raised()):
+            _to_stderr(fits.decode(errors="ignore"))
+            return
         with self._lock:
             self._write(lines.encode({"type": "log", "text": fits.decode(errors="ignore")}, "a line for the log"))
 
     def alive(self) -> None:
         """Says that the worker gets on, though it has no event to do: for roles with a `stall_timeout` and long steps."""
-        with self._lock:
-            self._write(_ALIVE)
+        if not self._stop_was_raised():
+            self._tell(_ALIVE, "`alive`")
+
+    def _tell(self, line: bytes, call: str) -> None:
+        """Writes a line that needs no answer."""
+        if not self._skipped(call):
+            with self._lock:
+                self._write(line)
+
+    def _skipped(self, call: str) -> bool:
+        """Whether a call is dropped because the program is cleaning up after a stop: in `except`, `finally`, `with` or `atexit`."""
+        if not self._stop_was_raised() or (sys.exc_info()[1] is None and threading.main_thread().is_alive()):
+            return False
+        _to_stderr(f"warning: {call} is skipped, because the worker was stopped: {self._stopped}")
+        return True
+
+    def _stop_was_raised(self) -> bool:
+        return not self._is_copy and hasattr(self._this_thread, "stopped")
 
     def _ask(self, question: dict[str, Any], answer: str) -> dict[str, Any]:
         """Writes a question and reads up to the line that answers it."""
@@ -386,10 +430,17 @@ class Worker:
                 "give it the result, for example through a `multiprocessing.Queue`"
             )
         if self._stopped is not None:
+            if self._main_thread_knows or self._stop_was_raised():
+                # `Stopped` has no traceback, so without this line the rest of a cleanup would be missed silently.
+                _to_stderr(
+                    f"warning: a call to Rekindle raises `Stopped`, because the worker was stopped: {self._stopped}; "
+                    "catch it to continue a cleanup"
+                )
             self._stop(self._stopped)
 
     def _stop(self, why: str) -> NoReturn:
         self._stopped = self._stopped or why
+        self._this_thread.stopped = True
         self._main_thread_knows |= threading.current_thread() is threading.main_thread()
         raise Stopped(self._stopped)
 

@@ -227,11 +227,7 @@ class Mistakes(unittest.TestCase):
 
     def test_a_state_that_would_come_back_different(self) -> None:
         for state, text in (
-            (
-                {"seen": (1, 2)},
-                "Wrong cannot be saved as it is: at \\['seen'\\]: a tuple comes back as a list; use a list",
-            ),
-            ({1: "a"}, "the key 1 is no text; use str\\(key\\)"),
+            ({"seen": [b"1"]}, "cannot be saved as it is: at \\['seen'\\]\\[0\\]: a builtins.bytes"),
             ({"seen": {1}}, "a builtins.set"),
         ):
             self.fails(type("Wrong", (Role,), {"state": state}), NotSendable, text)

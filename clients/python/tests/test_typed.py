@@ -100,8 +100,8 @@ class TypedRoles(unittest.TestCase):
 
     def test_a_state_that_would_come_back_changed_is_refused(self) -> None:
         customer = Customer()
-        customer.state = {1: "one"}
-        with self.assertRaisesRegex(NotSendable, "the state of Customer cannot be saved as it is"):
+        customer.state = {"seen": {1}}
+        with self.assertRaisesRegex(NotSendable, "the state cannot be saved as it is"):
             Supervisor("A").play(customer)
 
     def test_a_role_is_not_connected_before_it_is_played(self) -> None:

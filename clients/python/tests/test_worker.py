@@ -85,7 +85,7 @@ class Talking(unittest.TestCase):
         worker.send("A", "refuse")
         worker.log("two\nlines, and no Unicode: \udcff")
         worker.alive()
-        worker.save_checkpoint((1, None))
+        worker.save_checkpoint([1, None])
         self.assertEqual(worker.receive("A"), Message("A", "order", 7))
         self.assertEqual(worker.receive().payload, None)
         self.assertEqual(worker.done, 7)
@@ -164,7 +164,7 @@ class Stepping(unittest.TestCase):
     def test_a_step_is_done_after_asking_and_its_result_is_told(self) -> None:
         worker, output = connect({"type": "step", "key": "k", "state": "new"}, self.REMEMBERED)
         # What the worker gets is what it would get after a crash.
-        self.assertEqual(worker.step("k", lambda: (1, written(output))), [1, written(output)[:1]])
+        self.assertEqual(worker.step("k", lambda: [1, written(output)]), [1, written(output)[:1]])
         asked = {"type": "step", "key": "k", "idempotent": False}
         self.assertEqual(written(output), [asked, {"type": "result", "key": "k", "data": [1, [asked]]}])
 
