@@ -4,7 +4,7 @@ use std::io;
 
 /// Why a call of [`Worker`](crate::Worker) failed.
 ///
-/// Only [`CheckpointTooLarge`](Error::CheckpointTooLarge), [`MessageTooLarge`](Error::MessageTooLarge) and
+/// Only [`Encode`](Error::Encode), [`CheckpointTooLarge`](Error::CheckpointTooLarge), [`MessageTooLarge`](Error::MessageTooLarge) and
 /// [`TooLarge`](Error::TooLarge) leave the worker usable: nothing was written. After any other error the worker should exit with a status other than 0.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -60,7 +60,7 @@ pub enum Error {
         source: serde_json::Error,
     },
 
-    /// A payload or a checkpoint has no form in JSON.
+    /// A value has no form in JSON, or would be read back as another value. It was not written.
     #[error("cannot write {what} as JSON: {source}")]
     Encode {
         /// What was being written, for people.

@@ -25,9 +25,13 @@
 //!
 //! After [`Error::Closed`] the supervisor is gone, or does not want this worker any more: exit.
 //!
+//! Values travel as JSON. One that JSON would change is rejected with [`Error::Encode`] before anything is written: infinity, NaN,
+//! integers beyond 64 bits, `Some(None)`, and more than 126 levels of nesting. Outputs are only checked for infinity and NaN.
+//!
 //! [`Worker::new`] takes any reader and writer, so a worker's logic can be tested without a process.
 
 mod error;
+mod json;
 mod line;
 mod start;
 pub mod typed;

@@ -6,9 +6,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Error;
 use crate::start::Start;
 use crate::worker::Message;
+use crate::{Error, json};
 
 /// More than any line from a supervisor: one may be as long as what a worker wrote, and that has at most 64 MiB.
 const LONGEST: u64 = 72 << 20;
@@ -153,9 +153,16 @@ pub(crate) fn read(reader: &mut impl BufRead) -> Result<Incoming, Error> {
     }
 }
 
-/// A line as the bytes to write, line end included.
+/// A line as the bytes to write, line end included. Fails if its value would not be read back as it is.
 pub(crate) fn encode<T: Serialize + ?Sized>(line: &Outgoing<'_, T>) -> Result<Vec<u8>, serde_json::Error> {
-    let mut bytes = serde_json::to_vec(line)?;
+    match line {
+        Outgoing::Send { payload: data, .. } | Outgoing::Checkpoint { data } | Outgoing::Result { data, .. } => {
+            json::check_readable(data)?;
+        }
+        Outgoing::Output { data } | Outgoing::Publish { data } => json::check_output(data)?,
+        _ => {}
+    }
+    let mut bytes = json::to_vec(line)?;
     bytes.push(b'\n');
     Ok(bytes)
 }

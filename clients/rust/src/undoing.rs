@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::Error;
 use crate::worker::{Attempt, Worker};
+use crate::{Error, json};
 
 /// A step that is to be undone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,6 +115,7 @@ impl Undoing {
             *number
         } else {
             let failed = |source| Error::Encode { what: format!("what step `{key}` is about"), source };
+            json::check_readable(about).map_err(failed)?;
             let (about, at) = (serde_json::to_value(about).map_err(failed)?, worker.done());
             self.write(worker, &Entry::Step { key: key.to_owned(), about: about.clone(), at })?;
             self.steps.insert(self.last, Step { key: key.to_owned(), about, at, stands: true });

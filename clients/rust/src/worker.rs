@@ -13,15 +13,22 @@ use serde_json::Value;
 use crate::Error;
 use crate::line::{self, Incoming, Outgoing, StepState};
 use crate::start::{Limits, Mode, Start};
-use crate::{OUTPUT_LIMIT, RESULT_LIMIT};
+use crate::{OUTPUT_LIMIT, RESULT_LIMIT, json};
 
 /// What the line of a checkpoint has besides the state.
 const AROUND_CHECKPOINT: usize = r#"{"type":"checkpoint","data":}"#.len();
 
+/// The only key of a checkpoint whose state is `None`, because `null` means that there is no checkpoint.
+const SAVED_NONE: &str = "rekindle:none";
+
 /// The line that saves a state, and how many bytes of it are the state.
 fn checkpoint_line<T: Serialize + ?Sized>(data: &T) -> Result<(Vec<u8>, usize), Error> {
     let failed = |source| Error::Encode { what: "the checkpoint".into(), source };
-    let line = line::encode(&Outgoing::Checkpoint { data }).map_err(failed)?;
+    let mut line = line::encode(&Outgoing::Checkpoint { data }).map_err(failed)?;
+    if line.ends_with(b"\"data\":null}\n") && json::is_none(data) {
+        line =
+            line::encode(&Outgoing::Checkpoint { data: &serde_json::json!({ SAVED_NONE: true }) }).map_err(failed)?;
+    }
     // The line end does not count.
     let bytes = line.len() - 1 - AROUND_CHECKPOINT;
     Ok((line, bytes))
@@ -166,6 +173,10 @@ impl<R: BufRead, W: Write> Worker<R, W> {
 
     /// The state that was saved at [`base`](Self::base), if there is one.
     pub fn checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
+        if self.start.checkpoint.get(SAVED_NONE).is_some() {
+            // A program that saved an `Option<T>` may ask for a `T`.
+            return Ok(T::deserialize(&Value::Null).ok());
+        }
         Option::deserialize(&self.start.checkpoint)
             .map_err(|source| Error::Decode { what: "the checkpoint".into(), source })
     }
@@ -343,13 +354,16 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         Ok(result)
     }
 
-    fn remember<T: Serialize>(&mut self, key: &str, result: &T) -> Result<(), Error> {
+    fn remember<T: Serialize + DeserializeOwned>(&mut self, key: &str, result: &T) -> Result<(), Error> {
         let failed = |source| Error::Encode { what: format!("the result of step `{key}`"), source };
-        let bytes = serde_json::to_vec(result).map_err(failed)?.len();
+        let text = json::to_vec(result).map_err(failed)?;
+        let bytes = text.len();
         if bytes > RESULT_LIMIT {
             return Err(Error::TooLarge { what: format!("the result of step `{key}`"), bytes, limit: RESULT_LIMIT });
         }
         let line = line::encode(&Outgoing::Result { key, data: result }).map_err(failed)?;
+        // Read it as the next process would: a result that cannot be read would fail every restart.
+        serde_json::from_slice(&text).and_then(serde_json::from_value::<T>).map_err(failed)?;
         line::write(&mut self.writer, &line)?;
         self.answer(|line| match line {
             Incoming::Remembered {} => ControlFlow::Break(()),

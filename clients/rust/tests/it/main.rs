@@ -2,6 +2,7 @@
 
 mod typed;
 mod undoing;
+mod values;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
