@@ -1,29 +1,52 @@
-# Two commands for a newcomer: `make run`, `make test`. Both install what is missing first.
+# Start with `make run` and `make test`. Both install what is missing. CONTRIBUTING.md describes the other targets.
 # One cargo profile (dev) serves both, so that RocksDB is compiled once.
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 REKINDLE := $(TARGET)/debug/rekindle
+VENV := $(abspath $(TARGET))/venv
+# Runs a command with the virtual environment first in PATH and with the built binary in REKINDLE.
+IN_VENV := PATH="$(VENV)/bin:$$PATH" REKINDLE="$(abspath $(REKINDLE))"
 CORPUS ?= ../shared/corpus/scribble
 CARGO := cargo
 # Inputs that `make fuzz` runs per target.
 RUNS ?= 1000000
 
-.PHONY: run build test verify fmt-check clippy corpus fix bless bench bench-protocol evaluation fuzz jepsen compose image setup
+.PHONY: run build quick test test-rust test-python verify lint fmt-check clippy lint-python corpus fix bless
+.PHONY: bench bench-protocol evaluation fuzz jepsen compose image setup venv
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
-run: build
+# `--workspace` selects the same features as `make test`, which can then reuse the compiled dependencies.
+run: setup
+	$(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler
 	$(REKINDLE) run examples/crawler/crawler.toml --crash F1@20 --kill-leader
 
 build: setup
 	$(CARGO) build --locked --workspace --bins
 
-# The second run is of what starves the tests beside it.
-test: setup
-	$(CARGO) test --locked --workspace --no-fail-fast
-	$(CARGO) test --locked --workspace --test it -- --ignored crowd::
+# The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=session` narrows it.
+CRATES ?= protocol statemachine session
+quick:
+	$(CARGO) fmt --all --check
+	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
+	$(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests
 
-# Reads only; CI runs it, and `jepsen` and `compose` after it.
-verify: fmt-check clippy test corpus
+test: test-rust test-python
+
+# The `crowd` tests run alone, because they starve the tests beside them.
+test-rust: setup venv
+	$(IN_VENV) $(CARGO) test --locked --workspace --no-fail-fast
+	$(IN_VENV) $(CARGO) test --locked --workspace --test it -- --ignored crowd::
+
+test-python: build venv
+	cd clients/python && $(IN_VENV) python -m pytest tests
+
+# Changes no file. CI runs the same, then `jepsen` and `compose`.
+verify: lint test corpus
+
+lint: fmt-check clippy lint-python
+
+lint-python: venv
+	$(IN_VENV) scripts/lint-python.sh
 
 fmt-check: setup
 	$(CARGO) fmt --all --check
@@ -106,3 +129,6 @@ image: setup
 
 setup:
 	@scripts/setup.sh
+
+venv:
+	@scripts/setup-venv.sh "$(VENV)"

@@ -38,12 +38,5 @@ if ! command -v apt-get >/dev/null 2>&1; then
     say "      Fedora: dnf install gcc-c++ clang clang-devel · Arch: pacman -S base-devel clang · macOS: brew install llvm"
     exit 1
 fi
-sudo=""
-if [ "$(id -u)" -ne 0 ]; then
-    command -v sudo >/dev/null 2>&1 || { say "error: missing:$missing; install it as root"; exit 1; }
-    sudo="sudo"
-fi
-say "installing:$missing"
-$sudo apt-get update -qq
 # shellcheck disable=SC2086
-$sudo env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $missing >&2
+exec "$(dirname "$0")/install-packages.sh" $missing

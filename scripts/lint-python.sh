@@ -1,0 +1,26 @@
+#!/bin/sh
+# Runs ruff on every Python file that ruff.toml does not exclude, and `mypy --strict` on those that are not tests.
+set -eu
+cd "$(dirname "$0")/.."
+
+ruff check --config ruff.toml --no-cache .
+
+# Prints "ROOT FILE" for each source file. ROOT is the directory from which the file is imported.
+sources() {
+    ruff check --config ruff.toml --show-files . | sed "s|^$(pwd -P)/||" | grep '\.py$' |
+        grep -Ev '(^|/)(tests|testdata)/|(^|/)(test_[^/]*|conftest)\.py$' |
+        while read -r file; do
+            root=$(dirname "$file")
+            while [ -f "$root/__init__.py" ]; do root=$(dirname "$root"); done
+            echo "$root $file"
+        done
+}
+
+# One run per root, because examples reuse module names.
+sources=$(sources)
+status=0
+for root in $(echo "$sources" | cut -d' ' -f1 | sort -u); do
+    echo "$sources" | awk -v root="$root" '$1 == root { print $2 }' |
+        MYPYPATH=clients/python xargs mypy --strict --follow-imports=silent || status=1
+done
+exit $status

@@ -1,0 +1,23 @@
+#!/bin/sh
+# Usage: setup-venv.sh DIRECTORY
+# Creates the virtual environment of the tests and linters, with the Python SDK installed in editable mode.
+# Does nothing if the environment is up to date.
+set -eu
+
+venv=$1
+cd "$(dirname "$0")/.."
+
+if ! python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then
+    scripts/install-packages.sh python3 python3-venv
+fi
+
+# The editable install points into this checkout, so its path is an input too.
+inputs=$({ pwd; python3 -VV; cat requirements-dev.txt clients/python/pyproject.toml; } | cksum)
+if [ "$(cat "$venv/inputs" 2>/dev/null)" = "$inputs" ] && "$venv/bin/python" -c 'import pytest' 2>/dev/null; then
+    exit 0
+fi
+
+echo "creating the Python environment in $venv" >&2
+python3 -m venv --clear "$venv"
+"$venv/bin/python" -m pip install --quiet --disable-pip-version-check -r requirements-dev.txt -e 'clients/python[test]'
+echo "$inputs" > "$venv/inputs"
