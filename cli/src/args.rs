@@ -2,7 +2,6 @@
 //! test compares the two.
 
 mod agent;
-mod bench;
 mod cluster;
 mod debug;
 mod node;
@@ -10,6 +9,7 @@ mod protocol;
 mod recovery;
 mod run;
 mod session;
+pub(crate) mod settings;
 pub(crate) mod test;
 mod tls;
 
@@ -17,17 +17,18 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
+use rekindle_bench::Bench;
+use rekindle_client::terminal::format::{Colour, Format, LogFormat};
+use rekindle_net::secret::variables;
 use rekindle_proto::convert::request::session_id;
-use rekindle_proto::secret::variables;
 
-use crate::settings::Setting;
+use self::settings::Setting;
 
 pub(crate) use self::agent::{Agent, AgentStart};
-pub(crate) use self::bench::{Bench, BenchCluster, BenchMessages, BenchStrategies};
 pub(crate) use self::cluster::{Cluster, Newcomer, Right, SnapshotCommand, TokenCommand};
 pub(crate) use self::debug::{Bundle, DebugCommand};
-pub(crate) use self::node::{Node, NodeJoin, NodeStart, size, size_text};
+pub(crate) use self::node::{Node, NodeJoin, NodeStart};
 pub(crate) use self::protocol::{
     CodeLanguage, Deny, Protocol, ProtocolAnalyze, ProtocolCheck, ProtocolCodegen, ProtocolFile, ProtocolProject,
     ProtocolTable,
@@ -35,6 +36,7 @@ pub(crate) use self::protocol::{
 pub(crate) use self::recovery::Recovery;
 pub(crate) use self::run::{Crash, Run};
 pub(crate) use self::session::{Many, ResumeFrom, Session, SessionLogs, SessionOutput};
+pub(crate) use self::tls::HERE;
 pub(crate) use self::tls::{Tls, TlsCreate};
 
 /// Restarts just what must be restarted when one of several cooperating processes crashes.
@@ -89,15 +91,6 @@ pub(crate) struct Global {
     pub(crate) log_format: LogFormat,
 }
 
-/// Format of standard error.
-#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogFormat {
-    /// For people.
-    Text,
-    /// For collectors of logs.
-    Json,
-}
-
 /// Connections over TLS, with a certificate of our own.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct TlsFlags {
@@ -113,42 +106,6 @@ pub(crate) struct TlsFlags {
     /// The key to our certificate, readable by its owner only, instead of `key.pem` in --tls-dir
     #[arg(long, global = true, env = variables::TLS_KEY, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
-}
-
-/// Output format.
-#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Format {
-    /// For people.
-    Text,
-    /// For programs.
-    Json,
-    /// A picture.
-    Svg,
-    /// For Graphviz.
-    Dot,
-}
-
-impl Format {
-    /// As it is written after `-o`.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Format::Text => "text",
-            Format::Json => "json",
-            Format::Svg => "svg",
-            Format::Dot => "dot",
-        }
-    }
-}
-
-/// When to use colour.
-#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Colour {
-    /// On a terminal.
-    Auto,
-    /// Always.
-    Always,
-    /// Never.
-    Never,
 }
 
 /// The verbs.

@@ -1,7 +1,6 @@
 //! One module per noun of the command line.
 
 pub(crate) mod agent;
-pub(crate) mod bench;
 mod changes;
 pub(crate) mod cluster;
 mod config;
@@ -16,37 +15,11 @@ pub(crate) mod session;
 pub(crate) mod test;
 pub(crate) mod tls;
 
-use std::future::Future;
-use std::time::Duration;
-
-use anyhow::{Context, Result};
+use anyhow::Result;
+use rekindle_client::runtime::{Interrupts, block_on, block_on_beside_workers};
 use rekindle_proto::client::Client;
-use tokio::runtime::Builder;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::Global;
-
-/// How long a thread is waited for at the end that a disk keeps.
-const LAST_WAIT: Duration = Duration::from_secs(5);
-
-/// Runs a future on a new multi-threaded runtime.
-fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
-    run_in(&mut Builder::new_multi_thread(), future)
-}
-
-/// The same for a local supervisor. It takes half of the cores: its workers need the others, and every thread more is one that each
-/// message wakes in vain.
-fn block_on_beside_workers<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
-    let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
-    run_in(Builder::new_multi_thread().worker_threads(threads), future)
-}
-
-fn run_in<T>(runtime: &mut Builder, future: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = runtime.enable_all().build().context("cannot start the runtime")?;
-    let result = runtime.block_on(future);
-    runtime.shutdown_timeout(LAST_WAIT);
-    result
-}
 
 /// A client for the cluster that the flags name.
 fn client(global: &Global) -> Result<Client> {
@@ -56,47 +29,4 @@ fn client(global: &Global) -> Result<Client> {
 /// The same, for these nodes.
 fn client_of<S: AsRef<str>>(endpoints: impl IntoIterator<Item = S>, global: &Global) -> Result<Client> {
     Ok(Client::connect(endpoints)?.with_timeout(global.timeout).with_approach(global.approach()?))
-}
-
-/// SIGINT, SIGTERM and SIGHUP, held from when this is made: one that comes before anybody waits is not lost.
-struct Interrupts {
-    interrupt: Signal,
-    terminate: Signal,
-    /// None for who was started to outlive its terminal.
-    hangup: Option<Signal>,
-    /// Never waited for: a file that has grown as far as it may is an error of the write then, and not the silent end of the
-    /// process.
-    _limited: Signal,
-}
-
-impl Interrupts {
-    fn new() -> Result<Self> {
-        let interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;
-        let terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
-        let hangup = if is_ignored(SignalKind::hangup()) {
-            None
-        } else {
-            Some(signal(SignalKind::hangup()).context("cannot handle SIGHUP")?)
-        };
-        let limited = SignalKind::from_raw(nix::sys::signal::Signal::SIGXFSZ as i32);
-        let limited = signal(limited).context("cannot handle SIGXFSZ")?;
-        Ok(Interrupts { interrupt, terminate, hangup, _limited: limited })
-    }
-
-    /// Waits for one; gives its number.
-    async fn next(&mut self) -> i32 {
-        tokio::select! {
-            _ = self.interrupt.recv() => SignalKind::interrupt().as_raw_value(),
-            _ = self.terminate.recv() => SignalKind::terminate().as_raw_value(),
-            Some(()) = async { self.hangup.as_mut()?.recv().await } => SignalKind::hangup().as_raw_value(),
-        }
-    }
-}
-
-/// Whether whoever started this process lets it ignore a signal, as `nohup` does.
-fn is_ignored(kind: SignalKind) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).map(str::trim);
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask, 16).ok()).unwrap_or_default();
-    mask >> (kind.as_raw_value() - 1) & 1 == 1
 }

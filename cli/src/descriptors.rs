@@ -1,7 +1,7 @@
 //! How many files and connections this process may have open.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use rekindle_proto::server::incoming::Bounds;
+use rekindle_net::server::incoming::Bounds;
 
 /// More than any node needs.
 const ENOUGH: u64 = 1 << 16;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rekindle_files::Links;
-use rekindle_proto::secret::{SecretError, read_private};
-use rekindle_proto::transport::TlsFiles;
+use rekindle_net::secret::{SecretError, read_private};
+use rekindle_net::transport::TlsFiles;
 use serde::{Deserialize, Serialize};
 
 /// Many times what it takes.
@@ -16,7 +16,6 @@ const BYTES: u64 = 1 << 20;
 /// Where a node keeps what was in its token, within its data folder.
 const UNPACKED: &str = "trust";
 
-/// See the head of the file.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JoinToken {
     /// Nodes of the cluster.

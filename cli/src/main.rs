@@ -2,40 +2,28 @@
 
 mod args;
 mod commands;
-mod deployment;
 mod descriptors;
-mod door;
-mod exit;
 mod join_token;
-mod live;
-mod local;
-mod logs;
 mod monitoring;
-mod output;
-mod outputs;
-mod protocols;
-mod queue;
-mod settings;
-mod snapshot;
-mod start;
-mod talk;
 mod traces;
 mod trust;
-mod watch;
-mod web;
-mod workers;
 
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::CommandFactory;
+use rekindle_client::exit;
+use rekindle_client::terminal::format::{Format, LogFormat};
+use rekindle_client::terminal::output::{self, Output};
+use rekindle_client::terminal::stderr_log;
+use rekindle_local::workers;
+use rekindle_node::{Ending, StartError};
 use tracing_subscriber::EnvFilter;
 
-use crate::args::{Cli, Command, Format, Global, LogFormat};
-use crate::output::Output;
+use crate::args::{Cli, Command, Global, settings};
 
 fn main() -> ExitCode {
-    talk::end_on_panic();
+    end_on_panic();
     if std::env::args_os().skip(1).eq(["keeper"]) {
         // Nothing of this process is to depend on more than it needs, and the start of each worker waits for one like it.
         return workers::keep();
@@ -44,21 +32,23 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(answer) => return exit::clap(&answer),
     };
-    let output = Output::new(&cli.global);
+    let output = Output::new(cli.global.output, cli.global.color, cli.global.log_format);
     let outcome = start_log(&cli.global).and_then(|()| dispatch(cli, &output));
     let code = match outcome {
         Ok(code) => code,
-        Err(error) => exit::report(&error, &output),
+        Err(error) => exit::report(&error, node_status(&error), &output),
     };
-    talk::finish();
+    stderr_log::finish();
     code
 }
 
 fn start_log(global: &Global) -> anyhow::Result<()> {
-    let filter = format!("{},{},{}", rekindle_node::LIBRARY_LOG, rekindle_node::AUDIT_LOG, global.log);
+    // Filters written for earlier releases name the agent's crate `rekindle_supervisor`.
+    let wanted = global.log.replace("rekindle_supervisor", "rekindle_agent");
+    let filter = format!("{},{},{wanted}", rekindle_node::LIBRARY_LOG, rekindle_node::AUDIT_LOG);
     let filter = EnvFilter::try_new(filter).map_err(|error| exit::usage(format!("--log `{}`: {error}", global.log)))?;
-    talk::start(global.log_format).context("cannot start the thread that writes to standard error")?;
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| talk::LogWriter);
+    stderr_log::start(global.log_format).context("cannot start the thread that writes to standard error")?;
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| stderr_log::LogWriter);
     match global.log_format {
         LogFormat::Text => log.with_ansi(output::colour_on_stderr(global.color)).init(),
         LogFormat::Json => log.json().flatten_event(true).with_current_span(false).with_span_list(false).init(),
@@ -83,7 +73,9 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Session(session) => commands::session::run(session, &global, output),
         Command::Recovery(recovery) => commands::recovery::run(recovery, &global, output),
         Command::Debug(debug) => commands::debug::run(&debug, &global, output),
-        Command::Bench(bench) => commands::bench::run(bench, &global, output),
+        Command::Bench(bench) => {
+            rekindle_bench::run(bench, &rekindle_bench::Global { log: global.log, timeout: global.timeout }, output)
+        }
         Command::Keeper => Err(exit::usage("`keeper` takes no flags")),
         Command::Completions { shell } => {
             // Into memory first: it panics where it cannot write.
@@ -106,4 +98,25 @@ fn refuse_other_formats(wanted: Format, command: &Command) -> anyhow::Result<()>
     Err(exit::usage(format!(
         "-o {wanted}: this command does not print `{wanted}`\nhint: its formats are {names}; `protocol graph` has all"
     )))
+}
+
+/// Makes a panic in any task or thread end the process, with a status of its own, after it was reported.
+///
+/// `panic = "abort"` in the profile would compile every dependency twice, for binaries and for tests.
+fn end_on_panic() {
+    std::panic::set_hook(Box::new(|info| {
+        let thread = std::thread::current();
+        let name = thread.name().unwrap_or("without a name");
+        let backtrace = std::backtrace::Backtrace::capture();
+        if backtrace.status() == std::backtrace::BacktraceStatus::Captured {
+            stderr_log::say(&backtrace.to_string());
+        }
+        stderr_log::finish();
+        rekindle_node::end(Ending::Panicked, &format!("this is a defect, please report it: thread {name}: {info}"));
+    }));
+}
+
+/// The exit status of a node that failed to start, if that is the error.
+fn node_status(error: &anyhow::Error) -> Option<u8> {
+    error.downcast_ref::<StartError>().and_then(StartError::ending).map(Ending::exit_status)
 }

@@ -11,9 +11,8 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
-
-use crate::door::Door;
-use crate::talk;
+use rekindle_client::terminal::stderr_log;
+use rekindle_web::connection_limit::Door;
 
 /// Of the text format, in the version that Prometheus reads.
 const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -62,7 +61,7 @@ async fn metrics(State(observed): State<Arc<dyn Observed>>) -> impl IntoResponse
     text.truncate(text.trim_end_matches(END).len());
     text.push_str("# HELP rekindle_log_lines_dropped Lines for standard error that nobody read in time.\n");
     text.push_str("# TYPE rekindle_log_lines_dropped counter\n");
-    text.push_str(&format!("rekindle_log_lines_dropped_total {}\n{END}", talk::dropped()));
+    text.push_str(&format!("rekindle_log_lines_dropped_total {}\n{END}", stderr_log::dropped()));
     ([(header::CONTENT_TYPE, TEXT)], text)
 }
 

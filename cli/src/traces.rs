@@ -11,8 +11,8 @@ use std::pin::pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{Stream, StreamExt};
+use rekindle_net::backoff::Backoff;
 use rekindle_node::{NodeId, Recovered};
-use rekindle_proto::backoff::Backoff;
 use rekindle_proto::v1;
 use serde_json::{Value, json};
 use ureq::http::Uri;
@@ -20,7 +20,7 @@ use ureq::http::Uri;
 const PATH: &str = "/v1/traces";
 /// Recoveries in one request.
 const AT_ONCE: usize = 64;
-const PATIENCE: Duration = Duration::from_secs(3);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Of one request, before its traces are given up.
 const TRIES: u32 = 6;
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
@@ -39,7 +39,7 @@ pub(crate) fn collector(url: &str) -> Result<String, String> {
 
 /// Sends the recoveries of a node until there are no more.
 pub(crate) async fn export(url: String, (cluster, node): (String, NodeId), recoveries: impl Stream<Item = Recovered>) {
-    let agent: ureq::Agent = ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).build().into();
+    let agent: ureq::Agent = ureq::Agent::config_builder().timeout_global(Some(EXPORT_TIMEOUT)).build().into();
     let resource = json!({ "attributes": [
         text("service.name", "rekindle"),
         text("service.namespace", &cluster),

@@ -1,14 +1,14 @@
 //! Whom nodes and local supervisors believe, and what this process shows to them.
 
 use std::net::{SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Result;
-use rekindle_proto::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure};
-use rekindle_proto::transport::{Approach, TlsFiles, Transport};
+use rekindle_client::exit;
+use rekindle_net::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure};
+use rekindle_net::transport::{Approach, TlsFiles, Transport};
 
 use crate::args::{Global, TlsFlags, Trust};
-use crate::{exit, web};
 
 impl Global {
     /// How a client comes to a cluster. It shows the token, if it has one, since that may allow less than the secret.
@@ -76,16 +76,6 @@ impl Trust {
                 "whoever can read connections to the page can read the tokens that are shown there: let a proxy encrypt them"
             );
         }
-        web::listen(address)
-    }
-}
-
-/// The secret of a cluster that lives in a folder of its own; made with the first use of the folder.
-pub(crate) fn of_folder(file: &Path) -> Result<ClusterSecret, SecretError> {
-    let new = ClusterSecret::generate();
-    match new.write(file) {
-        Ok(()) => Ok(new),
-        Err(SecretError::Exists { .. }) => ClusterSecret::read(file),
-        Err(error) => Err(error),
+        rekindle_web::listen(address)
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use rekindle_proto::secret::ClusterSecret;
+use rekindle_net::secret::ClusterSecret;
 use serde_json::{Map, json};
 use tokio::time::sleep;
 

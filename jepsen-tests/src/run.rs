@@ -12,10 +12,10 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Transport;
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::Closed;
-use rekindle_proto::secret::ClusterSecret;
-use rekindle_proto::transport::Transport;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;

@@ -19,9 +19,9 @@ use rekindle_statemachine::{StateMachine, View};
 use serde::{Deserialize, Serialize};
 
 use crate::error::StartError;
-use crate::identity;
-use crate::participation::{self, ClusterIdentity};
-use crate::raft::beginning;
+use crate::membership::participation::{self, ClusterIdentity};
+use crate::raft::restore;
+use crate::storage::data_dir;
 
 const MAGIC: &[u8] = b"rekindle cluster snapshot\n";
 /// Of what stands before the state.
@@ -119,14 +119,14 @@ pub fn verify(file: &Path) -> Result<Contents, BackupError> {
 pub fn restore(file: &Path, folder: &Path, endpoint: &str, name: Option<&str>) -> Result<Restored, BackupError> {
     let (header, mut state) = read(file)?;
     let (cluster, index) = (name.unwrap_or(&header.cluster).to_owned(), header.index + SKIPPED);
-    identity::check_cluster(&cluster)?;
+    data_dir::check_cluster(&cluster)?;
     let from = contents(header, &state);
     let (node, identity) = (NodeId(state.last_node().0 + 1), ClusterIdentity::random());
     state.note_nodes([node]);
     state.go_on_elsewhere(node, &rand::random());
     let data = Bytes::from(state.snapshot());
-    identity::fill(folder, &cluster, node, |disk| {
-        let mut marks = beginning::write(disk, node, endpoint, index, &data)?;
+    data_dir::fill(folder, &cluster, node, |disk| {
+        let mut marks = restore::write(disk, node, endpoint, index, &data)?;
         marks.push(participation::keep(identity));
         Ok(marks)
     })?;

@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::server::incoming::Bounds;
+use rekindle_net::transport::Transport;
 use rekindle_proto::client::{Client, ClientError};
-use rekindle_proto::secret::ClusterSecret;
-use rekindle_proto::server::incoming::Bounds;
-use rekindle_proto::transport::Transport;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 
-use crate::clock::{Clock, SystemClock};
-use crate::connector::Connector;
+use crate::net::connector::Connector;
+use crate::runtime::clock::{Clock, SystemClock};
 use crate::storage::Disk;
-use crate::storage::room::FreeSpace;
+use crate::storage::free_space::FreeSpace;
 use crate::storage::writer::WriterMode;
 
 /// A node of a cluster. Every node that the cluster begins with is given the same `cluster` and `peers`, at every start.

@@ -7,7 +7,7 @@ use rekindle_proto::client::ClientError;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 
-use crate::ending::{Ending, is_full};
+use crate::runtime::exit::{Ending, is_full};
 
 const HINT_OF_LEVEL: &str = "hint: start it with the release of the other nodes, and without --highest-level; nothing leads back from a feature level";
 

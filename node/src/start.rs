@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use futures::Stream;
 use futures::future::BoxFuture;
-use rekindle_proto::complaints::Complaints;
-use rekindle_proto::secret::Guard;
-use rekindle_proto::server::incoming::incoming;
+use rekindle_net::log_throttle::Complaints;
+use rekindle_net::secret::Guard;
+use rekindle_net::server::incoming::incoming;
 use rekindle_proto::v1::agents_server::AgentsServer;
 use rekindle_proto::v1::cluster_server::ClusterServer;
 use rekindle_proto::v1::identity_server::IdentityServer;
@@ -28,43 +28,43 @@ use tonic::{Request, Status};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use crate::belonging::Belonging;
+use crate::admission::blocking_pool::{Room, Workshop};
+use crate::admission::rate_limit::Rates;
 use crate::config::{NodeConfig, Seams};
-use crate::connector::Connector;
-use crate::ending;
 use crate::error::{FailureCause, NodeFailure, Refusal, StartError};
-use crate::founding;
-use crate::handover::Handover;
-use crate::hub::Hub;
-use crate::identity;
-use crate::introductions::Inquirer;
-use crate::joining;
-use crate::leader::Leader;
 use crate::leases::Leases;
-use crate::levels::Levels;
-use crate::members::{Expected, Members};
-use crate::metrics::Measured;
-use crate::observer::{Observed, Observer};
-use crate::participation::{Gate, Participation};
-use crate::peers;
+use crate::leases::leader::Leader;
+use crate::membership::bootstrap;
+use crate::membership::discovery::Belonging;
+use crate::membership::feature_level::Levels;
+use crate::membership::join;
+use crate::membership::leader_transfer::Handover;
+use crate::membership::members::{Expected, Members};
+use crate::membership::participation::{Gate, Participation};
+use crate::membership::peer_info::Inquirer;
+use crate::membership::peers;
+use crate::membership::round_trips::RoundTrips;
+use crate::net::connector::Connector;
 use crate::raft::consensus::{self, Consensus, Engine, Leadership};
-use crate::raft::threads::Threads;
-use crate::rates::Rates;
-use crate::relay::Relay;
-use crate::replica::Replica;
-use crate::round_trips::RoundTrips;
+use crate::runtime::exit;
+use crate::runtime::threads::Threads;
 use crate::services::MESSAGE_LIMIT;
-use crate::services::admission::Admission;
 use crate::services::agents::AgentsService;
+use crate::services::authorization::Admission;
 use crate::services::cluster::ClusterService;
 use crate::services::identity::{self as introductions, IdentityService};
+use crate::services::observer::{Observed, Observer};
 use crate::services::reflection;
-use crate::serving::{Door, Serving, serve};
+use crate::services::relay::Relay;
+use crate::services::server::{Door, Serving, serve};
+use crate::state::hub::Hub;
+use crate::state::metrics::Measured;
+use crate::state::replica::Replica;
 use crate::storage::Disk;
+use crate::storage::data_dir;
+use crate::storage::free_space::{self, FolderSpace, FreeSpace, Limits, Space};
 use crate::storage::reserve::Reserve;
-use crate::storage::room::{self, FolderSpace, FreeSpace, Limits, Space};
 use crate::storage::writer::{Writer, WriterMode, WriterThread};
-use crate::workshop::{Room, Workshop};
 
 /// Bytes of a question for the health of a node, which anybody may ask.
 const HEALTH_QUESTION: usize = 1 << 10;
@@ -178,7 +178,7 @@ where
     drop(disk);
     let tasks = TaskTracker::new();
     if let Some(room) = room {
-        let watching = room::watch(room, limits, reserve, Arc::new(tell_space));
+        let watching = free_space::watch(room, limits, reserve, Arc::new(tell_space));
         tasks.spawn(stop.clone().run_until_cancelled_owned(watching));
     }
     let run = |task: BoxFuture<'static, ()>| drop(tasks.spawn(stop.clone().run_until_cancelled_owned(task)));
@@ -261,9 +261,9 @@ fn be_a_member(
 async fn belong(belonging: Belonging, connector: Arc<dyn Connector>, refuse: mpsc::Sender<Refusal>) {
     let Belonging { config, inquirer, consensus, participation, .. } = &belonging;
     let settled = if config.join.is_empty() {
-        founding::settle(config.clone(), connector, Arc::clone(participation), consensus.clone()).await
+        bootstrap::settle(config.clone(), connector, Arc::clone(participation), consensus.clone()).await
     } else {
-        joining::settle(config, inquirer, participation, consensus).await
+        join::settle(config, inquirer, participation, consensus).await
     };
     let refusal = match settled {
         Ok(()) => belonging.run().await,
@@ -289,7 +289,7 @@ fn open_storage(config: &NodeConfig, seams: &Seams) -> Result<Storage, StartErro
     }
     let folder = &config.data_dir;
     let io = |source| StartError::DataDir { path: folder.clone(), source };
-    identity::claim(folder).map_err(io)?;
+    data_dir::claim(folder).map_err(io)?;
     let room = seams.room.clone().unwrap_or_else(|| Arc::new(FolderSpace(folder.clone())));
     let volume = room.look().map_err(io)?;
     let limits = Limits::of(volume.total, config.keep_free);
@@ -297,12 +297,12 @@ fn open_storage(config: &NodeConfig, seams: &Seams) -> Result<Storage, StartErro
     if volume.free < limits.critical {
         reserve.give().map_err(io)?;
     }
-    let disk = identity::open(folder, &config.cluster, config.id, limits)?;
+    let disk = data_dir::open(folder, &config.cluster, config.id, limits)?;
     // From here on the folder is this node's alone.
     if let Some(words) = reserve.last_words().map_err(io)? {
         tracing::warn!(id = %config.id, words, "the last run of this node ended by itself");
     }
-    ending::keep_words_in(reserve.handle().map_err(io)?);
+    exit::keep_words_in(reserve.handle().map_err(io)?);
     Ok(Storage { disk, room: Some(room), limits, reserve: Some(Arc::new(reserve)) })
 }
 
@@ -399,7 +399,7 @@ fn check(config: &NodeConfig) -> Result<(), StartError> {
     if !config.peers.contains_key(&config.id) {
         return wrong(format!("node {} is not among the peers", config.id));
     }
-    identity::check_cluster(&config.cluster)?;
+    data_dir::check_cluster(&config.cluster)?;
     if config.lease_ttl.is_zero() {
         return wrong("a lease must last some time".to_owned());
     }
@@ -447,7 +447,7 @@ impl RunningNode {
         };
         let removed = async {
             let Some(folder) = &self.folder else { return std::future::pending().await };
-            identity::removed(folder).await;
+            data_dir::removed(folder).await;
             format!("its data folder {} is gone: what it acknowledges would be on no disk", folder.display())
         };
         let [nodes, clients] = &mut self.servers;

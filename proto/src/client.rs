@@ -21,20 +21,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use futures::Stream;
+use rekindle_net::backoff::Backoff;
+use rekindle_net::relaying::ask_the_node_itself;
+use rekindle_net::secret::{ClusterSecret, Credential};
+use rekindle_net::transport::{Approach, Transport};
 use rekindle_statemachine::ids::RequestId;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use self::dial::{Asked, Found, Relays, Unfound};
+use self::dial::{Asked, Dial, Found, Relays, Unfound};
 pub use self::dial::{Leader, find_leader, normalise};
 pub use self::error::ClientError;
-use crate::backoff::Backoff;
-use crate::relaying::ask_the_node_itself;
-use crate::secret::{ClusterSecret, Credential};
 use crate::status::{REVISION, Verdict, verdict};
-use crate::transport::{Approach, Transport};
 use crate::v1;
 
 /// How long a call may take if nothing else is said.

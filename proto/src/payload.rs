@@ -168,12 +168,10 @@ pub fn decode_order(sent: &v1::AgentOrder) -> Result<Order, PayloadError> {
 }
 
 #[cfg(test)]
-mod formats;
-#[cfg(test)]
-mod recorded;
-
-#[cfg(test)]
 mod tests {
+    mod formats;
+    mod recorded;
+
     use std::collections::BTreeMap;
 
     use super::*;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::builder::Resettable;
 use clap::{Arg, Args, Subcommand};
+use rekindle_client::parse::size;
 use rekindle_node::{Level, NodeConfig};
 
 use super::{ConfigFile, Monitoring, Trust};
@@ -107,25 +108,6 @@ pub(crate) struct NodeStart {
     /// Take the listening socket from standard input, and die with the parent process, which has this id
     #[arg(long, hide = true, value_name = "PID")]
     pub(crate) embedded_in: Option<i32>,
-}
-
-/// Units of sizes, each with its power of two.
-const UNITS: [(&str, u32); 5] = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40), ("", 0)];
-
-/// A size as [`size`] reads it, in the largest unit that it has a whole number of.
-pub(crate) fn size_text(bytes: u64) -> String {
-    let whole = |shift: u32| bytes > 0 && bytes.is_multiple_of(1 << shift);
-    let (unit, shift) = UNITS[..4].iter().rev().copied().find(|(_, shift)| whole(*shift)).unwrap_or_default();
-    format!("{}{unit}", bytes >> shift)
-}
-
-/// Bytes, with or without a binary unit.
-pub(crate) fn size(text: &str) -> Result<u64, String> {
-    let wrong = || format!("`{text}` is no size: write for example 512MiB or 2GiB");
-    let (number, shift) =
-        UNITS.iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, *shift))).ok_or_else(wrong)?;
-    let number: u64 = number.trim().parse().map_err(|_| wrong())?;
-    number.checked_mul(1 << shift).ok_or_else(wrong)
 }
 
 fn level(text: &str) -> Result<u32, String> {

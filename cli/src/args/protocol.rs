@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use rekindle_client::parse::{from_name, retention};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 
 /// `protocol`
@@ -172,16 +173,7 @@ pub(crate) enum CodeLanguage {
     Rust,
 }
 
-fn from_name<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
-    let value = serde::de::value::StrDeserializer::<serde::de::value::Error>::new(text);
-    T::deserialize(value).map_err(|error| error.to_string())
-}
-
 fn mode(text: &str) -> Result<Mode, String> {
-    from_name(text)
-}
-
-pub(super) fn retention(text: &str) -> Result<Retention, String> {
     from_name(text)
 }
 

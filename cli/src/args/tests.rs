@@ -5,7 +5,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use clap::CommandFactory;
+use clap::{CommandFactory, ValueEnum};
 
 use super::*;
 

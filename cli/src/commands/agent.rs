@@ -7,22 +7,24 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
+use rekindle_agent::{Agent as Supervisor, AgentConfig};
+use rekindle_client::terminal::output::{Output, columns, shown};
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_client::views::agent::Row;
+use rekindle_local::workers;
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::{Closed, NoValue};
+use rekindle_proto::convert::closed::Closed;
 use rekindle_proto::v1;
 use rekindle_statemachine::command::Duty;
 use rekindle_statemachine::ids::AgentId;
 use rekindle_statemachine::traits::namespace_label;
-use rekindle_supervisor::{Agent as Supervisor, AgentConfig};
 use serde::Serialize;
 
 use self::counters::Counters;
 use super::{Interrupts, block_on, block_on_beside_workers, client, config};
+use crate::args::settings::Setting;
 use crate::args::{Agent, AgentStart, Global};
-use crate::output::{Output, columns, shown};
-use crate::settings::Setting;
-use crate::talk::say;
-use crate::{descriptors, monitoring, workers};
+use crate::{descriptors, monitoring};
 
 pub(crate) fn run(agent: Agent, settings: &[Setting], global: &Global, output: &Output) -> Result<ExitCode> {
     match agent {
@@ -89,32 +91,6 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<Ex
         format!("{}\n\n{runs}", table(std::slice::from_ref(agent)))
     })?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// A local supervisor in a list.
-#[derive(Serialize)]
-pub(super) struct Row {
-    agent: String,
-    address: String,
-    /// Whether it was heard of within its lease.
-    live: bool,
-    roles: u32,
-    duty: &'static str,
-    labels: Vec<String>,
-    /// How many roles it is given at most.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    capacity: Option<u32>,
-}
-
-impl TryFrom<v1::Agent> for Row {
-    type Error = NoValue;
-
-    fn try_from(agent: v1::Agent) -> Result<Self, NoValue> {
-        let duty = Duty::from_wire(agent.duty)?.word();
-        let v1::Agent { id, address, live, roles, labels, capacity, .. } = agent;
-        let capacity = Some(capacity).filter(|capacity| *capacity > 0);
-        Ok(Row { agent: id, address, live, roles, duty, labels, capacity })
-    }
 }
 
 pub(super) fn table(agents: &[Row]) -> String {

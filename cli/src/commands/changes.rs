@@ -4,14 +4,14 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use futures::StreamExt;
+use rekindle_client::runtime::signalled;
+use rekindle_client::terminal::output::Output;
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_client::watch::change_line;
 use rekindle_proto::v1::session_event::Kind;
 
-use super::run::signalled;
 use super::{Interrupts, block_on, client};
 use crate::args::{Global, Many};
-use crate::output::Output;
-use crate::talk::say;
-use crate::watch::change_line;
 
 /// Prints the events that are wanted until somebody ends it, or nobody reads.
 pub(super) fn watch(many: &Many, is_wanted: fn(&Kind) -> bool, global: &Global, output: &Output) -> Result<ExitCode> {

@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
+use rekindle_client::terminal::output::{Output, columns};
 use serde::Serialize;
 
-use crate::output::{Output, columns};
-use crate::settings::Setting;
+use crate::args::settings::Setting;
 
 pub(super) fn show(settings: &[Setting], output: &Output) -> Result<ExitCode> {
     #[derive(Serialize)]

@@ -10,17 +10,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use rekindle_client::terminal::output::{Output, shown};
+use rekindle_client::terminal::stderr_log::say;
 use rekindle_files::Draft;
 use rekindle_proto::v1::{self, SessionPhase};
 use serde::Serialize;
 
 use super::{block_on, client, client_of, cluster, protocol, session};
 use crate::args::{Bundle, Cluster, DebugCommand, Global, Protocol, Session, SessionLogs};
-use crate::output::{Output, shown};
-use crate::talk::say;
 
 /// For each question: a cluster that is asked for this may well be silent.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn run(DebugCommand::Bundle(bundle): &DebugCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     #[derive(Serialize)]
@@ -32,7 +32,7 @@ pub(crate) fn run(DebugCommand::Bundle(bundle): &DebugCommand, global: &Global, 
     let (file, path) = (&bundle.file, bundle.file.display());
     ensure!(file.symlink_metadata().is_err(), "{path} is there already\nhint: name another file");
     let archive = Draft::begin(file).with_context(|| format!("cannot write {path}"))?;
-    let found = gather(bundle, &Global { timeout: global.timeout.min(PATIENCE), ..global.clone() })?;
+    let found = gather(bundle, &Global { timeout: global.timeout.min(REQUEST_TIMEOUT), ..global.clone() })?;
     found.pack(archive).with_context(|| format!("cannot write {path}"))?;
     for (name, why) in &found.missing {
         say(&format!("missing: {name}: {}", shown(why)));

@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
+use rekindle_client::terminal::output::Output;
 use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 use serde::Serialize;
 
 use super::{block_on, client};
 use crate::args::Global;
-use crate::output::Output;
 
 /// Exit status where something does not serve: as for a cluster without a leader.
 const NOT_SERVING: u8 = 4;

@@ -10,20 +10,22 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getppid};
+use rekindle_client::exit;
+use rekindle_client::terminal::output::Output;
+use rekindle_client::terminal::stderr_log;
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Transport;
 use rekindle_node::{Level, NodeConfig, NodeId, Observer};
 use rekindle_proto::client::Client;
-use rekindle_proto::secret::ClusterSecret;
-use rekindle_proto::transport::Transport;
+use rekindle_web::{Site, Visitors};
 
 use super::cluster::members::follow;
 use super::{Interrupts, block_on, client_of, config};
+use crate::args::settings::Setting;
 use crate::args::{Global, Node, NodeJoin, NodeStart};
 use crate::join_token::{JoinToken, Unpacked};
 use crate::monitoring::{self, Observed};
-use crate::output::Output;
-use crate::settings::Setting;
-use crate::web::{self, Site, Visitors};
-use crate::{descriptors, exit, talk, traces};
+use crate::{descriptors, traces};
 
 const LEAST: Duration = Duration::from_millis(1);
 
@@ -104,7 +106,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         tracing::info!(id = %node.id(), address = %node.local_addr(), "node is up");
         monitoring::serve(monitor, node.observer())?;
         if let Some((page, site)) = page {
-            web::serve(page, site)?;
+            rekindle_web::serve(page, site)?;
         }
         if let Some(collector) = &start.otlp {
             // It ends with the node.
@@ -119,7 +121,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
             }
             // In an orderly end something may wait for a disk that hangs.
             failure = node.failed() => {
-                talk::finish();
+                stderr_log::finish();
                 rekindle_node::end(failure.cause.ending(), &failure.to_string())
             }
         };
@@ -175,7 +177,7 @@ async fn tell_how_it_joins(cluster: Result<Client>, endpoint: String, id: NodeId
     // One that does not join has nobody to ask.
     let Ok(client) = cluster else { return };
     match follow(&client, Some(id.0), &endpoint).await {
-        Ok(true) => talk::say(&format!("node {id} votes")),
+        Ok(true) => stderr_log::say(&format!("node {id} votes")),
         Ok(false) => {}
         Err(error) => tracing::warn!(%id, error = format!("{error:#}"), "how this node is getting on is not known"),
     }

@@ -8,12 +8,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rekindle_proto::backoff::Backoff;
-use rekindle_protocol::image::{Direction, Edge, Image, Machine, RoleId, StateId};
-use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::spec::{OUTSIDE, RoleSpec};
-use rekindle_supervisor::sayings::{self, Question, Saying};
-use serde::{Deserialize, Serialize};
+use rekindle_agent::signals::{self, Question, Saying};
+use rekindle_client::external_role::Part;
+use rekindle_net::backoff::Backoff;
+use rekindle_protocol::image::{Direction, Edge, StateId};
+use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -22,13 +21,6 @@ use super::block_on;
 /// Between two looks for something to say.
 const PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-
-/// What a role does, as it is handed to its worker.
-#[derive(Serialize, Deserialize)]
-struct Part {
-    roles: Vec<String>,
-    machine: Machine,
-}
 
 #[derive(Deserialize)]
 struct Start {
@@ -49,26 +41,6 @@ struct Message {
     payload: Option<Box<RawValue>>,
 }
 
-/// How such a role recovers: fed with the same messages it says the same, and at a border it knows nothing but how much it has said.
-pub(crate) const POLICY: (Mode, bool) = (Mode::Replay, true);
-
-/// Whether a command of a deployment file is for somebody outside.
-pub(crate) fn is_meant(command: &[String]) -> bool {
-    command == OUTSIDE
-}
-
-/// Gives a role whose command is `rekindle outside` what it needs to know, and the only way in which it can recover.
-pub(crate) fn prepare(image: &Image, id: RoleId, role: &mut RoleSpec) -> Result<()> {
-    if !is_meant(&role.command) {
-        return Ok(());
-    }
-    let machine = image.machine(id).context("the role has no machine")?.clone();
-    let part = Part { roles: image.roles.clone(), machine };
-    role.command.push(serde_json::to_string(&part)?);
-    (role.mode, role.fresh_at_borders) = POLICY;
-    Ok(())
-}
-
 /// Plays the role.
 pub(crate) fn run(part: &str) -> Result<ExitCode> {
     let part: Part = serde_json::from_str(part).context("not what a deployment gives to `rekindle outside`")?;
@@ -76,7 +48,7 @@ pub(crate) fn run(part: &str) -> Result<ExitCode> {
         std::env::var(variable).with_context(|| format!("`{variable}` is not set: only local supervisors start this"))
     };
     let (session, generation, socket) =
-        (own("REKINDLE_SESSION")?, own("REKINDLE_GENERATION")?.parse()?, own(sayings::VARIABLE)?);
+        (own("REKINDLE_SESSION")?, own("REKINDLE_GENERATION")?.parse()?, own(signals::VARIABLE)?);
     let mut lines = io::stdin().lock().lines();
     let start: Start = serde_json::from_str(&lines.next().context("no start line")??)?;
     let states = || (0..).map(StateId).zip(&part.machine.states);
@@ -104,7 +76,7 @@ async fn say<'a>(socket: &str, question: &Question, edges: &'a [Edge], roles: &[
     let mut complained = false;
     loop {
         // Whoever does not answer now is asked again.
-        if let Ok(Some(Saying { to, label, payload })) = sayings::ask(socket, question).await {
+        if let Ok(Some(Saying { to, label, payload })) = signals::ask(socket, question).await {
             let meant = |edge: &&Edge| edge.action.label == label && roles.get(edge.action.peer.index()) == Some(&to);
             if let Some(edge) = edges.iter().find(meant) {
                 let payload = RawValue::from_string(payload)?;

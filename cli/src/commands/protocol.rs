@@ -12,14 +12,14 @@ mod table;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use rekindle_client::protocols;
+use rekindle_client::start::registration;
+use rekindle_client::terminal::output::{Output, columns};
 use rekindle_proto::v1;
 use serde::Serialize;
 
 use super::{block_on, client};
 use crate::args::{Global, Protocol, ProtocolFile};
-use crate::output::{Output, columns};
-use crate::protocols;
-use crate::start::registration;
 
 pub(crate) fn run(protocol: Protocol, global: &Global, output: &Output) -> Result<ExitCode> {
     match protocol {

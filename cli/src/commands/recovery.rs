@@ -5,6 +5,8 @@ mod strategies;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use rekindle_client::terminal::output::{Output, columns};
+use rekindle_client::watch::{self, RecoverySummary};
 use rekindle_proto::convert::closed::Closed;
 use rekindle_proto::v1;
 use rekindle_statemachine::recovery::Stage;
@@ -13,8 +15,6 @@ use serde::Serialize;
 use self::strategies::Cost;
 use super::{block_on, changes, client};
 use crate::args::{Global, Recovery};
-use crate::output::{Output, columns};
-use crate::watch::{self, RecoverySummary};
 
 pub(crate) fn run(recovery: Recovery, global: &Global, output: &Output) -> Result<ExitCode> {
     match recovery {

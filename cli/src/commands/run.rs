@@ -6,7 +6,7 @@
 //! The job does not depend on who reads what it prints: a reader that hangs misses lines and is told how many, one that
 //! goes away ends nothing, and the exit status is that of the job.
 
-mod folder;
+mod data_dir;
 
 use std::io;
 use std::net::TcpListener;
@@ -15,29 +15,30 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use rekindle_agent::CrashAt;
+use rekindle_client::exit;
+use rekindle_client::outputs::{GivenOut, PACE, Reader};
+use rekindle_client::runtime::signalled;
+use rekindle_client::snapshot::Snapshot;
+use rekindle_client::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare, say_that_it_runs};
+use rekindle_client::terminal::live::{self, Live};
+use rekindle_client::terminal::output::{Output, Tone, not_whole, shown};
+use rekindle_client::terminal::queue::Queue;
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_client::watch::{self, GAP, Summary, Watcher};
 use rekindle_files::Links;
+use rekindle_local::{Fault, LocalSite, SiteConfig};
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{Closed, SessionPhase};
 use rekindle_proto::v1;
 use rekindle_protocol::image::Image;
-use rekindle_supervisor::CrashAt;
+use rekindle_web::{Recorder, Site, Visitors};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 
-use self::folder::DataFolder;
+use self::data_dir::DataFolder;
 use super::{Interrupts, block_on_beside_workers};
 use crate::args::{Crash, Global, Run};
-use crate::exit;
-use crate::live::{self, Live};
-use crate::local::{Fault, LocalSite, SiteConfig};
-use crate::output::{Output, Tone, not_whole, shown};
-use crate::outputs::{GivenOut, PACE, Reader};
-use crate::queue::Queue;
-use crate::snapshot::Snapshot;
-use crate::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare, say_that_it_runs};
-use crate::talk::say;
-use crate::watch::{self, GAP, Summary, Watcher};
-use crate::web::{self, Recorder, Visitors};
 
 /// How long a run waits at least for its own cluster. A busy machine may need longer to elect a leader than `--timeout`,
 /// which is for clusters that others keep; whoever does not want to wait interrupts it.
@@ -75,7 +76,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         Some(live) => live.above().clone(),
         None => Queue::start("output", io::stdout(), missing).context(no_thread)?,
     };
-    let page = args.web.map(web::listen).transpose()?;
+    let page = args.web.map(rekindle_web::listen).transpose()?;
     let folder = DataFolder::new(args.data_dir.clone())?;
     let temporary = folder.path().join("tmp");
     rekindle_files::own_folder(&temporary, &[], Links::Refused)
@@ -89,7 +90,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         blobs: args.blobs.clone(),
         ..SiteConfig::new(folder.path().to_owned(), &global.log)
     };
-    let session = args.session.clone().unwrap_or_else(crate::start::random_session);
+    let session = args.session.clone().unwrap_or_else(rekindle_client::start::random_session);
     let mut watcher = Watcher::of_this_host(&session);
     let (told, mut faults) = mpsc::unbounded_channel();
     let site = LocalSite::start(config, told).await?;
@@ -151,17 +152,13 @@ enum End {
     Signal(i32),
 }
 
-pub(super) fn signalled(signal: i32) -> ExitCode {
-    ExitCode::from(u8::try_from(128 + signal).unwrap_or(1))
-}
-
 /// Shows the session in a browser of this user, and says where.
 fn show(page: TcpListener, site: &LocalSite, session: &str) -> Result<()> {
     let recorder = Recorder::new(session);
     tokio::spawn(recorder.clone().watch(site.client()?));
     say(&format!("in a browser: http://{}/#/sessions/{session}", page.local_addr()?));
-    let shown = web::Site::new(&page, site.client()?, Visitors::OwnUser, Some(recorder))?;
-    web::serve(page, shown)
+    let shown = Site::new(&page, site.client()?, Visitors::OwnUser, Some(recorder))?;
+    rekindle_web::serve(page, shown)
 }
 
 async fn play(

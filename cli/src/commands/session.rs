@@ -8,33 +8,30 @@ mod query;
 mod say;
 mod snapshot;
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
-use rekindle_proto::backoff::Backoff;
+use rekindle_client::logs::{Reader, Until, Wanted};
+use rekindle_client::runtime::signalled;
+use rekindle_client::snapshot::Snapshot;
+use rekindle_client::start::{
+    Prepared, TAKES_OVER, Warning, is_name_in_use, is_name_taken, prepare, random_session, say_that_it_runs,
+};
+use rekindle_client::terminal::output::{Output, Tone, columns, shown};
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_client::views::session::{Now, Row, Shown};
+use rekindle_client::watch::{self, Watched};
+use rekindle_net::backoff::Backoff;
 use rekindle_proto::client::{Client, ClientError};
-use rekindle_proto::convert::closed::{Closed, NoValue, SessionPhase};
 use rekindle_proto::status::RECOVERING;
 use rekindle_proto::v1;
-use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::spec::WANTED_BY;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
-pub(crate) use self::logs::Row as LogRow;
-use super::run::signalled;
 use super::{Interrupts, block_on, changes, client};
 use crate::args::{Global, ResumeFrom, Session};
-use crate::logs::{Reader, Until, Wanted};
-use crate::output::{Output, Tone, columns, shown};
-use crate::snapshot::Snapshot;
-use crate::start::{
-    Prepared, TAKES_OVER, Warning, is_name_in_use, is_name_taken, prepare, random_session, say_that_it_runs,
-};
-use crate::talk::say;
-use crate::watch::{self, RecoverySummary, Watched};
 
 /// How long the words of workers are waited for once their session is over.
 const LAST_WORDS: Duration = Duration::from_secs(2);
@@ -277,35 +274,6 @@ fn delete(session: &str, generation: Option<u64>, global: &Global, output: &Outp
     })
 }
 
-/// A session in a list.
-#[derive(Serialize)]
-pub(crate) struct Row {
-    session: String,
-    protocol: String,
-    phase: &'static str,
-    started_at_ms: u64,
-    recoveries: u32,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    reason: String,
-    generation: u64,
-}
-
-impl TryFrom<v1::SessionSummary> for Row {
-    type Error = NoValue;
-
-    fn try_from(summary: v1::SessionSummary) -> Result<Self, NoValue> {
-        Ok(Row {
-            session: summary.session,
-            protocol: summary.protocol_id,
-            phase: SessionPhase::from_wire(summary.phase)?.word(),
-            started_at_ms: summary.started_at_ms,
-            recoveries: summary.recoveries,
-            reason: summary.reason,
-            generation: summary.generation,
-        })
-    }
-}
-
 fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     #[derive(Serialize)]
     struct List {
@@ -333,149 +301,6 @@ fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
         columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
     })?;
     Ok(ExitCode::SUCCESS)
-}
-
-/// A session with its roles and recoveries.
-#[derive(Serialize)]
-pub(crate) struct Shown {
-    #[serde(flatten)]
-    summary: Row,
-    epoch: u64,
-    ended_at_ms: Option<u64>,
-    roles: Vec<ShownRole>,
-    recoveries_in_short: Vec<RecoverySummary>,
-}
-
-#[derive(Serialize)]
-struct ShownRole {
-    role: String,
-    agent: String,
-    incarnation: u64,
-    mode: &'static str,
-    done: bool,
-    checkpoints: Vec<u64>,
-    /// No failure sends it further back; what it did before is forgotten.
-    stable: u64,
-    /// How many of its events no failure can take away. All of them once it is done.
-    proven: u64,
-    /// What it waits for, if it does and that is known.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    waiting: String,
-    /// What its local supervisor says of it, if it answered.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    now: Option<Now>,
-    /// Its last failure, as long as it has got no further since.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    last_failure: String,
-    /// How many there were in a row.
-    failures: u32,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    last_warning: String,
-    /// What the process before wrote to its standard error last, if it failed.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    last_words: String,
-    /// Its newest ones, if they were asked for.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    events: Vec<Event>,
-}
-
-/// A message that a role has sent or received.
-#[derive(Serialize)]
-struct Event {
-    position: u64,
-    sent: bool,
-    peer: String,
-    label: String,
-    /// Its number on the channel.
-    message: u64,
-}
-
-#[derive(Serialize)]
-struct Now {
-    pid: u32,
-    position: u64,
-    sent: u64,
-    state: String,
-    next: Vec<String>,
-    idle_ms: u64,
-    /// For how long it has waited, if it does.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    waits_ms: Option<u64>,
-    kept_bytes: u64,
-    border: u64,
-}
-
-impl From<v1::RoleNow> for Now {
-    fn from(now: v1::RoleNow) -> Self {
-        let v1::RoleNow { pid, position, sent, state, next, idle_ms, waits_ms, kept_bytes, border, waits_for, .. } =
-            now;
-        let waits_ms = (!waits_for.is_empty()).then_some(waits_ms);
-        Now { pid, position, sent, state, next, idle_ms, waits_ms, kept_bytes, border }
-    }
-}
-
-impl TryFrom<v1::Session> for Shown {
-    type Error = NoValue;
-
-    fn try_from(session: v1::Session) -> Result<Self, NoValue> {
-        let event = |event: &v1::RoleEvent| {
-            let peer = usize::try_from(event.peer).ok().and_then(|peer| session.roles.get(peer));
-            let peer = peer.map(|peer| peer.name.clone()).unwrap_or_default();
-            let v1::RoleEvent { position, sent, message, ref label, .. } = *event;
-            Event { position, sent, peer, label: label.clone(), message }
-        };
-        let roles = session.roles.iter().map(|role| {
-            Ok(ShownRole {
-                role: role.name.clone(),
-                agent: role.agent.clone(),
-                incarnation: role.incarnation,
-                mode: Mode::from_wire(role.mode)?.word(),
-                done: role.done,
-                checkpoints: role.checkpoints.clone(),
-                stable: role.stable_position,
-                proven: role.proven_position,
-                waiting: role.waiting.clone(),
-                now: role.now.clone().map(Now::from),
-                last_failure: role.trouble.clone(),
-                failures: role.failures,
-                last_warning: role.warning.clone(),
-                last_words: role.last_words.clone(),
-                events: role.now.iter().flat_map(|now| &now.events).map(event).collect(),
-            })
-        });
-        Ok(Shown {
-            epoch: session.epoch,
-            ended_at_ms: (session.ended_at_ms > 0).then_some(session.ended_at_ms),
-            roles: roles.collect::<Result<_, NoValue>>()?,
-            recoveries_in_short: session.recoveries.iter().map(RecoverySummary::new).collect::<Result<_, _>>()?,
-            summary: session.summary.unwrap_or_default().try_into()?,
-        })
-    }
-}
-
-impl Shown {
-    pub(crate) fn has_ended(&self) -> bool {
-        self.ended_at_ms.is_some()
-    }
-
-    /// How far it is, apart from what its roles do.
-    pub(crate) fn stage(&self) -> (u64, &'static str) {
-        (self.epoch, self.summary.phase)
-    }
-
-    /// Leaves out events that were told before, and notes what is told now: of each role, its process and how far that was. Says
-    /// whether anything is left.
-    pub(crate) fn leave_out(&mut self, told: &mut BTreeMap<String, (u64, u64)>) -> bool {
-        for role in &mut self.roles {
-            let last = told.get(&role.role).filter(|(incarnation, _)| *incarnation == role.incarnation);
-            let before = last.map_or(0, |(_, position)| *position);
-            role.events.retain(|event| event.position > before);
-            if let Some(newest) = role.events.last() {
-                told.insert(role.role.clone(), (role.incarnation, newest.position));
-            }
-        }
-        self.roles.iter().any(|role| !role.events.is_empty())
-    }
 }
 
 fn show(session: &str, stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {

@@ -15,23 +15,24 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use rekindle_agent::CrashAt;
+use rekindle_client::runtime::signalled;
+use rekindle_client::terminal::output::Output;
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_local::workers;
+use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::client::Client;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable;
-use rekindle_supervisor::CrashAt;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
 use self::compare::Places;
 use self::rehearsal::{Cast, End, Played};
-use super::run::{known_role, signalled};
+use super::run::known_role;
 use super::{Interrupts, block_on};
 use crate::args::Global;
 use crate::args::test::Test;
-use crate::local::{LocalSite, SiteConfig};
-use crate::output::Output;
-use crate::talk::say;
-use crate::workers;
 
 /// How often a long test says where it is.
 const NEWS: Duration = Duration::from_secs(5);

@@ -11,17 +11,16 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
 };
+use rekindle_client::terminal::output::{Output, shell_word};
 use rekindle_files::Links;
-use rekindle_proto::secret::{ClusterSecret, SecretError};
+use rekindle_net::secret::{ClusterSecret, SecretError};
 use serde::Serialize;
 
+use crate::args::HERE;
 use crate::args::{Tls, TlsCreate};
 use crate::join_token::{JoinToken, Unpacked};
-use crate::output::{Output, shell_word};
 
 const DAY: Duration = Duration::from_hours(24);
-/// How a machine is reached from itself.
-pub(crate) const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// What nobody but the authority needs.
 const AUTHORITY_KEY: &str = "ca-key.pem";
 /// Clocks differ.

@@ -7,23 +7,55 @@ use std::process::Command;
 use serde_json::Value;
 
 /// What each crate may use of the workspace, in the built product.
-const ALLOWED: [(&str, &[&str]); 13] = [
+const ALLOWED: [(&str, &[&str]); 18] = [
     ("rekindle-files", &[]),
     ("rekindle-keeper", &[]),
     ("rekindle-protocol", &[]),
     ("rekindle-statemachine", &["rekindle-protocol"]),
-    ("rekindle-proto", &["rekindle-files", "rekindle-protocol", "rekindle-statemachine"]),
-    ("rekindle-node", &["rekindle-files", "rekindle-proto", "rekindle-statemachine"]),
+    ("rekindle-net", &["rekindle-files", "rekindle-statemachine"]),
+    ("rekindle-proto", &["rekindle-files", "rekindle-net", "rekindle-protocol", "rekindle-statemachine"]),
+    ("rekindle-node", &["rekindle-files", "rekindle-net", "rekindle-proto", "rekindle-statemachine"]),
     ("rekindle-session", &["rekindle-protocol", "rekindle-statemachine"]),
     (
-        "rekindle-supervisor",
+        "rekindle-agent",
         &[
             "rekindle-files",
             "rekindle-keeper",
+            "rekindle-net",
             "rekindle-proto",
             "rekindle-protocol",
             "rekindle-session",
             "rekindle-statemachine",
+        ],
+    ),
+    (
+        "rekindle-client",
+        &["rekindle-files", "rekindle-protocol", "rekindle-statemachine", "rekindle-proto", "rekindle-agent"],
+    ),
+    (
+        "rekindle-local",
+        &[
+            "rekindle-files",
+            "rekindle-keeper",
+            "rekindle-statemachine",
+            "rekindle-proto",
+            "rekindle-node",
+            "rekindle-agent",
+            "rekindle-net",
+            "rekindle-client",
+        ],
+    ),
+    ("rekindle-web", &["rekindle-statemachine", "rekindle-proto", "rekindle-net", "rekindle-client"]),
+    (
+        "rekindle-bench",
+        &[
+            "rekindle-keeper",
+            "rekindle-protocol",
+            "rekindle-statemachine",
+            "rekindle-proto",
+            "rekindle-net",
+            "rekindle-client",
+            "rekindle-local",
         ],
     ),
     (
@@ -35,7 +67,12 @@ const ALLOWED: [(&str, &[&str]); 13] = [
             "rekindle-statemachine",
             "rekindle-proto",
             "rekindle-node",
-            "rekindle-supervisor",
+            "rekindle-agent",
+            "rekindle-net",
+            "rekindle-client",
+            "rekindle-local",
+            "rekindle-web",
+            "rekindle-bench",
         ],
     ),
     ("rekindle-worker", &[]),
@@ -43,6 +80,7 @@ const ALLOWED: [(&str, &[&str]); 13] = [
     (
         "rekindle-jepsen",
         &[
+            "rekindle-net",
             "rekindle-node",
             "rekindle-proto",
             "rekindle-protocol",
@@ -129,7 +167,7 @@ fn sources() -> Vec<(PathBuf, String)> {
 
 #[test]
 fn only_the_raft_folder_names_openraft() {
-    let elsewhere = |path: &Path| !path.starts_with("node/src/raft") && path != Path::new("node/src/raft.rs");
+    let elsewhere = |path: &Path| !path.starts_with("node/src/raft");
     for (path, code) in sources().into_iter().filter(|(path, _)| elsewhere(path)) {
         assert!(!code.contains("openraft"), "{} names openraft", path.display());
     }
@@ -152,7 +190,7 @@ fn no_crate_re_exports_another() {
 fn the_supervisor_uses_only_the_vocabulary_of_the_state_machine() {
     const WORDS: [&str; 11] =
         ["agents", "command", "effect", "features", "ids", "spec", "limits", "printable", "saved", "traits", "waiting"];
-    let built = |path: &Path| path.starts_with("session/src") || path.starts_with("supervisor/src");
+    let built = |path: &Path| path.starts_with("session/src") || path.starts_with("agent/src");
     for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
         for (at, name) in code.match_indices("rekindle_statemachine::") {
             let word =

@@ -27,7 +27,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use crate::cluster::{NODES, Site, ping, until};
-use crate::support::{PATIENCE, Running, finish, free_port, rekindle, wait_for};
+use crate::support::{Running, TEST_TIMEOUT, finish, free_port, rekindle, wait_for};
 
 const MESSAGE: Format = Format::wire("message of a node", 1);
 /// How often each forged message is sent.
@@ -92,7 +92,7 @@ async fn a_storm_of_forged_messages_is_a_line_for_each_kind_and_the_cluster_goes
     let mut site = Site::start();
     let client = site.client();
     client.register_protocol(ping()).await.expect("registered");
-    let leader = find_leader(&site.endpoints(), PATIENCE).await.expect("a leader").node_id;
+    let leader = find_leader(&site.endpoints(), TEST_TIMEOUT).await.expect("a leader").node_id;
     let leader = usize::try_from(leader).expect("a node") - 1;
     let (channel, begin) = (connect(&site.endpoints()[leader]).await, Instant::now());
     let mut kinds = Vec::new();
@@ -226,11 +226,11 @@ fn who_connects_and_says_nothing_or_little_is_shown_out() {
     }
     assert!(alone.answers(), "others are served meanwhile");
     for stream in &mut silent {
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a timeout");
         // Ends with the end of the connection, orderly or not; what the node says before that does not matter.
         let ended = stream.read_to_end(&mut Vec::new());
         let waits = |error: &std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
-        assert!(!ended.is_err_and(|error| waits(&error)), "it is still connected after {PATIENCE:?}");
+        assert!(!ended.is_err_and(|error| waits(&error)), "it is still connected after {TEST_TIMEOUT:?}");
     }
     assert!(alone.answers());
 }
@@ -275,7 +275,7 @@ async fn messages_that_do_not_end_take_a_bounded_memory() {
         if now != last {
             (last, since) = (now, Instant::now());
         }
-        assert!(begin.elapsed() < PATIENCE, "it goes on and on");
+        assert!(begin.elapsed() < TEST_TIMEOUT, "it goes on and on");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let grown = alone.figure("VmRSS").saturating_sub(before);

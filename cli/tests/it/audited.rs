@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use crate::installation::{Cluster, worker};
 use crate::relays::Cut;
-use crate::support::{PATIENCE, Running, finish, last_json, rekindle, root, wait_for};
+use crate::support::{Running, TEST_TIMEOUT, finish, last_json, rekindle, root, wait_for};
 
 /// Their workers.
 const ROLES: [&str; 5] = ["gateway", "matcher", "payment", "ledger", "mailer"];
@@ -32,7 +32,7 @@ const ORDERS: u64 = 150;
 /// Milliseconds between two faults, at most.
 const PAUSE: u64 = 300;
 /// Between two looks at how far a session is.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// From which price on somebody has to agree.
 const LARGE: u64 = 285;
 /// Of a role between two borders, at most.
@@ -343,11 +343,11 @@ fn whatever_fails_each_order_is_charged_once() {
         }
         // However long it takes, as long as it gets on.
         while !ended(&cluster) {
-            let (before, end) = (shown(&cluster), Instant::now() + PATIENCE);
+            let (before, end) = (shown(&cluster), Instant::now() + TEST_TIMEOUT);
             let stable = |session: &Option<Value>| session.as_ref().and_then(|it| it["roles"][0]["stable"].as_u64());
             while !ended(&cluster) && stable(&shown(&cluster)) <= stable(&before) {
                 assert!(Instant::now() < end, "seed {seed}, round {round} stands still: {:?}", shown(&cluster));
-                std::thread::park_timeout(LOOK);
+                std::thread::park_timeout(POLL_INTERVAL);
             }
         }
         let end = shown(&cluster).expect("it is remembered");

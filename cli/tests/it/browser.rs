@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Running, wait_for};
+use crate::support::{Running, TEST_TIMEOUT, wait_for};
 
 const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 /// Its pipe is at 3 and 4.
@@ -90,7 +90,7 @@ impl Browser {
         }
         write!(self.asks, "{call}\0").expect("it listens");
         loop {
-            let mut said = self.answers.recv_timeout(PATIENCE).expect("it answers");
+            let mut said = self.answers.recv_timeout(TEST_TIMEOUT).expect("it answers");
             if said["id"] == self.asked {
                 return if said["error"].is_null() { Ok(said["result"].take()) } else { Err(said["error"].take()) };
             }

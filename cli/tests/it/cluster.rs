@@ -9,7 +9,7 @@ use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Running, free_port, rekindle};
+use crate::support::{Running, TEST_TIMEOUT, free_port, rekindle};
 
 pub(crate) const NODES: usize = 3;
 
@@ -59,12 +59,12 @@ impl Site {
     }
 
     pub(crate) fn client(&self) -> Client {
-        Client::connect(self.endpoints()).expect("good endpoints").with_timeout(PATIENCE)
+        Client::connect(self.endpoints()).expect("good endpoints").with_timeout(TEST_TIMEOUT)
     }
 
     /// A client that knows one node only.
     pub(crate) fn client_of(&self, node: usize) -> Client {
-        Client::connect([self.endpoints()[node].clone()]).expect("a good endpoint").with_timeout(PATIENCE)
+        Client::connect([self.endpoints()[node].clone()]).expect("a good endpoint").with_timeout(TEST_TIMEOUT)
     }
 
     pub(crate) fn log(&self, node: usize) -> String {
@@ -86,7 +86,7 @@ impl Site {
 
 /// Waits for a condition that must be asked for.
 pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     while !condition().await {
         assert!(tokio::time::Instant::now() < deadline, "waited in vain for {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;

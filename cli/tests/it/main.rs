@@ -14,6 +14,7 @@ mod cluster;
 mod codegen;
 mod config;
 mod crowd;
+mod cycles;
 mod double_fault;
 mod durable;
 mod effects;

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::monitoring::{get, value};
-use crate::support::{Lines, PATIENCE, Running, finish, free_port, last_json, rekindle, wait_for};
+use crate::support::{Lines, Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
 
 const PROTOCOL: &str = "global protocol Pair(role A, role B) { ask() from A to B; answer() from B to A; }";
 /// B fails once with the question in hand, and never answers.
@@ -130,7 +130,7 @@ fn a_recovery_is_one_trace_from_the_crash_to_its_end() {
     let site = Site::start(&["--otlp", &format!("http://{}", listener.local_addr().expect("its address"))]);
     let requests = collect(listener);
     site.recover();
-    let request = requests.recv_timeout(PATIENCE).expect("a trace");
+    let request = requests.recv_timeout(TEST_TIMEOUT).expect("a trace");
     let spans = request["resourceSpans"][0]["scopeSpans"][0]["spans"].as_array().expect("spans");
     assert_eq!(spans.iter().map(|span| &span["name"]).collect::<Vec<_>>(), ["recovery", "detect", "decide", "restore"]);
     let mut time = &spans[0]["startTimeUnixNano"];

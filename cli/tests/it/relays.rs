@@ -25,7 +25,6 @@ pub(crate) enum Cut {
     FromEachOther,
 }
 
-/// See the head of the file.
 #[derive(Clone, Default)]
 pub(crate) struct Network(Arc<(Mutex<State>, Condvar)>);
 

@@ -9,7 +9,7 @@ use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 
 use crate::stream::{RECEIVES, Site};
-use crate::support::{PATIENCE, Running, finish, free_port, last_json, rekindle, wait_for};
+use crate::support::{Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
 
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_restarts = 100\n\
      roles.A = { command = [\"sh\", \"a.sh\"] }\nroles.B = { command = [\"sh\", \"b.sh\"] }\n";
@@ -25,7 +25,7 @@ fn register(endpoint: String, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle
     let stop = Arc::clone(stop);
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        let client = Client::connect([endpoint]).expect("a good endpoint").with_timeout(PATIENCE);
+        let client = Client::connect([endpoint]).expect("a good endpoint").with_timeout(TEST_TIMEOUT);
         let mut names = Vec::new();
         while !stop.load(Ordering::Relaxed) {
             let name = format!("P{}", names.len());

@@ -17,7 +17,7 @@ use rekindle_proto::v1;
 use tokio::task::JoinSet;
 
 use crate::cluster::{NODES, Site, ping, until};
-use crate::support::PATIENCE;
+use crate::support::TEST_TIMEOUT;
 
 const WRITERS: usize = 4;
 /// Sessions of one round, so that all rounds fit into the tables of the cluster.
@@ -80,7 +80,7 @@ fn rounds(count: u32) {
 impl Site {
     /// Kills the leader, or all, while writers write; then looks at what is left.
     async fn round(&mut self, round: u32, protocol: &str, dice: &mut StdRng) {
-        let leader = find_leader(&self.endpoints(), PATIENCE).await.expect("a leader").node_id;
+        let leader = find_leader(&self.endpoints(), TEST_TIMEOUT).await.expect("a leader").node_id;
         let leader = usize::try_from(leader).expect("a node") - 1;
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
         let mut writers: JoinSet<()> = (0..WRITERS)

@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 /// How long a condition may take to come true before the test is given up. Not a measure of anything.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The binary under test.
 pub(crate) const REKINDLE: &str = env!("CARGO_BIN_EXE_rekindle");
@@ -123,17 +123,17 @@ impl Lines {
 
     /// The next line; `None` when there will be no more.
     pub(crate) fn next(&self) -> Option<String> {
-        match self.0.recv_timeout(PATIENCE) {
+        match self.0.recv_timeout(TEST_TIMEOUT) {
             Ok(line) => Some(line),
             Err(mpsc::RecvTimeoutError::Disconnected) => None,
-            Err(mpsc::RecvTimeoutError::Timeout) => panic!("no line for {PATIENCE:?}"),
+            Err(mpsc::RecvTimeoutError::Timeout) => panic!("no line for {TEST_TIMEOUT:?}"),
         }
     }
 }
 
 /// Waits for a condition; fails the test if it never comes true.
 pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "waited in vain for {what}");
         std::thread::park_timeout(Duration::from_millis(2));

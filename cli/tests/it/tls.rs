@@ -12,7 +12,7 @@ use rcgen::{
 };
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, REKINDLE, Running, finish, free_port, last_json, rekindle, wait_for};
+use crate::support::{REKINDLE, Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
 use crate::web::call;
 
 /// Whoever signs certificates.
@@ -141,7 +141,7 @@ fn garbage_and_who_never_ends_to_greet_are_shown_out() {
     wait_for("the node to lead", || site.serves());
     let connect = || {
         let stream = TcpStream::connect(&site.endpoint).expect("a connection");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a timeout");
         stream
     };
     // The beginning of a handshake with 512 bytes, of which one comes now and then.
@@ -158,7 +158,7 @@ fn garbage_and_who_never_ends_to_greet_are_shown_out() {
     for mut stream in slow {
         let ended = stream.read_to_end(&mut Vec::new());
         let waits = |error: &std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
-        assert!(!ended.is_err_and(|error| waits(&error)), "it is still connected after {PATIENCE:?}");
+        assert!(!ended.is_err_and(|error| waits(&error)), "it is still connected after {TEST_TIMEOUT:?}");
     }
     let told = site.log().lines().filter(|line| line.contains("a connection is refused")).count();
     assert!((1..10).contains(&told), "{told} lines for a hundred connections");

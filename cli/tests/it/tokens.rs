@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
-use rekindle_proto::secret::variables;
+use rekindle_net::secret::variables;
 use serde_json::Value;
 use tempfile::TempDir;
 

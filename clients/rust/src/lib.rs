@@ -30,6 +30,8 @@
 //!
 //! [`Worker::new`] takes any reader and writer, so a worker's logic can be tested without a process.
 
+#![warn(missing_docs)]
+
 mod error;
 mod json;
 mod line;

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Transport;
 use rekindle_proto::client::{Client, ClientError, new_request_id};
-use rekindle_proto::secret::ClusterSecret;
-use rekindle_proto::transport::Transport;
 use rekindle_proto::v1;
 use tokio::task::JoinSet;
 

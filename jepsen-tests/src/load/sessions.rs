@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use rekindle_net::secret::ClusterSecret;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::closed::{Closed, SessionPhase};
-use rekindle_proto::secret::ClusterSecret;
 use rekindle_proto::v1;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result, bail};
-use rekindle_proto::secret::ClusterSecret;
+use rekindle_net::secret::ClusterSecret;
 
 use super::Layout;
 use super::disk::NodeDisk;

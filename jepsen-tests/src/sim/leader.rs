@@ -1,4 +1,4 @@
-//! What the leader of the cluster does besides: as `node/src/leader.rs` has it, it ends leases where that helps, and goes on with
+//! What the leader of the cluster does besides: as `node/src/leases/leader.rs` has it, it ends leases where that helps, and goes on with
 //! what is left to do.
 
 use std::collections::BTreeMap;

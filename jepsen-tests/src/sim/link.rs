@@ -1,4 +1,4 @@
-//! The link of an agent to the nodes: as `supervisor/src/link.rs` and `node/src/services/agents.rs` have it, without waiting.
+//! The link of an agent to the nodes: as `agent/src/link/mod.rs` and `node/src/services/agents.rs` have it, without waiting.
 
 use rekindle_protocol::recovery::policy::Retention;
 use rekindle_session::{Limits, Session, Setup, Wanted};

@@ -13,8 +13,8 @@ use openraft::errors::{ForwardToLeader, InitializeError, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, ServerState};
 use rekindle_files::volume;
-use rekindle_proto::complaints::Complaints;
-use rekindle_proto::secret::Guard;
+use rekindle_net::log_throttle::Complaints;
+use rekindle_net::secret::Guard;
 use rekindle_proto::status::{LeaderHint, RequestError};
 use rekindle_proto::v1::raft_server::RaftServer;
 use rekindle_statemachine::codec::encode_entry;
@@ -28,77 +28,41 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 
-use super::admission::Admission;
 use super::compaction::{Compactor, purge};
 use super::directory::Directory;
-use super::groups::Groups;
-use super::hearsay::Hearsay;
+use super::election_timer::{Heard, listen};
+use super::group_commit::Groups;
 use super::heartbeat::beat;
+use super::level_check::Spoken;
 use super::log_store::LogStore;
 use super::network::Network;
-use super::reach::Reaches;
+use super::reachability::Reaches;
 use super::reads::Reads;
-use super::reception::{Received, Reception};
 use super::service::{Addressee, RaftService};
 use super::settings::{SettingsError, settings};
-use super::silence::{Heard, listen};
+use super::snapshot_receiver::{Received, Reception};
 use super::snapshots::Snapshots;
-use super::spoken::Spoken;
 use super::state_store::StateStore;
 use super::submission::{Committed, Submission};
 use super::types::{EntryBytes, Membership, Raft, TypeConfig};
+use super::unknown_peers::Hearsay;
+use super::validation::Admission;
 use super::{ENTRY_LIMIT, addressee};
+use crate::admission::fair_queue::Turns;
 use crate::config::{NodeConfig, Seams, Timings};
 use crate::error::FailureCause;
-use crate::mutants::Mutant;
-use crate::replica::Replica;
-use crate::storage::room::Space;
+use crate::raft::disk_watchdog;
+use crate::runtime::mutants::Mutant;
+pub(crate) use crate::state::leadership::{Leadership, Member, Progress};
+use crate::state::replica::Replica;
+use crate::storage::Disk;
+use crate::storage::free_space::Space;
 use crate::storage::writer::Writer;
-use crate::storage::{Disk, hang};
-use crate::turns::Turns;
 
 /// A write or a read that takes longer is answered with doubt: the majority may be gone.
-pub(super) const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// So many commands that come together take a node as long as one in a call of its own, and count as one in its turn.
 const AS_ONE: usize = 3;
-
-/// Who leads, as far as this node knows.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Leadership {
-    /// This node, in this term.
-    Leading {
-        /// The term.
-        term: u64,
-    },
-    /// Another one.
-    Following(LeaderHint),
-    /// Nobody, or nobody that this node has heard of.
-    Unknown,
-}
-
-/// How the log stands here.
-#[derive(Clone, Debug)]
-pub(crate) struct Progress {
-    pub(crate) term: u64,
-    pub(crate) leader: Option<NodeId>,
-    pub(crate) last_log: u64,
-    pub(crate) snapshot: u64,
-    pub(crate) members: Vec<Member>,
-    /// A change of those who vote is half done.
-    pub(crate) changing: bool,
-}
-
-/// A node of the cluster.
-#[derive(Clone, Debug)]
-pub(crate) struct Member {
-    pub(crate) id: NodeId,
-    pub(crate) endpoint: String,
-    pub(crate) voter: bool,
-    /// Known to the leader only.
-    pub(crate) matched: Option<u64>,
-    /// How long ago the leader heard from it.
-    pub(crate) heard: Option<Duration>,
-}
 
 /// A handle on the consensus. Cheap to clone.
 #[derive(Clone)]
@@ -567,6 +531,6 @@ async fn watch_for_failure(
         biased;
         reason = writer.damage.met() => FailureCause::Disk(reason),
         cause = stopped => cause,
-        reason = hang::watch(writer.clone(), timings, tell_hang) => FailureCause::Disk(reason),
+        reason = disk_watchdog::watch(writer.clone(), timings, tell_hang) => FailureCause::Disk(reason),
     }
 }

@@ -13,8 +13,8 @@ use openraft::async_runtime::WatchReceiver;
 use tonic::transport::{Channel, Endpoint};
 
 use super::types::Raft;
-use crate::connections::NODE_HEADERS;
-use crate::connector::Connector;
+use crate::net::connector::Connector;
+use crate::net::listener::NODE_HEADERS;
 
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -25,8 +25,8 @@ use tokio::sync::watch;
 
 use super::TERM_LIMIT;
 use super::types::{LogEntry, LogId, TypeConfig, Vote};
-use crate::mutants::Mutant;
-use crate::storage::room::Space;
+use crate::runtime::mutants::Mutant;
+use crate::storage::free_space::Space;
 use crate::storage::writer::Writer;
 use crate::storage::{Disk, Durability, Op, Table};
 

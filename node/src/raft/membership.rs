@@ -14,7 +14,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_statemachine::ids::NodeId;
 use tokio::time::timeout;
 
-use super::consensus::{Consensus, PATIENCE, not_leader, stopping};
+use super::consensus::{Consensus, QUORUM_TIMEOUT, not_leader, stopping};
 
 /// One change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,8 @@ pub(crate) fn under_way() -> RequestError {
 impl Consensus {
     /// Returns when the change is committed and applied here.
     pub(crate) async fn change(&self, change: Change) -> Result<(), RequestError> {
-        let changed = timeout(PATIENCE, self.raft.change_membership(self.in_terms_of_the_library(change), false)).await;
+        let changed =
+            timeout(QUORUM_TIMEOUT, self.raft.change_membership(self.in_terms_of_the_library(change), false)).await;
         match changed {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => Err(not_leader(forward)),

@@ -4,7 +4,7 @@
 //! * every call has a deadline, a stream one for each answer it waits for: openraft sets none for streams;
 //! * heartbeats and snapshots have connections of their own, so that neither waits behind the log;
 //! * a call names the node that it is meant for, which refuses it if it is another one;
-//! * a node that does not answer is called in turn, see [`reach`](super::reach).
+//! * a node that does not answer is called in turn, see [`reach`](super::reachability).
 
 mod transfer;
 
@@ -24,7 +24,7 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend};
-use rekindle_proto::secret::Credential;
+use rekindle_net::secret::Credential;
 use rekindle_proto::v1::RaftMessage;
 use rekindle_proto::v1::raft_client::RaftClient;
 use serde::Serialize;
@@ -39,13 +39,13 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::admission::Answer;
 use super::directory::{Directory, Purpose};
-use super::hearsay::Hearsay;
 use super::log_store::LogStore;
-use super::reach::{Call, Reach, Reaches, backoff};
+use super::quorum_acks::{Sent, Witnesses};
+use super::reachability::{Call, Reach, Reaches, backoff};
 use super::types::{LogId, TypeConfig, Vote};
-use super::witnesses::{Sent, Witnesses};
+use super::unknown_peers::Hearsay;
+use super::validation::Answer;
 use super::{ADDRESSEE, MESSAGE, MESSAGE_LIMIT, addressee};
 use crate::config::{NodeConfig, Timings};
 

@@ -12,16 +12,16 @@ use rekindle_proto::status::RequestError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::consensus::{PATIENCE, not_leader};
-use super::groups::{MEMBERS, gather};
+use super::consensus::{QUORUM_TIMEOUT, not_leader};
+use super::group_commit::{MEMBERS, gather};
+use super::quorum_acks::{Since, Witnesses};
 use super::types::Raft;
-use super::witnesses::{Since, Witnesses};
 
 const NO_LEADER: RequestError = RequestError::NotLeader { leader: None };
 
 type Reader = oneshot::Sender<Result<(), RequestError>>;
 
-/// See the module. Clones share it.
+/// Clones share it.
 #[derive(Clone)]
 pub(super) struct Reads {
     ask: mpsc::Sender<Reader>,
@@ -53,7 +53,7 @@ impl Reads {
 
 async fn confirm(raft: Raft, witnesses: Arc<Witnesses>, mut asked: mpsc::Receiver<Reader>) {
     while let Some(readers) = gather(&mut asked).await {
-        let answer = timeout(PATIENCE, ask(&raft, &witnesses)).await.unwrap_or(Err(NO_LEADER));
+        let answer = timeout(QUORUM_TIMEOUT, ask(&raft, &witnesses)).await.unwrap_or(Err(NO_LEADER));
         for reader in readers {
             // It may have gone.
             drop(reader.send(answer.clone()));

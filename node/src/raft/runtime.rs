@@ -3,7 +3,6 @@
 //! Elections are spread by random timeouts. A simulation runs all nodes on one thread and seeds that thread; then the
 //! same seed gives the same elections. A thread that nobody seeded draws from the operating system.
 
-use std::cell::RefCell;
 use std::fmt;
 use std::future::Future;
 use std::time::Duration;
@@ -14,22 +13,8 @@ use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, Tokio
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-thread_local! {
-    static SOURCE: RefCell<Option<SmallRng>> = const { RefCell::new(None) };
-}
+use crate::runtime::simulation::SOURCE;
 
-/// From now on this thread is that of a simulation: every random number that the consensus draws on it follows from
-/// `seed`, and what a node would leave to other threads is done on this one, at once.
-pub fn seed_thread(seed: u64) {
-    SOURCE.set(Some(SmallRng::seed_from_u64(seed)));
-}
-
-/// Whether this thread is that of a simulation.
-pub(crate) fn is_simulated() -> bool {
-    SOURCE.with_borrow(Option::is_some)
-}
-
-/// See the module.
 pub(crate) struct NodeRuntime(TokioRuntime);
 
 impl fmt::Debug for NodeRuntime {
@@ -101,6 +86,7 @@ mod tests {
     use rand::RngExt;
 
     use super::*;
+    use crate::runtime::simulation::seed_thread;
 
     fn draw() -> Vec<u64> {
         (0..4).map(|_| NodeRuntime::thread_rng().random()).collect()

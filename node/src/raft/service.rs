@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
-use rekindle_proto::complaints::Complaints;
-use rekindle_proto::secret::Guard;
+use rekindle_net::log_throttle::Complaints;
+use rekindle_net::secret::Guard;
 use rekindle_proto::v1::raft_server::{self, RaftServer};
 use rekindle_proto::v1::{RaftMessage, SnapshotChunk, SnapshotFound};
 use serde::Serialize;
@@ -19,15 +19,15 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::admission::Admission;
-use super::reach::Reaches;
-use super::reception::{Header, Reception};
-use super::silence::Heard;
+use super::election_timer::Heard;
+use super::reachability::Reaches;
+use super::snapshot_receiver::{Header, Reception};
 use super::snapshots::Data;
-use super::threads::beside;
 use super::types::{Raft, Snapshot, TypeConfig};
+use super::validation::Admission;
 use super::{ADDRESSEE, MESSAGE, MESSAGE_LIMIT};
-use crate::storage::room::Space;
+use crate::runtime::threads::beside;
+use crate::storage::free_space::Space;
 
 /// Longer messages than this are decoded beside the tasks that serve the consensus.
 const LONG: usize = 64 << 10;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use openraft::{SnapshotPolicy, StepDownPolicy};
 
 use crate::config::NodeConfig;
-use crate::mutants::Mutant;
+use crate::runtime::mutants::Mutant;
 
 /// How many of the longest election timeouts a leader without a majority is silent, and then is heard from again.
 ///
@@ -31,7 +31,7 @@ const NOTICES: u64 = 65_536;
 /// Batches of committed entries that wait to be applied: beyond that, the core waits for the state machine.
 const APPLIES: u64 = 1024;
 /// After so many entries the state store is asked again whether a snapshot is due: few entries may take long to apply.
-const SNAPSHOT_LOOK: u64 = 100;
+const SNAPSHOT_CHECK_INTERVAL: u64 = 100;
 
 /// The settings contradict each other.
 #[derive(Debug)]
@@ -104,7 +104,7 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         log_stage_capacity: None,
 
         // Snapshots and what they make superfluous.
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_after.min(SNAPSHOT_LOOK)),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_after.min(SNAPSHOT_CHECK_INTERVAL)),
         install_snapshot_timeout: millis(timings.snapshot_timeout),
         // Neither is used: `network::Peer` sends a snapshot as one stream, in chunks of its own, with one deadline.
         send_snapshot_timeout: 0,

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use super::log_store::corrupt;
-use super::threads::{freed_last, last};
 use super::types::{LogId, Snapshot, SnapshotMeta};
+use crate::runtime::threads::{freed_last, last};
 use crate::storage::writer::{Writer, or_end};
 use crate::storage::{Disk, Op, Table};
 
@@ -225,8 +225,8 @@ mod tests {
 
     use super::*;
     use crate::raft::types::{Membership, TypeConfig};
+    use crate::storage::free_space::{Limits, Space};
     use crate::storage::rocks::{Create, RocksDisk};
-    use crate::storage::room::{Limits, Space};
     use crate::storage::writer::{WriterMode, WriterThread};
 
     const LARGE: usize = 40 << 20;

@@ -21,13 +21,13 @@ use tokio::time::Instant;
 
 use super::compaction::Compactor;
 use super::consensus::endpoints;
+use super::level_check::Spoken;
 use super::log_store::corrupt;
-use super::reception::Received;
+use super::snapshot_receiver::Received;
 use super::snapshots::{Data, Snapshots};
-use super::spoken::Spoken;
-use super::threads::{apart, aside};
 use super::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
-use crate::replica::Replica;
+use crate::runtime::threads::{apart, aside};
+use crate::state::replica::Replica;
 
 /// The applied state as openraft sees it.
 pub(crate) struct StateStore {

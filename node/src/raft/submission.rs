@@ -20,7 +20,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::Reply;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::consensus::{PATIENCE, not_leader, stopping};
+use super::consensus::{QUORUM_TIMEOUT, not_leader, stopping};
 use super::types::{EntryBytes, Raft, TypeConfig};
 
 /// An entry that is applied.
@@ -60,7 +60,7 @@ impl Submission {
                 self.entries.pop_front();
                 return Some(Err(unanswered()));
             }
-            let answer = match timeout(PATIENCE, self.results.next()).await {
+            let answer = match timeout(QUORUM_TIMEOUT, self.results.next()).await {
                 Ok(Some(Ok(Err(ClientWriteError::ForwardToLeader(forward))))) => {
                     if forward.reason == ForwardReason::LeaseExpired && self.hand_over_again().await {
                         continue;
@@ -94,7 +94,7 @@ impl Submission {
 
     /// Waits for a majority. Entries of one submission are refused together, so the rest of them was, too.
     async fn hand_over_again(&mut self) -> bool {
-        let deadline = self.begun + PATIENCE;
+        let deadline = self.begun + QUORUM_TIMEOUT;
         let wait = deadline.saturating_duration_since(Instant::now());
         let option = LinearizerOption::new(None, true).with_wait_timeout(wait);
         let confirmed = timeout_at(deadline, self.raft.get_read_linearizer(option)).await;

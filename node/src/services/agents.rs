@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use rekindle_proto::complaints::Complaints;
+use rekindle_net::log_throttle::Complaints;
+use rekindle_net::secret::same;
 use rekindle_proto::convert::disk;
-use rekindle_proto::secret::same;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as FromAgent;
@@ -33,13 +33,13 @@ use tokio_util::task::TaskTracker;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::attached::Attached;
-use crate::hub::{Hub, Inlet, Message, News, Outlet, Parcel, dismissal};
-use crate::introductions::level_from_wire;
 use crate::leases::{Leases, millis};
-use crate::levels::Levels;
-use crate::participation::{ClusterIdentity, Participation};
+use crate::membership::feature_level::Levels;
+use crate::membership::participation::{ClusterIdentity, Participation};
+use crate::membership::peer_info::level_from_wire;
 use crate::raft::consensus::Consensus;
-use crate::replica::Replica;
+use crate::state::hub::{Hub, Inlet, Message, News, Outlet, Parcel, dismissal};
+use crate::state::replica::Replica;
 
 /// How long a stream may be silent before it says who it is.
 const HELLO: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! `WatchSessions`: events of many sessions from the [journal](crate::journal), on any node.
+//! `WatchSessions`: events of many sessions from the [journal](crate::state::journal), on any node.
 //!
 //! Invariants
 //! * a watcher that falls behind holds nothing up, and is told if it has missed something;
@@ -14,9 +14,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
-use super::admission::Caller;
+use super::authorization::Caller;
 use super::cluster::ClusterService;
-use crate::journal::{Compacted, Journal, Noted};
+use crate::state::journal::{Compacted, Journal, Noted};
 
 /// Where nothing happens for so long, the watcher is told how far the log is: then it can go on at a node that began with a snapshot
 /// since the last event.

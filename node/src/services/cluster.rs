@@ -14,23 +14,23 @@ use rekindle_statemachine::session::Session;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::admission::{Admission, Caller};
-use super::preparing::{Compiled, Prepared, cancel_session, delete_protocol, delete_session};
-use super::{changes, commands, describing, logs, members, saving, status, tokens, watch};
-use crate::hub::Hub;
+use super::authorization::{Admission, Caller};
+use super::prepare::{Compiled, Prepared, cancel_session, delete_protocol, delete_session};
+use super::{backup, changes, commands, describe, logs, members, status, tokens, watch};
+use crate::admission::blocking_pool::{Room, Workshop};
 use crate::leases::Leases;
-use crate::levels::Levels;
-use crate::members::Members;
-use crate::observer::Observer;
-use crate::participation::ClusterIdentity;
+use crate::membership::feature_level::Levels;
+use crate::membership::members::Members;
+use crate::membership::participation::ClusterIdentity;
 use crate::raft::consensus::Consensus;
 use crate::raft::submission::Committed;
-use crate::replica::Replica;
-use crate::workshop::{Room, Workshop};
+use crate::services::observer::Observer;
+use crate::state::hub::Hub;
+use crate::state::replica::Replica;
 
 /// How long commands of a client wait for their turn. Shorter than clients wait for an answer: who is told that there is too much
 /// to do knows that nothing has happened, and does not look for another leader.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Commands of one stream that go to the log in one go.
 const BATCH: usize = 64;
 /// Messages for a role that somebody outside plays in one answer.
@@ -277,7 +277,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         };
         // Of one that has ended, agents remember what its roles did last.
         if !request.stale && (session.ended_at_ms == 0 || request.events > 0) {
-            describing::ask_agents(&self.hub, &request.session, generation, request.events, &mut session).await;
+            describe::ask_agents(&self.hub, &request.session, generation, request.events, &mut session).await;
         }
         Ok(Response::new(session))
     }
@@ -465,7 +465,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         request: Request<v1::SaveClusterRequest>,
     ) -> Result<Response<Self::SaveClusterStream>, Status> {
-        saving::save(self, request).await
+        backup::save(self, request).await
     }
 }
 
@@ -485,7 +485,8 @@ impl ClusterService {
 
     async fn commit(&self, caller: &Caller, prepared: Prepared) -> Result<Committed, RequestError> {
         let (id, command) = prepared?;
-        let answers = self.consensus.submit_in_turn(&caller.line(), PATIENCE, vec![(Some(id), command)]).await?;
+        let answers =
+            self.consensus.submit_in_turn(&caller.line(), ADMISSION_TIMEOUT, vec![(Some(id), command)]).await?;
         answers.await.pop().unwrap_or_else(|| Err(stopping()))
     }
 }

@@ -6,9 +6,9 @@ use rekindle_proto::v1::command_reply::Outcome;
 use rekindle_proto::v1::command_request::Command;
 use rekindle_statemachine::command::Reply;
 
-use super::admission::Caller;
-use super::cluster::{ClusterService, PATIENCE, registered, started};
-use super::preparing::{Prepared, cancel_session, delete_protocol, delete_session};
+use super::authorization::Caller;
+use super::cluster::{ADMISSION_TIMEOUT, ClusterService, registered, started};
+use super::prepare::{Prepared, cancel_session, delete_protocol, delete_session};
 
 pub(super) async fn execute(
     service: &ClusterService,
@@ -28,7 +28,7 @@ pub(super) async fn execute(
             Err(error) => replies.push(refusal(id, &error)),
         }
     }
-    match service.consensus.submit_in_turn(&caller.line(), PATIENCE, commands).await {
+    match service.consensus.submit_in_turn(&caller.line(), ADMISSION_TIMEOUT, commands).await {
         Ok(answers) => {
             let answers = answers.await.into_iter().map(|answer| answer.map(|committed| committed.reply));
             replies.extend(asked.into_iter().zip(answers).map(|((id, kind), answer)| reply(id, kind, answer)));

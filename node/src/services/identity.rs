@@ -8,11 +8,11 @@ use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 use tonic::{Request, Response, Status};
 
-use crate::founding::list;
-use crate::introductions::{peers_from_wire, peers_to_wire};
-use crate::participation::{ClusterIdentity, JoinError, Participation};
+use crate::membership::bootstrap::list;
+use crate::membership::participation::{ClusterIdentity, JoinError, Participation};
+use crate::membership::peer_info::{peers_from_wire, peers_to_wire};
 use crate::raft::consensus::{Consensus, Member};
-use crate::replica::Replica;
+use crate::state::replica::Replica;
 
 /// Of one message: the nodes of a cluster with their endpoints.
 pub(crate) const MESSAGE_LIMIT: usize = 64 << 10;

@@ -6,11 +6,11 @@ use rekindle_proto::v1;
 use rekindle_statemachine::ids::NodeId;
 use tonic::{Request, Response, Status};
 
-use super::admission::Asked;
+use super::authorization::Asked;
 use super::cluster::ClusterService;
-use crate::introductions::level_from_wire;
-use crate::members::Members;
-use crate::participation::ClusterIdentity;
+use crate::membership::members::Members;
+use crate::membership::participation::ClusterIdentity;
+use crate::membership::peer_info::level_from_wire;
 
 type Answer<T> = Result<Response<T>, Status>;
 

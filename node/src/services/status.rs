@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::cluster::ClusterService;
 use crate::leases::millis;
-use crate::members::UNHEARD;
+use crate::membership::members::UNHEARD;
 use crate::raft::consensus::{Leadership, Member, Progress};
 
 /// What the node that answers believes of a member.

@@ -14,8 +14,8 @@ use rekindle_statemachine::ids::{Generation, SessionId};
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::admission::Caller;
-use crate::replica::Replica;
+use super::authorization::Caller;
+use crate::state::replica::Replica;
 
 /// Events taken from the state at once.
 const BATCH: usize = 64;

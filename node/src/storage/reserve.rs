@@ -13,11 +13,10 @@ use std::path::Path;
 use nix::fcntl::posix_fallocate;
 use nix::libc::off_t;
 
-use crate::ending::PAGE;
+use crate::runtime::exit::PAGE;
 
 const NAME: &str = "RESERVE";
 
-/// See the module.
 pub(crate) struct Reserve {
     file: File,
     bytes: u64,

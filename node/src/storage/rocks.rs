@@ -16,8 +16,8 @@ use rocksdb::{
     Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
 };
 
-use super::mark::Mark;
-use super::room::Limits;
+use super::free_space::Limits;
+use super::sync_mark::Mark;
 use super::{Disk, Durability, Op, Table, Visit};
 
 /// It keeps this many of the logs that it writes for people.

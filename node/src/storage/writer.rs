@@ -14,12 +14,12 @@ use std::{io, thread};
 
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::damage::Damage;
-use super::room::Space;
+use super::corruption::Damage;
+use super::free_space::Space;
 use super::{Disk, Durability, Op, Table};
-use crate::ending::{self, Ending};
-use crate::mutants::Mutant;
-use crate::priority::come_first;
+use crate::runtime::exit::{self, Ending};
+use crate::runtime::mutants::Mutant;
+use crate::runtime::priority::come_first;
 
 /// Jobs waiting; the log's core waits for room beyond that.
 const QUEUE: usize = 4096;
@@ -217,7 +217,7 @@ pub(crate) fn or_end<T>(written: io::Result<T>) -> T {
     written.unwrap_or_else(|error| {
         let ending = Ending::of_write(&error);
         let what = if ending == Ending::DiskFull { "the disk is full" } else { "a write failed" };
-        ending::end(
+        exit::end(
             ending,
             &format!(
                 "the node ends, since {what}: {error}; everything that it acknowledged is on disk, it can be started again"

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use rekindle_net::relaying::ask_the_node_itself;
 use rekindle_node::NodeConfig;
 use rekindle_proto::client::find_leader;
-use rekindle_proto::relaying::ask_the_node_itself;
 use rekindle_proto::v1::agent_message::Kind as Say;
 use rekindle_proto::v1::agents_client::AgentsClient;
 use rekindle_proto::v1::node_message::Kind as Heard;
@@ -21,7 +21,7 @@ use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::limits;
 use tonic::Request;
 
-use crate::harness::{Cluster, PATIENCE, ping, session, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, ping, session, wait_until};
 use crate::stand_in::{Agent, speaker, west};
 
 /// Where the log of the leader ends.
@@ -164,7 +164,7 @@ async fn a_lease_is_not_taken_over_without_its_folder() {
     let cluster = Cluster::start(1, |config| config);
     let (mut holder, _) = Agent::attach(&cluster, 1).await;
     let end = log_end(&cluster).await;
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     // As another process, and as the holder itself.
     for (instance, token) in [(2, Vec::new()), (2, b"another folder".to_vec()), (1, b"another folder".to_vec())] {
         let hello = v1::Hello { token, ..west(instance) };
@@ -187,13 +187,13 @@ async fn a_lease_is_not_taken_over_without_its_folder() {
 
 #[tokio::test]
 async fn the_next_leader_knows_the_holder_of_a_lease_too() {
-    let mut cluster = Cluster::start(3, |config| NodeConfig { lease_ttl: 2 * PATIENCE, ..config });
+    let mut cluster = Cluster::start(3, |config| NodeConfig { lease_ttl: 2 * TEST_TIMEOUT, ..config });
     let holder = || v1::Hello { store: 7, ..west(1) };
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     Agent::greet(leader.channel, holder()).await.expect("a stream").granted().await;
     let leader = cluster.leader().await;
     cluster.kill(leader);
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     // Whoever was dismissed has heard which instance took over, and where it is.
     for (instance, token) in [(1, b"another folder".to_vec()), (2, b"another folder".to_vec()), (1, Vec::new())] {
         let hello = v1::Hello { instance, token, ..holder() };
@@ -213,7 +213,7 @@ async fn a_process_that_missed_its_end_does_not_take_the_name_back() {
     drop(Agent::attach(&cluster, 1).await);
     let (_newer, _) = Agent::attach(&cluster, 2).await;
     let end = log_end(&cluster).await;
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     // Under the instance that it had, and as a new one.
     for instance in [1, 3] {
         let hello = v1::Hello { held_instance: 1, ..west(instance) };
@@ -230,7 +230,7 @@ async fn a_process_that_missed_its_end_does_not_take_the_name_back() {
 #[tokio::test]
 async fn an_agent_that_is_refused_leaves_nothing_in_the_log() {
     let cluster = Cluster::start(1, |config| config);
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     let end = log_end(&cluster).await;
     let (nameless, nowhere) =
         (v1::Hello { agent: "a b".into(), ..west(1) }, v1::Hello { address: "zzz".into(), ..west(1) });
@@ -246,7 +246,8 @@ async fn an_agent_belongs_to_one_cluster() {
     let cluster = Cluster::start(1, |config| config);
     let (_agent, granted) = Agent::attach(&cluster, 1).await;
     assert_eq!(granted.cluster.len(), 16);
-    let (leader, end) = (find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader"), log_end(&cluster).await);
+    let (leader, end) =
+        (find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader"), log_end(&cluster).await);
     let east = |cluster| v1::Hello { agent: "east".into(), cluster, ..west(2) };
     let refused = Agent::greet(leader.channel.clone(), east(vec![7; 16])).await.err().expect("a refusal");
     assert!(refused.message().contains("belongs to cluster 0707"), "{refused}");
@@ -258,7 +259,7 @@ async fn an_agent_belongs_to_one_cluster() {
 async fn the_log_stands_still_while_agents_only_keep_their_leases() {
     let cluster = Cluster::start(1, |config| config);
     let (mut west, _) = Agent::attach(&cluster, 1).await;
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     let east = v1::Hello { agent: "east".into(), instance: 1, address: "127.0.0.1:8".into(), ..speaker() };
     let mut east = Agent::greet(leader.channel, east).await.expect("a stream");
     east.granted().await;
@@ -308,7 +309,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
     agent.order().await;
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     let hello = v1::Hello { agent: "east".into(), instance: 1, address: "127.0.0.1:8".into(), ..speaker() };
     let mut east = Agent::greet(leader.channel, hello).await.expect("a stream");
     let is_in_the_east = |order: &Order| order.places.iter().all(|place| place.agent.0 == "east");

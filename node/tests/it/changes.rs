@@ -5,7 +5,7 @@ use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
 use tokio::time::timeout;
 
-use crate::harness::{Cluster, PATIENCE, compact_soon, ping, session, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, compact_soon, ping, session, wait_until};
 use crate::partition::cuttable;
 
 /// Two events: it starts, and it ends. Then it is forgotten.
@@ -26,12 +26,12 @@ async fn come_and_go(client: &Client, name: &str, protocol: &str) {
 pub(crate) async fn next(watch: impl Stream<Item = Result<v1::Changes, ClientError>>, count: usize) -> Vec<String> {
     let changes = watch.flat_map(|changes| stream::iter(changes.expect("it goes on").changes));
     let told = changes.map(|change| format!("{}/{}", change.session, change.event.expect("an event").number));
-    timeout(PATIENCE, Box::pin(told.take(count).collect())).await.expect("events in time")
+    timeout(TEST_TIMEOUT, Box::pin(told.take(count).collect())).await.expect("events in time")
 }
 
 async fn refusal(client: &Client, after: u64) -> (String, String) {
     let mut errors = Box::pin(client.watch_sessions("", Some(after)).filter_map(async |changes| changes.err()));
-    match timeout(PATIENCE, errors.next()).await.expect("a refusal in time") {
+    match timeout(TEST_TIMEOUT, errors.next()).await.expect("a refusal in time") {
         Some(ClientError::Refused { reason, message, .. }) => (reason, message),
         other => panic!("{other:?}"),
     }

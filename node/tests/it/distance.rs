@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::harness::{PATIENCE, ping, session};
+use crate::harness::{TEST_TIMEOUT, ping, session};
 
 /// Every byte takes this long, one way.
 const WAY: Duration = Duration::from_millis(100);
@@ -60,7 +60,7 @@ async fn start(timings: Timings) -> (Vec<(RunningNode, TempDir)>, Client) {
     let listeners: Vec<TcpListener> = (1..=3).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
     let far = |listener: &TcpListener| far_from(listener.local_addr().expect("its address")).to_string();
     let peers: BTreeMap<NodeId, String> = (1..).map(NodeId).zip(listeners.iter().map(far)).collect();
-    let client = Client::connect(peers.values()).expect("good endpoints").with_timeout(PATIENCE);
+    let client = Client::connect(peers.values()).expect("good endpoints").with_timeout(TEST_TIMEOUT);
     let mut nodes = Vec::new();
     for (id, listener) in (1..).map(NodeId).zip(listeners) {
         let folder = tempfile::tempdir().expect("a temporary folder");

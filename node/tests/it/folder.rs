@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rekindle_node::{NodeConfig, NodeId, RunningNode, StartError};
 use rekindle_proto::client::Client;
 
-use crate::harness::{PATIENCE, ping, wait_for};
+use crate::harness::{TEST_TIMEOUT, ping, wait_for};
 
 /// Where the log has the node, which nobody calls: it listens on another port at each start.
 const ENDPOINT: &str = "127.0.0.1:1";
@@ -21,12 +21,12 @@ async fn start(folder: &Path, cluster: &str, id: u64) -> Result<RunningNode, Sta
 }
 
 async fn register(node: &RunningNode, name: &str) {
-    let client = Client::connect([node.local_addr().to_string()]).expect("an endpoint").with_timeout(PATIENCE);
+    let client = Client::connect([node.local_addr().to_string()]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
     client.register_protocol(ping(name)).await.expect("registered");
 }
 
 async fn names(node: &RunningNode) -> Vec<String> {
-    let client = Client::connect([node.local_addr().to_string()]).expect("an endpoint").with_timeout(PATIENCE);
+    let client = Client::connect([node.local_addr().to_string()]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
     let protocols = client.list_protocols(false).await.expect("a list");
     protocols.into_iter().map(|protocol| protocol.name).collect()
 }

@@ -6,7 +6,7 @@ use rekindle_node::{FailureCause, NodeConfig, Timings};
 
 use crate::cluster::same_digest;
 use crate::disks::Disks;
-use crate::harness::{Cluster, PATIENCE, ping, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 
 fn soon_noticed(config: NodeConfig) -> NodeConfig {
     let disk_patience = Duration::from_millis(200);
@@ -45,7 +45,7 @@ async fn nodes_whose_disks_hang_together_wait_and_go_on() {
     let impatient = client.clone().with_timeout(Duration::from_secs(1));
     assert!(impatient.register_protocol(ping("Never")).await.is_err(), "nothing can be written");
     (1..=3).for_each(|id| disks.of(id).go_on());
-    client.with_timeout(PATIENCE).register_protocol(ping("After")).await.expect("registered");
+    client.with_timeout(TEST_TIMEOUT).register_protocol(ping("After")).await.expect("registered");
     assert_eq!(same_digest(&cluster).await.len(), 3, "all of them are there");
 }
 

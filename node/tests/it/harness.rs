@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
+use rekindle_net::server::incoming::incoming;
+use rekindle_net::transport::Transport;
 use rekindle_node::{Compaction, FailureCause, NodeConfig, NodeId, RunningNode, Seams, StartError, Timings};
 use rekindle_proto::client::Client;
-use rekindle_proto::server::incoming::incoming;
-use rekindle_proto::transport::Transport;
 use rekindle_proto::v1;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 /// Long enough for any machine; a test that waits this long has failed.
-pub(crate) const PATIENCE: Duration = Duration::from_mins(1);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What a node that starts, by its number and the endpoints of all, runs on.
 type World = Box<dyn Fn(u64, &BTreeMap<NodeId, String>) -> Seams>;
@@ -101,7 +101,7 @@ impl Cluster {
         let (running, runtime) = self.nodes.get_mut(&id).and_then(|node| node.running.take()).expect("a running node");
         drop(running);
         // From outside of any runtime: a test may be inside of one.
-        std::thread::spawn(move || runtime.shutdown_timeout(PATIENCE)).join().expect("the runtime ends");
+        std::thread::spawn(move || runtime.shutdown_timeout(TEST_TIMEOUT)).join().expect("the runtime ends");
     }
 
     /// Takes the only thread that a node was started on, until what is returned is dropped.
@@ -132,7 +132,9 @@ impl Cluster {
             let (config, seams, listener) = (config.clone(), seams.clone(), TcpListener::bind(address).ok()?);
             aside(async move {
                 match start(config, seams, listener).await {
-                    Ok(mut node) => Some(tokio::time::timeout(PATIENCE, node.failed()).await.expect("it ends").cause),
+                    Ok(mut node) => {
+                        Some(tokio::time::timeout(TEST_TIMEOUT, node.failed()).await.expect("it ends").cause)
+                    }
                     Err(StartError::Refused(refusal)) => Some(refusal.into()),
                     Err(StartError::Locked { .. }) => None,
                     Err(error) => panic!("{error}"),
@@ -178,7 +180,7 @@ impl Cluster {
         let (running, runtime) = self.nodes.get_mut(&id).and_then(|node| node.running.take()).expect("a running node");
         let end = move || {
             runtime.block_on(running.shutdown());
-            runtime.shutdown_timeout(PATIENCE);
+            runtime.shutdown_timeout(TEST_TIMEOUT);
         };
         std::thread::spawn(end).join().expect("it ends");
     }
@@ -195,7 +197,7 @@ impl Cluster {
     /// Waits until a node cannot go on, and says why. It is to be killed after that like any other.
     pub(crate) fn failure(&mut self, id: u64) -> FailureCause {
         let (node, runtime) = self.nodes.get_mut(&id).and_then(|node| node.running.as_mut()).expect("a running node");
-        let failed = || runtime.block_on(async { tokio::time::timeout(PATIENCE, node.failed()).await });
+        let failed = || runtime.block_on(async { tokio::time::timeout(TEST_TIMEOUT, node.failed()).await });
         let failure = std::thread::scope(|scope| scope.spawn(failed).join().expect("no panic"));
         failure.expect("it fails in time").cause
     }
@@ -215,7 +217,7 @@ impl Cluster {
 
     fn client_at(&self, endpoints: Vec<String>) -> Client {
         let id = *self.nodes.keys().next().expect("a node");
-        let client = Client::connect(endpoints).expect("good endpoints").with_timeout(PATIENCE);
+        let client = Client::connect(endpoints).expect("good endpoints").with_timeout(TEST_TIMEOUT);
         client.with_secret(self.config(id).secret.as_ref())
     }
 
@@ -287,7 +289,7 @@ async fn start(config: NodeConfig, seams: Seams, listener: TcpListener) -> Resul
 
 /// Waits for a condition, on whatever machine; fails loudly if it never comes.
 pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         if let Some(found) = look() {
             return found;
@@ -299,7 +301,7 @@ pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T 
 
 /// The same for a condition that must be asked for.
 pub(crate) async fn wait_until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         if let Some(found) = look().await {
             return found;

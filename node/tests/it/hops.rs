@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rekindle_proto::relaying::ask_the_node_itself;
+use rekindle_net::relaying::ask_the_node_itself;
 use rekindle_proto::status::{Verdict, verdict};
 use rekindle_proto::v1;
 use rekindle_proto::v1::cluster_client::ClusterClient;

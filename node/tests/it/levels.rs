@@ -9,7 +9,7 @@ use rekindle_proto::v1;
 use tonic::Code;
 
 use crate::cluster::same_digest;
-use crate::harness::{Cluster, PATIENCE, ping, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 use crate::stand_in::{Agent, west};
 
 async fn status(client: &Client) -> v1::Status {
@@ -48,7 +48,7 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
     let client = cluster.client();
     client.register_protocol(ping("Before")).await.expect("registered");
     let (agent, _) = Agent::attach(&cluster, 1).await;
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     // It has the same data folder as the one before, and its release is older.
     let of_old = v1::Hello { highest_level: 0, ..west(2) };
     let _of_old = Agent::greet(leader.channel, of_old.clone()).await.expect("it is let in at the first level");
@@ -70,7 +70,7 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
     reaches(&client, Level::HIGHEST).await;
     same_digest(&cluster).await;
 
-    let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+    let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     let refused = Agent::greet(leader.channel, v1::Hello { instance: 4, ..of_old }).await.err().expect("too old");
     assert_eq!(refused.code(), Code::InvalidArgument);
     let too_old = format!("speaks feature level 1, and the cluster is at {}", Level::HIGHEST);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Transport;
 use rekindle_node::{FailureCause, NodeConfig, Refusal};
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::closed::{Closed, NodeRole};
-use rekindle_proto::secret::ClusterSecret;
-use rekindle_proto::transport::Transport;
 use rekindle_proto::v1;
 
 use crate::harness::{Cluster, ping, wait_until};

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::cuts::Cuts;
-use crate::harness::{Cluster, PATIENCE, ping, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 use crate::stand_in::Agent;
 
 /// A cluster whose links can be cut.
@@ -33,7 +33,7 @@ fn cuttable_with(count: u64, config: fn(NodeConfig) -> NodeConfig) -> (Cluster, 
 /// A client of these nodes only.
 fn client(cluster: &Cluster, ids: &[u64]) -> Client {
     let endpoints = ids.iter().map(|id| cluster.endpoint(*id));
-    Client::connect(endpoints).expect("good endpoints").with_timeout(PATIENCE)
+    Client::connect(endpoints).expect("good endpoints").with_timeout(TEST_TIMEOUT)
 }
 
 pub(crate) async fn term(cluster: &Cluster, id: u64) -> u64 {
@@ -111,9 +111,9 @@ const LEASE: Duration = Duration::from_millis(500);
 /// The others wait for node 1 for longer than any test takes.
 fn waiting_for_the_first() -> (Cluster, Cuts) {
     cuttable_with(3, |config| {
-        let election_max = if config.id == NodeId(1) { LEASE } else { 20 * PATIENCE };
+        let election_max = if config.id == NodeId(1) { LEASE } else { 20 * TEST_TIMEOUT };
         let timings =
-            Timings { election_min: election_max / 2, election_max, disk_patience: PATIENCE, ..config.timings };
+            Timings { election_min: election_max / 2, election_max, disk_patience: TEST_TIMEOUT, ..config.timings };
         NodeConfig { timings, ..config }
     })
 }

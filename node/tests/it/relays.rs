@@ -10,9 +10,9 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
+use rekindle_net::relaying::ask_the_node_itself;
 use rekindle_node::{Connector, NodeConfig, NodeId, Seams};
 use rekindle_proto::client::{Client, ClientError};
-use rekindle_proto::relaying::ask_the_node_itself;
 use rekindle_proto::v1;
 use rekindle_proto::v1::cluster_client::ClusterClient;
 use tokio::net::TcpStream;
@@ -21,7 +21,7 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, PATIENCE, ping, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 use crate::stand_in::{Agent, west};
 
 /// What the nodes call each other. Nobody listens there.
@@ -95,7 +95,7 @@ pub(crate) async fn follower(cluster: &Cluster) -> u64 {
 async fn a_client_that_cannot_reach_the_leader_is_served_through_another_node() {
     let cluster = hidden();
     let follower = follower(&cluster).await;
-    let client = Client::connect([cluster.endpoint(follower)]).expect("an endpoint").with_timeout(PATIENCE);
+    let client = Client::connect([cluster.endpoint(follower)]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
     let protocol = client.register_protocol(ping("Relayed")).await.expect("registered");
     assert_eq!(client.list_protocols(false).await.expect("a list").len(), 1);
     // Refusals of the leader arrive as they are.

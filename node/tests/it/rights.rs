@@ -4,10 +4,10 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http_body::Frame;
 use http_body_util::StreamBody;
+use rekindle_net::relaying::ask_the_node_itself;
+use rekindle_net::secret::{ClusterSecret, Credential, Token};
 use rekindle_node::NodeConfig;
 use rekindle_proto::client::{Client, ClientError};
-use rekindle_proto::relaying::ask_the_node_itself;
-use rekindle_proto::secret::{ClusterSecret, Credential, Token};
 use rekindle_proto::v1;
 use rekindle_proto::v1::cluster_client::ClusterClient;
 use rekindle_statemachine::ids::TokenName;
@@ -17,7 +17,7 @@ use tonic::codegen::http;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use crate::harness::{Cluster, PATIENCE, ping, session, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, ping, session, wait_until};
 
 const SERVICE: &str = include_str!("../../../proto/proto/rekindle/v1/cluster.proto");
 
@@ -40,7 +40,7 @@ async fn token(cluster: &Cluster, name: &str, right: v1::Right, sessions: &str) 
 }
 
 fn client(cluster: &Cluster, token: &Token) -> Client {
-    let client = Client::connect(cluster.endpoints()).expect("good endpoints").with_timeout(PATIENCE);
+    let client = Client::connect(cluster.endpoints()).expect("good endpoints").with_timeout(TEST_TIMEOUT);
     client.with_credential(Credential::bearer(token))
 }
 
@@ -94,7 +94,7 @@ async fn whoever_shows_nothing_is_refused_before_its_message_comes() {
         .body(Body::new(StreamBody::new(frames)))
         .expect("a request");
     std::future::poll_fn(|context| channel.poll_ready(context)).await.expect("ready");
-    let answer = tokio::time::timeout(PATIENCE, channel.call(request)).await.expect("an answer in time");
+    let answer = tokio::time::timeout(TEST_TIMEOUT, channel.call(request)).await.expect("an answer in time");
     let status = Status::from_header_map(answer.expect("an answer").headers()).expect("a status");
     assert_eq!(status.code(), Code::Unauthenticated, "{status}");
 }
@@ -150,7 +150,7 @@ async fn only_a_token_of_this_cluster_that_stands_is_one() {
         (Credential::new(Some(&ClusterSecret::generate())), "the secret of another cluster"),
         (Credential::bearer(&same_name), "a token that is not known"),
     ] {
-        let client = Client::connect(cluster.endpoints()).expect("good endpoints").with_timeout(PATIENCE);
+        let client = Client::connect(cluster.endpoints()).expect("good endpoints").with_timeout(TEST_TIMEOUT);
         let client = client.with_credential(stranger);
         // At once, and not as if nobody were there.
         refused(client.list_sessions(false).await, Code::Unauthenticated, says);

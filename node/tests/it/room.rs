@@ -10,7 +10,7 @@ use rekindle_proto::status::DISK_FULL;
 use rekindle_proto::v1;
 
 use crate::cuts::Cuts;
-use crate::harness::{Cluster, PATIENCE, ping, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 use crate::seams;
 
 /// More than any disk has.
@@ -43,7 +43,7 @@ async fn a_node_without_room_refuses_changes_and_takes_them_again() {
     let names = client.list_protocols(false).await.expect("reads are served");
     assert!(!names.is_empty());
     room.0.store(1 << 30, Ordering::Relaxed);
-    client.with_timeout(PATIENCE).register_protocol(ping("Third")).await.expect("there is room again");
+    client.with_timeout(TEST_TIMEOUT).register_protocol(ping("Third")).await.expect("there is room again");
     node.shutdown().await;
 }
 

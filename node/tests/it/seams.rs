@@ -13,7 +13,7 @@ use rekindle_statemachine::ids::EntryTime;
 use tonic::transport::server::TcpIncoming;
 
 use crate::disks::Memory;
-use crate::harness::{PATIENCE, ping, session};
+use crate::harness::{TEST_TIMEOUT, ping, session};
 
 /// Stands still.
 struct Stopped;
@@ -53,7 +53,7 @@ async fn start_on(disk: &Arc<Memory>, room: Option<Arc<dyn FreeSpace>>) -> (Runn
         ..Seams::default()
     };
     let node = rekindle_node::start_with(config, seams, address, incoming).await.expect("started");
-    let client = Client::connect([address.to_string()]).expect("an endpoint").with_timeout(PATIENCE);
+    let client = Client::connect([address.to_string()]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
     (node, client)
 }
 

@@ -6,7 +6,7 @@ use rekindle_node::{Compaction, NodeConfig};
 use rekindle_proto::v1;
 
 use crate::disks::Disks;
-use crate::harness::{Cluster, PATIENCE, compact_soon, ping, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, compact_soon, ping, wait_until};
 use crate::large_state::{commit, long};
 
 #[tokio::test]
@@ -50,7 +50,7 @@ async fn a_node_that_lags_gets_the_snapshot() {
 
 #[tokio::test]
 async fn a_large_state_is_not_saved_again_for_a_few_small_entries() {
-    let compaction = Compaction { snapshot_after: 20, replay: PATIENCE, keep: 0, purge_batch: 1 };
+    let compaction = Compaction { snapshot_after: 20, replay: TEST_TIMEOUT, keep: 0, purge_batch: 1 };
     let cluster = Cluster::start(1, move |config| NodeConfig { compaction, ..config });
     let client = cluster.client();
     let saved = async || client.get_status(v1::GetStatusRequest::default()).await.expect("a status").snapshot_index;
@@ -91,7 +91,7 @@ async fn few_entries_that_take_long_to_apply_are_not_left_to_the_next_start() {
 async fn few_large_entries_do_not_pile_up() {
     let disks = Disks::default();
     let mounts = disks.clone();
-    let compaction = Compaction { replay: PATIENCE, ..Compaction::default() };
+    let compaction = Compaction { replay: TEST_TIMEOUT, ..Compaction::default() };
     let cluster =
         Cluster::start_in(1, move |config| NodeConfig { compaction, ..config }, move |id, _| mounts.mount(id));
     let client = cluster.client();

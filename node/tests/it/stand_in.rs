@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::harness::{Cluster, PATIENCE, wait_until};
+use crate::harness::{Cluster, TEST_TIMEOUT, wait_until};
 
 /// The agent's end of a stream.
 pub(crate) struct Agent {
@@ -26,7 +26,7 @@ impl Agent {
     /// Attaches to whoever leads; returns with the lease.
     pub(crate) async fn attach(cluster: &Cluster, instance: u64) -> (Self, v1::Granted) {
         wait_until("an agent to be attached", async || {
-            let leader = find_leader(&cluster.endpoints(), PATIENCE).await.expect("a leader");
+            let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
             let mut agent = Self::attach_to(leader.channel, instance).await.ok()?;
             match agent.hear().await {
                 Ok(Some(Heard::Granted(granted))) => Some((agent, granted)),
@@ -57,7 +57,7 @@ impl Agent {
     }
 
     pub(crate) async fn hear(&mut self) -> Result<Option<Heard>, Status> {
-        let next = tokio::time::timeout(PATIENCE, self.hear.message()).await.expect("a message in time");
+        let next = tokio::time::timeout(TEST_TIMEOUT, self.hear.message()).await.expect("a message in time");
         Ok(next?.map(|message| message.kind.expect("a kind")))
     }
 

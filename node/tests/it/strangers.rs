@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::stream;
+use rekindle_net::secret::{ClusterSecret, Credential};
+use rekindle_net::server::incoming::Bounds;
 use rekindle_node::NodeConfig;
 use rekindle_proto::payload::Format;
-use rekindle_proto::secret::{ClusterSecret, Credential};
-use rekindle_proto::server::incoming::Bounds;
 use rekindle_proto::v1::agents_client::AgentsClient;
 use rekindle_proto::v1::raft_client::RaftClient;
 use rekindle_proto::v1::{self, RaftMessage, SnapshotChunk};

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rekindle_net::secret::Credential;
+use rekindle_net::transport::{Approach, is_refusal};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
@@ -13,9 +15,7 @@ use tonic::{Code, Status};
 
 use super::error::ClientError;
 use super::{Client, retry};
-use crate::secret::Credential;
 use crate::status::{FOREIGN_REFUSAL, Verdict, verdict};
-use crate::transport::{Approach, is_refusal};
 use crate::v1;
 use crate::v1::cluster_client::ClusterClient;
 
@@ -125,9 +125,19 @@ fn words(status: &Status) -> String {
     if status.source().is_some() { innermost(status) } else { status.message().to_owned() }
 }
 
-impl Approach {
+/// Connecting to nodes, and finding the leader, with a transport and a credential.
+pub(super) trait Dial {
     /// A connection that stands: an error means that nothing was sent.
-    pub(super) async fn connect(&self, endpoint: &str, patience: Duration) -> Result<Channel, Unconnected> {
+    async fn connect(&self, endpoint: &str, patience: Duration) -> Result<Channel, Unconnected>;
+    fn cluster(&self, channel: Channel) -> Asked;
+    /// Asks until the leader is found. If it is named again and again and cannot be reached, a node that names it has to do.
+    async fn search(&self, known: BTreeSet<String>, deadline: Instant, relays: Relays) -> Result<Found, Unfound>;
+    async fn ask_all(&self, endpoints: &BTreeSet<String>, patience: Duration) -> Round;
+    async fn ask(&self, endpoint: &str, patience: Duration) -> Result<(Leader, v1::Status), Complaint>;
+}
+
+impl Dial for Approach {
+    async fn connect(&self, endpoint: &str, patience: Duration) -> Result<Channel, Unconnected> {
         let broken = |text: String| Unconnected { text, shut: false };
         let endpoint = dialled(endpoint, patience).map_err(|error| broken(error.to_string()))?;
         timeout(patience, self.transport.connect(&endpoint))
@@ -136,19 +146,13 @@ impl Approach {
             .map_err(|error| Unconnected { text: innermost(&error), shut: is_refusal(&error) })
     }
 
-    pub(super) fn cluster(&self, channel: Channel) -> Asked {
+    fn cluster(&self, channel: Channel) -> Asked {
         ClusterClient::with_interceptor(channel, self.credential.clone())
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT)
     }
 
-    /// Asks until the leader is found. If it is named again and again and cannot be reached, a node that names it has to do.
-    pub(super) async fn search(
-        &self,
-        mut known: BTreeSet<String>,
-        deadline: Instant,
-        relays: Relays,
-    ) -> Result<Found, Unfound> {
+    async fn search(&self, mut known: BTreeSet<String>, deadline: Instant, relays: Relays) -> Result<Found, Unfound> {
         // Rounds in which the leader was asked and did not answer.
         let mut in_vain = 0;
         let mut backoff = retry::backoff();
@@ -245,7 +249,7 @@ pub async fn find_leader(endpoints: &[String], within: Duration) -> Result<Leade
 }
 
 #[derive(Default)]
-struct Round {
+pub(super) struct Round {
     leader: Option<Leader>,
     /// One that follows a leader.
     follower: Option<Leader>,
@@ -259,7 +263,7 @@ struct Round {
 }
 
 /// Why a node did not say how it is.
-struct Complaint {
+pub(super) struct Complaint {
     text: String,
     refusal: Option<ClientError>,
     shut: bool,

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use tokio::time::timeout;
 use tonic::{Response, Streaming};
 
+use super::dial::Dial;
 use super::{Client, ClientError, DIAL};
 use crate::v1;
 

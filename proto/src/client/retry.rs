@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::backoff::Backoff;
+use rekindle_net::backoff::Backoff;
 
 const FIRST: Duration = Duration::from_millis(10);
 /// An election takes a third of a second: to wait longer than this would be felt.

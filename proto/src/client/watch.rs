@@ -6,12 +6,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures::{Stream, stream};
+use rekindle_net::backoff::Backoff;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Response, Status, Streaming};
 
-use super::dial::Asked;
+use super::dial::{Asked, Dial};
 use super::{ATTEMPT, Client, ClientError, Doubt, Node, retry};
-use crate::backoff::Backoff;
 use crate::status::COMPACTED;
 use crate::v1;
 use crate::v1::session_event::Kind;

@@ -9,12 +9,12 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use rekindle_supervisor::{LocalEvent, RunningAgent};
+use rekindle_agent::{LocalEvent, RunningAgent};
 
 use crate::monitoring::Observed;
 
 /// How old the figures of sessions may be.
-const LOOK: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 type Level = Gauge<u64, AtomicU64>;
 
@@ -75,7 +75,7 @@ impl Counters {
             self.0.roles.set(figures.roles);
             self.0.kept_bytes.set(figures.kept_bytes);
             self.0.fenced.inc_by(figures.fenced.saturating_sub(self.0.fenced.get()));
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(REFRESH_INTERVAL).await;
         }
     }
 

@@ -3,17 +3,13 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
+use rekindle_client::terminal::output::Output;
+use rekindle_client::views::cluster::known_level;
 use rekindle_proto::v1;
 use serde::Serialize;
 
 use crate::args::Global;
 use crate::commands::{block_on, client};
-use crate::output::Output;
-
-/// A release that knew only one says none.
-pub(super) fn known(level: u32) -> u32 {
-    level.max(1)
-}
 
 #[derive(Serialize)]
 struct Level {
@@ -30,7 +26,7 @@ pub(super) fn run(raise: bool, global: &Global, output: &Output) -> Result<ExitC
             return Ok(Level { level: client.raise_level().await?, waits_for: Vec::new() });
         }
         let status = client.get_status(v1::GetStatusRequest::default()).await?;
-        Ok(Level { level: known(status.level), waits_for: status.level_waits_for })
+        Ok(Level { level: known_level(status.level), waits_for: status.level_waits_for })
     })?;
     output.value(&level, |Level { level, waits_for }| {
         let reasons: String = waits_for.iter().map(|reason| format!("  {reason}\n")).collect();

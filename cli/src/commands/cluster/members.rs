@@ -4,6 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rekindle_client::terminal::output::{Output, columns};
+use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::closed::{Closed, NoValue, NodeRole};
 use rekindle_proto::v1;
@@ -12,11 +14,9 @@ use tokio::time::sleep;
 
 use crate::args::{Global, Newcomer};
 use crate::commands::{block_on, client};
-use crate::output::{Output, columns};
-use crate::talk::say;
 
 /// Between two looks at a node that catches up.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Serialize)]
 struct Members {
@@ -152,7 +152,7 @@ pub(crate) async fn follow(client: &Client, node: Option<u64>, endpoint: &str) -
             say(&news);
             said = news;
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

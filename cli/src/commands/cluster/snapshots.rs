@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, anyhow};
+use rekindle_client::terminal::output::{Output, shell_word};
 use rekindle_files::Draft;
 use rekindle_node::backup::{self, Contents, Restored};
 use rekindle_proto::client::normalise;
@@ -14,7 +15,6 @@ use tokio::time::timeout;
 
 use crate::args::{Global, SnapshotCommand};
 use crate::commands::{block_on, client};
-use crate::output::{Output, shell_word};
 
 pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {

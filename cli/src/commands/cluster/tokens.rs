@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use rekindle_client::terminal::output::{Output, columns};
+use rekindle_net::secret::Token;
 use rekindle_proto::client::ClientError;
 use rekindle_proto::convert::closed::{Closed, NoValue};
-use rekindle_proto::secret::Token;
 use rekindle_proto::v1;
 use rekindle_statemachine::access;
 use rekindle_statemachine::ids::TokenName;
@@ -15,7 +16,6 @@ use serde::Serialize;
 
 use crate::args::{Global, Right, TokenCommand};
 use crate::commands::{block_on, client};
-use crate::output::{Output, columns};
 
 pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {

@@ -3,13 +3,14 @@
 mod weights;
 
 use anyhow::Result;
+use rekindle_client::start::{Warning, warnings};
+use rekindle_client::terminal::format::Format;
+use rekindle_client::terminal::output::Output;
 use rekindle_protocol::recovery::analysis::{NamedAnalysis, advise, analyse, analysis_text, heat_map, named_analysis};
 use serde::Serialize;
 
 use super::deployed;
-use crate::args::{Format, ProtocolAnalyze};
-use crate::output::Output;
-use crate::start::{Warning, warnings};
+use crate::args::ProtocolAnalyze;
 
 pub(super) fn run(args: &ProtocolAnalyze, output: &Output) -> Result<()> {
     let (image, mut deployment) = deployed::read(&args.of)?;

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use rekindle_client::protocols;
+use rekindle_client::start::{Warning, prepare};
+use rekindle_client::terminal::output::{Output, Tone};
 use rekindle_files::Links;
 use rekindle_protocol::check::{Accepted, CheckOptions, Method, Verdict};
 use rekindle_protocol::code::Code;
@@ -15,9 +18,6 @@ use rekindle_protocol::program::{Dialect, Program};
 use serde::Serialize;
 
 use crate::args::{Deny, ProtocolCheck};
-use crate::output::{Output, Tone};
-use crate::protocols;
-use crate::start::{Warning, prepare};
 
 /// Most of the size of a manifest or a baseline.
 const LIST_BYTES: u64 = 16 << 20;

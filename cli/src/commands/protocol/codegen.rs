@@ -4,16 +4,16 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use rekindle_client::deployment::DeploymentFile;
+use rekindle_client::exit;
+use rekindle_client::protocols;
+use rekindle_client::terminal::output::{Output, shown};
 use rekindle_protocol::codegen::{self, Language, Request, Types};
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::policy::Mode;
 use serde::Serialize;
 
 use crate::args::{CodeLanguage, ProtocolCodegen};
-use crate::deployment::DeploymentFile;
-use crate::exit;
-use crate::output::{Output, shown};
-use crate::protocols;
 
 /// What the code is made from.
 struct Source {

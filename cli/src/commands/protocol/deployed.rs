@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use rekindle_client::deployment::DeploymentFile;
+use rekindle_client::exit;
+use rekindle_client::protocols;
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::analysis::{Deployment, RoleDeployment};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 
 use crate::args::ProtocolTable;
-use crate::deployment::DeploymentFile;
-use crate::exit;
-use crate::protocols;
 
 /// Reads the file that the arguments name; flags go before what stands in it.
 pub(super) fn read(args: &ProtocolTable) -> Result<(Image, Deployment)> {

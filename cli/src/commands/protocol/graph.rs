@@ -1,13 +1,14 @@
 //! `rekindle protocol graph`: a global protocol as a picture.
 
 use anyhow::Result;
+use rekindle_client::protocols;
+use rekindle_client::terminal::format::Format;
+use rekindle_client::terminal::output::{Output, Tone};
+use rekindle_client::terminal::stderr_log::say;
 use rekindle_protocol::check::CheckOptions;
 use rekindle_protocol::graph::Graph;
 
-use crate::args::{Format, ProtocolFile};
-use crate::output::{Output, Tone};
-use crate::protocols;
-use crate::talk::say;
+use crate::args::ProtocolFile;
 
 pub(super) fn run(source: &ProtocolFile, output: &Output) -> Result<()> {
     let program = protocols::read(&source.file, &source.include)?.map_err(protocols::invalid)?;

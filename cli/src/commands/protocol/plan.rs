@@ -3,11 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use rekindle_client::protocols;
+use rekindle_client::terminal::output::{Output, columns};
 use rekindle_files::Links;
 use rekindle_protocol::recovery::plan::{Plan, PlanInput, plan};
-
-use crate::output::{Output, columns};
-use crate::protocols;
 
 /// Most of a run's size.
 const RUN_BYTES: u64 = 64 << 20;

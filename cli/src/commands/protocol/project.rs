@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use rekindle_client::protocols;
+use rekindle_client::terminal::format::Format;
+use rekindle_client::terminal::output::Output;
 use rekindle_protocol::program::Program;
 use rekindle_protocol::projection::Projection;
 
-use crate::args::{Format, ProtocolProject};
-use crate::output::Output;
-use crate::protocols;
+use crate::args::ProtocolProject;
 
 pub(super) fn run(args: &ProtocolProject, output: &Output) -> Result<()> {
     let program = protocols::read(&args.source.file, &args.source.include)?.map_err(protocols::invalid)?;

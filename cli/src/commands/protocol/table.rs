@@ -1,6 +1,7 @@
 //! `rekindle protocol table`: what a crash can cost, for each role and state.
 
 use anyhow::Result;
+use rekindle_client::terminal::output::Output;
 use rekindle_protocol::image::Machine;
 use rekindle_protocol::recovery::analysis::{analyse, named_analysis};
 use rekindle_protocol::recovery::table::render::{named_table, table_text};
@@ -8,7 +9,6 @@ use rekindle_protocol::recovery::table::{Policy, recovery_table};
 
 use super::deployed;
 use crate::args::ProtocolTable;
-use crate::output::Output;
 
 pub(super) fn run(args: &ProtocolTable, output: &Output) -> Result<()> {
     let (image, deployment) = deployed::read(args)?;

@@ -3,12 +3,11 @@
 //! Work is the time that roles had spent on what they do again, waits included: the part of the time since the session began that
 //! those events are of all that the role had done. Whoever restarts by a fixed rule starts over.
 
+use rekindle_client::terminal::output::columns;
 use rekindle_proto::convert::closed::Closed;
 use rekindle_proto::v1;
 use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
-
-use crate::output::columns;
 
 /// What one way to recover costs.
 #[derive(Debug, PartialEq, Eq, Serialize)]

@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use rekindle_client::terminal::output::{Output, shown};
 use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 use serde::Serialize;
@@ -15,7 +16,6 @@ use tokio::time::{Instant, sleep};
 
 use super::client;
 use crate::args::Global;
-use crate::output::{Output, shown};
 
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -3,33 +3,14 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
+use rekindle_client::logs::{Reader, Said, Until, Wanted, Words};
+use rekindle_client::terminal::output::{Output, Tone, shown};
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_client::views::log::LogRow;
 use rekindle_statemachine::printable::printable;
-use serde::Serialize;
 
 use crate::args::{Global, SessionLogs};
 use crate::commands::{block_on, client};
-use crate::logs::{Reader, Said, Until, Wanted, Words};
-use crate::output::{Output, Tone, shown};
-use crate::talk::say;
-
-/// Words of one process in JSON.
-#[derive(Serialize)]
-pub(crate) struct Row<'a> {
-    session: &'a str,
-    generation: u64,
-    role: &'a str,
-    incarnation: u64,
-    agent: &'a str,
-    #[serde(flatten)]
-    words: RowWords<'a>,
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum RowWords<'a> {
-    Line { line: u64, at_ms: u64, text: &'a str },
-    Missing { missing: u64 },
-}
 
 pub(super) fn logs(asked: SessionLogs, global: &Global, output: &Output) -> Result<ExitCode> {
     let SessionLogs { session, role: roles, previous, follow, tail } = asked;
@@ -66,18 +47,7 @@ fn row(session: &str, generation: u64, said: &Said, output: &Output) -> Result<S
     if output.is_text() {
         return Ok(text(said));
     }
-    Ok(serde_json::to_string(&Row::new(session, generation, said))?)
-}
-
-impl<'a> Row<'a> {
-    pub(crate) fn new(session: &'a str, generation: u64, said: &'a Said) -> Self {
-        let Said { role, incarnation, agent, words } = said;
-        let words = match words {
-            Words::Line(line) => RowWords::Line { line: line.number, at_ms: line.at_ms, text: &line.text },
-            Words::Missing(missing) => RowWords::Missing { missing: *missing },
-        };
-        Row { session, generation, role, incarnation: *incarnation, agent, words }
-    }
+    Ok(serde_json::to_string(&LogRow::new(session, generation, said))?)
 }
 
 /// As the local supervisor of `run` prints it.

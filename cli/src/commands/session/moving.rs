@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
+use rekindle_client::terminal::output::Output;
 use rekindle_proto::v1;
 use serde::Serialize;
 
 use super::ANY_GENERATION;
 use crate::args::Global;
 use crate::commands::{block_on, client};
-use crate::output::Output;
 
 #[derive(Serialize)]
 struct Moves<'a> {

@@ -3,14 +3,14 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
+use rekindle_client::outputs::{PACE, Reader};
+use rekindle_client::terminal::output::{Output, Tone, shown};
+use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{Closed, SessionPhase};
 
 use crate::args::{Global, SessionOutput};
 use crate::commands::{block_on, client};
-use crate::output::{Output, Tone, shown};
-use crate::outputs::{PACE, Reader};
-use crate::talk::say;
 
 pub(super) fn output(asked: SessionOutput, global: &Global, output: &Output) -> Result<ExitCode> {
     let SessionOutput { session, role, after, follow } = asked;

@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
+use rekindle_client::terminal::output::{Output, shown};
 use rekindle_proto::v1;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::args::Global;
 use crate::commands::{block_on, client};
-use crate::output::{Output, shown};
 
 #[derive(Serialize)]
 struct Said<'a> {

@@ -4,6 +4,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rekindle_client::exit;
+use rekindle_client::terminal::output::{Output, shown};
 use rekindle_proto::convert::closed::{Closed, SessionPhase};
 use rekindle_proto::v1;
 use rekindle_statemachine::spec::OUTSIDE;
@@ -13,8 +15,6 @@ use tokio::time::sleep;
 
 use super::{block_on, client};
 use crate::args::Global;
-use crate::exit;
-use crate::output::{Output, shown};
 
 /// Between two looks at where the role stands.
 const PAUSE: Duration = Duration::from_millis(50);

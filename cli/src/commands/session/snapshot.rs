@@ -1,20 +1,20 @@
-//! `rekindle session snapshot`: a session on its stable line, as a [file](crate::snapshot).
+//! `rekindle session snapshot`: a session on its stable line, as a [file](rekindle_client::snapshot).
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
+use rekindle_agent::BlobError;
+use rekindle_client::snapshot;
+use rekindle_client::terminal::output::{Output, shown};
+use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::Client;
 use rekindle_proto::v1;
-use rekindle_supervisor::BlobError;
 use serde::Serialize;
 
 use super::{block_on, client};
 use crate::args::Global;
-use crate::output::{Output, shown};
-use crate::snapshot;
-use crate::talk::say;
 
 /// How often a session may go on to later states while its large ones are copied.
 const TRIES: usize = 20;

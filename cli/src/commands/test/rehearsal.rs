@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rekindle_client::outputs::Reader;
+use rekindle_client::start::{Prepared, prepare};
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{Closed, SessionPhase};
 use rekindle_proto::v1;
@@ -15,13 +17,11 @@ use tokio::time::sleep;
 use super::compare::{Difference, Outputs, Places, differences, other_outputs};
 use super::script::{self, Event};
 use crate::args::test::Test;
-use crate::outputs::Reader;
-use crate::start::{Prepared, prepare};
 
 /// Between two looks at a session.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A session in which nothing happens for so long, and for several times longer than in the first one, is stuck.
-const PATIENCE: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMES_LONGER: u32 = 4;
 /// Restarts that a deployment must allow, whatever it allows its users.
 const RESTARTS: u32 = 20;
@@ -116,7 +116,7 @@ impl Cast {
         if events == 0 {
             bail!("{} has no event in this session, so there is nothing to test", self.tested);
         }
-        let patience = PATIENCE.max(watched.silence * TIMES_LONGER);
+        let patience = STALL_TIMEOUT.max(watched.silence * TIMES_LONGER);
         let outputs = self.outputs(client, FIRST).await?;
         Ok(Script { events, lines, outputs, ends, cast: self.played(ends)?, patience })
     }
@@ -230,7 +230,7 @@ async fn watch(
         if patience.is_some_and(|patience| since.elapsed() > patience) {
             return Ok(watched(End::Silent(waiting(&shown))));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Transport;
 use rekindle_proto::client::Client;
-use rekindle_proto::secret::ClusterSecret;
-use rekindle_proto::transport::Transport;
 
 use super::super::invariants::broken;
 use super::invariants::CLIENTS;

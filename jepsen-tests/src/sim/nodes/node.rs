@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Transport;
 use rekindle_node::clock::SystemClock;
 use rekindle_node::{FailureCause, NodeConfig, NodeId, Observer, Refusal, Seams, WriterMode};
-use rekindle_proto::secret::ClusterSecret;
-use rekindle_proto::transport::Transport;
 use tokio::sync::OnceCell;
 
 use super::disk::Disk;

@@ -339,7 +339,8 @@ impl Write for Pen {
 ///
 /// Not for the thread of the run: whatever makes a hash map draws a number there, and the story would be that of another run.
 pub(super) fn hear_the_log() -> Result<(), String> {
-    let wanted = std::env::var("SIM_LOG").unwrap_or_else(|_| "rekindle_node=info,rekindle_proto=info".to_owned());
+    let wanted = std::env::var("SIM_LOG")
+        .unwrap_or_else(|_| "rekindle_node=info,rekindle_proto=info,rekindle_net=info".to_owned());
     let filter: Targets = wanted.parse().map_err(|error| format!("SIM_LOG: {error}"))?;
     let log = tracing_subscriber::fmt::layer().with_ansi(false).without_time().with_target(false);
     tracing_subscriber::registry().with(filter).with(log.with_writer(|| Pen)).init();

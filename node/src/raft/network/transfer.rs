@@ -1,4 +1,4 @@
-//! A snapshot on its way to a node that the log does not reach back for; [`reception`](crate::raft::reception) is the other end.
+//! A snapshot on its way to a node that the log does not reach back for; [`reception`](crate::raft::snapshot_receiver) is the other end.
 
 use std::pin::pin;
 
@@ -18,10 +18,10 @@ use tonic::{Code, Status};
 
 use super::{Addressed, Error, Peer};
 use crate::raft::SNAPSHOT_HEADER;
-use crate::raft::reception::{Header, patience};
+use crate::raft::snapshot_receiver::{Header, patience};
 use crate::raft::snapshots::Data;
-use crate::raft::threads::last;
 use crate::raft::types::{Snapshot, TypeConfig, Vote};
+use crate::runtime::threads::last;
 
 const CHUNK: usize = 1 << 20;
 

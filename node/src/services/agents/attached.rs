@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use rekindle_proto::backoff::Backoff;
+use rekindle_net::backoff::Backoff;
 use rekindle_proto::convert::request;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1::agent_message::Kind as FromAgent;
@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Streaming;
 
 use super::AgentsService;
-use crate::hub::Outlet;
 use crate::leases::millis;
 use crate::raft::consensus::{Consensus, Leadership};
+use crate::state::hub::Outlet;
 
 /// Reports of one agent that go to the log together, and bytes of them: as many as have arrived, and no more than others would
 /// notice.
@@ -29,7 +29,7 @@ const BYTES_TOGETHER: usize = 32 << 10;
 /// So often under way; more wait in the stream.
 const UNDER_WAY: usize = 16;
 /// How long a report waits for one before it that was refused for a moment, and how often it is tried.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
@@ -251,7 +251,7 @@ impl Attached {
 
 /// A leader without a majority refuses a report and takes it later, and may have taken the next one meanwhile: that waits for it.
 async fn in_turn(consensus: &Consensus, id: RequestId, report: Command) -> Result<Reply, RequestError> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + REPORT_TIMEOUT;
     let mut backoff = Backoff::new(PAUSE, LONGEST_PAUSE);
     loop {
         sleep(backoff.next_wait()).await;

@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use rekindle_client::terminal::output::shown;
+use rekindle_client::watch::Done;
 use rekindle_files::Links;
 use rekindle_protocol::image::Image;
 use serde::Deserialize;
-
-use crate::output::shown;
-use crate::watch::Done;
 
 /// Most of a run's size.
 const RUN_BYTES: u64 = 64 << 20;

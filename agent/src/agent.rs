@@ -1,0 +1,507 @@
+//! The agent as a whole: configuration, start, shutdown.
+
+use std::ffi::OsString;
+use std::fmt;
+use std::fs::{File, TryLockError};
+use std::io;
+use std::net::TcpListener;
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use futures::Stream;
+use rekindle_files::Links;
+use rekindle_net::secret::{ClusterSecret, Credential, Guard, SecretError};
+use rekindle_net::server::incoming::{Bounds, Connection, incoming};
+use rekindle_net::server::request_limits::{Arriving, Limits as Memory};
+use rekindle_net::server::slots::Guest;
+use rekindle_net::transport::{Approach, Secured, Transport};
+use rekindle_proto::client::Client;
+use rekindle_proto::v1::channels_server::ChannelsServer;
+use rekindle_session::{CrashAt, Limits, Setup};
+use rekindle_statemachine::agents::check_agent;
+use rekindle_statemachine::ids::{AgentId, NodeId};
+use rekindle_statemachine::traits::Traits;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Server;
+
+use crate::blobs::{Blobs, Janitor};
+use crate::channel::carrier::{Carriers, MESSAGE_LIMIT};
+use crate::error::{AgentError, StartError};
+use crate::link::{Belonging, Link, LinkSetup};
+use crate::local_event::EventHook;
+use crate::log::archive::Archive;
+use crate::log::{LogSink, tracing_sink};
+use crate::session::channel_service::ChannelService;
+use crate::session::host::Host;
+use crate::session::registry::{Figures, Said, Sessions};
+use crate::store::free_space::Room;
+use crate::store::writer::Store;
+use crate::worker::Versions;
+use crate::worker::descriptors;
+use crate::worker::keeper::{EndsOnDrop, Keeper};
+use crate::worker::orphans::Records;
+use crate::worker::signals;
+
+const REPORTS: usize = 256;
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// What may be under way on one connection of another agent.
+const STREAMS: u32 = 64;
+
+/// How to run an agent.
+#[derive(Clone)]
+pub struct AgentConfig {
+    /// Its name, unique in the cluster.
+    pub id: AgentId,
+    /// Nodes of the cluster, each `host:port`. At least one; the leader is found from any.
+    pub endpoints: Vec<String>,
+    /// What nodes and agents know each other by; without one, whoever reaches this agent may speak for them.
+    pub secret: Option<ClusterSecret>,
+    /// How connections to nodes and between agents are made.
+    pub transport: Transport,
+    /// Where worker processes are written down, so that a restarted agent kills what its predecessor left behind, and where
+    /// sessions with retention `durable` have their messages.
+    /// One agent at a time uses it.
+    pub data_dir: Option<PathBuf>,
+    /// Where checkpoints go that are larger than 64 KiB: `file:///FOLDER`, which several agents may share, or
+    /// `s3://BUCKET/PREFIX`. Needs a data folder, from which workers read files that they have saved.
+    pub blobs: Option<String>,
+    /// What its host has, such as `gpu` or `zone=a`.
+    pub labels: Vec<String>,
+    /// How many roles it is given at most.
+    pub capacity: Option<NonZeroU32>,
+    /// Of the connections of other agents to this one.
+    pub connections: Bounds,
+    /// Where the words of workers go.
+    pub log: LogSink,
+    /// Is told of local events, from the agent's tasks: it must not block for long.
+    pub hook: EventHook,
+    /// How much of everything.
+    pub limits: Limits,
+    /// Faults to inject.
+    pub faults: Vec<CrashAt>,
+    /// The keeper of the workers: a program, with arguments, that calls [`rekindle_keeper::run`].
+    pub keeper: Vec<OsString>,
+}
+
+impl AgentConfig {
+    /// An agent with defaults: no data folder, worker logs to `tracing`, no faults.
+    pub fn new(id: AgentId, endpoints: Vec<String>, keeper: Vec<OsString>) -> Self {
+        AgentConfig {
+            id,
+            endpoints,
+            secret: None,
+            transport: Transport::default(),
+            data_dir: None,
+            blobs: None,
+            labels: Vec::new(),
+            capacity: None,
+            connections: Bounds::default(),
+            log: tracing_sink(),
+            hook: Arc::new(|_| {}),
+            limits: Limits::default(),
+            faults: Vec::new(),
+            keeper,
+        }
+    }
+
+    fn traits(&self) -> Traits {
+        Traits { labels: self.labels.iter().cloned().collect(), capacity: self.capacity.map(NonZeroU32::get) }
+    }
+}
+
+impl fmt::Debug for AgentConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AgentConfig")
+            .field("id", &self.id)
+            .field("endpoints", &self.endpoints)
+            .field("secret", &self.secret)
+            .field("data_dir", &self.data_dir)
+            .field("limits", &self.limits)
+            .field("faults", &self.faults)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The local supervisor.
+#[derive(Clone, Copy, Debug)]
+pub struct Agent;
+
+impl Agent {
+    /// Starts an agent inside the current runtime.
+    ///
+    /// Other agents reach it at `address` (`host:port`), which leads to `listener`. It attaches to the cluster as soon
+    /// as a leader is found, and stays attached across changes of leadership.
+    #[allow(clippy::unused_async, reason = "says that a runtime is needed")]
+    pub async fn start(
+        mut config: AgentConfig,
+        listener: TcpListener,
+        address: String,
+    ) -> Result<RunningAgent, StartError> {
+        if config.endpoints.is_empty() {
+            return Err(StartError::NoEndpoints);
+        }
+        check_agent(&config.id, &address, &config.traits()).map_err(StartError::Refused)?;
+        let cluster = Client::connect(&config.endpoints).map_err(StartError::Endpoint)?;
+        descriptors::raise();
+        // Workers, which are told of files there, run in other folders.
+        config.data_dir = config.data_dir.map(|folder| std::path::absolute(&folder).unwrap_or(folder));
+        let (transport, credential) = (config.transport, Credential::new(config.secret.as_ref()));
+        let approach = Approach { transport: transport.clone(), credential };
+        let cluster = cluster.with_approach(approach.clone());
+        let (lock, records) = config.data_dir.as_deref().map(open_data_dir).transpose()?.unzip();
+        let held = outlive_processes(config.data_dir.as_deref()).await?;
+        let blobs = config.blobs.as_deref().map(|url| open_blobs(url, config.data_dir.as_deref())).transpose()?;
+        let (token, belonging) = (token(config.data_dir.as_deref())?, belonging(config.data_dir.as_deref())?);
+        let connections = CancellationToken::new();
+        let listener = listen(listener, config.connections, connections.clone()).map_err(StartError::Listen)?;
+        let (keeper, hearing) = Keeper::start(config.keeper, held).map_err(StartError::Keeper)?;
+
+        let (tasks, workers, stop) = (TaskTracker::new(), TaskTracker::new(), CancellationToken::new());
+        let failure: Arc<OnceLock<AgentError>> = Arc::default();
+        let (store, writer) = open_store(config.data_dir.as_deref(), &failure, &stop)?.unzip();
+        let (archive, archived) = open_archive(config.data_dir.as_deref(), &config.limits)?;
+        let (reports, reported) = mpsc::channel(REPORTS);
+        let (leader, led) = watch::channel(None);
+        let hook = config.hook;
+        tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
+        let host = Arc::new(Host {
+            setup: Setup {
+                me: config.id.clone(),
+                limits: config.limits,
+                faults: config.faults,
+                blobs: blobs.is_some(),
+            },
+            sayings: signals::answer(cluster.clone(), &tasks, &stop).map_err(StartError::Listen)?.into(),
+            log: config.log,
+            archive,
+            hook: Arc::clone(&hook),
+            fenced: 0.into(),
+            records,
+            carriers: Carriers::new(approach.clone(), tasks.clone(), stop.clone()),
+            keeper: keeper.clone(),
+            versions: Versions::default(),
+            reports,
+            leader: led.clone(),
+            tasks: tasks.clone(),
+            workers: workers.clone(),
+            store: store.clone(),
+            blobs: blobs.clone(),
+        });
+        remove_garbage(blobs.as_ref(), cluster, &tasks, &stop);
+        let sessions = Sessions::new(host);
+
+        let incoming = transport.secured(listener, config.connections.connections);
+        let service = ChannelService::new(sessions.clone());
+        tasks.spawn(serve(service, Guard::new(config.secret), incoming, stop.clone(), Arc::clone(&failure)));
+
+        let setup = LinkSetup {
+            agent: config.id,
+            address,
+            endpoints: config.endpoints,
+            approach,
+            token,
+            store,
+            belonging,
+            labels: config.labels,
+            capacity: config.capacity,
+            sessions: sessions.clone(),
+            reports: reported,
+            leader,
+            hook,
+            keeper: keeper.clone(),
+            blobs,
+        };
+        let (linked, failed, here) = (stop.clone(), Arc::clone(&failure), sessions.clone());
+        tasks.spawn(async move {
+            match linked.run_until_cancelled(Link::new(setup).run()).await {
+                Some(error) => {
+                    failed.get_or_init(|| error);
+                    here.clear().await;
+                }
+                // Somebody ends this agent.
+                None => here.dismiss("its local supervisor ends").await,
+            }
+            linked.cancel();
+        });
+        tasks.close();
+        workers.close();
+        Ok(RunningAgent {
+            tasks,
+            workers,
+            stop: stop.clone(),
+            leader: led,
+            failure,
+            lock,
+            writer: Mutex::new(writer),
+            archived: Mutex::new(Some(archived)),
+            sessions: Mutex::new(Some(sessions)),
+            keeper: EndsOnDrop(keeper),
+            hearing: Mutex::new(Some(hearing)),
+            connections: connections.clone(),
+            _stop_on_drop: [stop.drop_guard(), connections.drop_guard()],
+        })
+    }
+}
+
+/// How long what is on disk of sessions may take to be closed, after every task has ended.
+const LAST_WRITES: Duration = Duration::from_secs(1);
+/// How long the last words of workers may take to be written.
+const LAST_LINES: Duration = Duration::from_secs(1);
+/// How long processes of an earlier agent may take to end, once they are killed.
+const LAST_PROCESSES: Duration = Duration::from_secs(10);
+
+/// An agent that runs. Dropping it stops it; [`RunningAgent::shutdown`] also waits until its workers are gone.
+#[derive(Debug)]
+pub struct RunningAgent {
+    tasks: TaskTracker,
+    workers: TaskTracker,
+    stop: CancellationToken,
+    leader: watch::Receiver<Option<NodeId>>,
+    failure: Arc<OnceLock<AgentError>>,
+    /// Held for as long as the data folder is used.
+    lock: Option<File>,
+    /// Ends once every task has.
+    writer: Mutex<Option<JoinHandle<()>>>,
+    /// Completes once what workers said is written, after every task has ended.
+    archived: Mutex<Option<oneshot::Receiver<()>>>,
+    /// Until the agent has stopped: they hold on to the store, whose writer ends when nobody can write any more.
+    sessions: Mutex<Option<Sessions>>,
+    keeper: EndsOnDrop,
+    /// Ends with the keeper.
+    hearing: Mutex<Option<JoinHandle<()>>>,
+    /// Cuts those of other agents, which hold on to the sessions too.
+    connections: CancellationToken,
+    _stop_on_drop: [tokio_util::sync::DropGuard; 2],
+}
+
+impl RunningAgent {
+    /// The leader of the cluster, as last heard from it.
+    pub fn leader(&self) -> Option<NodeId> {
+        *self.leader.borrow()
+    }
+
+    /// Why the agent cannot go on, if it cannot. Known at the latest when [`RunningAgent::wait`] returns.
+    pub fn failed(&self) -> Option<AgentError> {
+        self.failure.get().cloned()
+    }
+
+    /// Waits until the agent has stopped because it cannot go on; every worker is gone then, and
+    /// [`RunningAgent::failed`] says why.
+    pub async fn wait(&self) {
+        self.tasks.wait().await;
+        // Sessions have waited for their processes: what is left hangs in the kernel.
+        drop(tokio::time::timeout(LAST_WRITES, self.workers.wait()).await);
+        self.connections.cancel();
+        drop(self.sessions.lock().unwrap_or_else(PoisonError::into_inner).take());
+        let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(writer) = writer {
+            // A database that is open while the process ends may take it down. A panic there was told by its hook.
+            if !ends_within(LAST_WRITES, writer).await {
+                tracing::error!(
+                    "the messages on disk are still in use: this agent ends without closing them, which loses nothing"
+                );
+            }
+        }
+        let archived = self.archived.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(archived) = archived {
+            // Nothing that others count on: a disk that hangs is not waited for.
+            drop(tokio::time::timeout(LAST_LINES, archived).await);
+        }
+        let hearing = self.hearing.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(hearing) = hearing {
+            self.keeper.0.end();
+            // The keeper stays with a process that hangs, until that has ended.
+            ends_within(LAST_WRITES, hearing).await;
+        }
+    }
+
+    /// What it holds now; nothing once it has stopped.
+    pub async fn figures(&self) -> Figures {
+        let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(sessions) = sessions else { return Figures::default() };
+        sessions.figures().await
+    }
+
+    /// Lets every role leave for another agent where nothing is lost by it, and waits until none can any more, or until
+    /// `patience` is over.
+    pub async fn drain(&self, patience: Duration) {
+        let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(sessions) = sessions else { return };
+        sessions.tell_all(Said { ending: true, ..sessions.said() }).await;
+        if tokio::time::timeout(patience, sessions.departed()).await.is_err() {
+            tracing::warn!(
+                "not all roles have left within {patience:?}: they are stopped, and recovered as after a crash"
+            );
+        }
+    }
+
+    /// Ends every worker with all that it started, and waits until they are gone and every task has ended.
+    pub async fn shutdown(self) {
+        self.shutdown_or_kill(std::future::pending()).await;
+    }
+
+    /// The same, but once `hurry` completes, workers get no more time to end.
+    pub async fn shutdown_or_kill(self, hurry: impl Future<Output = ()>) {
+        self.stop.cancel();
+        {
+            let mut gone = pin!(self.wait());
+            tokio::select! {
+                () = &mut gone => {}
+                () = hurry => {
+                    self.keeper.0.end();
+                    gone.await;
+                }
+            }
+        }
+        drop(self.lock);
+    }
+}
+
+/// Waits for the end of a thread, but no longer than this. The end of this process does not wait for it either.
+async fn ends_within(patience: Duration, thread: JoinHandle<()>) -> bool {
+    let (ends, ended) = oneshot::channel();
+    let waits = std::thread::Builder::new().name("last-wait".to_owned()).spawn(move || {
+        // A panic there was told by its hook.
+        drop(thread.join());
+        // Nobody may wait for it any more.
+        let _ = ends.send(());
+    });
+    waits.is_ok() && tokio::time::timeout(patience, ended).await.is_ok()
+}
+
+/// Waits until the keeper of an earlier agent on this folder, which was killed, has ended every process: none may run beside
+/// its successor. Gives the file that says so, locked.
+async fn outlive_processes(folder: Option<&Path>) -> Result<Option<File>, StartError> {
+    let Some(folder) = folder else { return Ok(None) };
+    let unusable = |source| StartError::DataDir { folder: folder.to_owned(), source };
+    let file = rekindle_files::open_own(&folder.join("processes"), File::options().write(true)).map_err(unusable)?;
+    let end = Instant::now() + LAST_PROCESSES;
+    while let Err(error) = file.try_lock() {
+        match error {
+            TryLockError::Error(source) => return Err(unusable(source)),
+            TryLockError::WouldBlock if Instant::now() > end => {
+                tracing::warn!("a process of an earlier local supervisor was killed and does not end");
+                break;
+            }
+            TryLockError::WouldBlock => tokio::time::sleep(Duration::from_millis(5)).await,
+        }
+    }
+    Ok(Some(file))
+}
+
+fn open_data_dir(folder: &Path) -> Result<(File, Records), StartError> {
+    let unusable = |source| StartError::DataDir { folder: folder.to_owned(), source };
+    rekindle_files::own_folder(folder, &["lock", "processes", "workers"], Links::Followed).map_err(unusable)?;
+    // Whatever stands there stays as it is: a lock has no content.
+    let lock = rekindle_files::open_own(&folder.join("lock"), File::options().write(true)).map_err(unusable)?;
+    match lock.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Err(StartError::DataDirInUse { folder: folder.to_owned() }),
+        Err(TryLockError::Error(source)) => return Err(unusable(source)),
+    }
+    // Only who holds the lock makes the key of the records: a second one would make the first one's worthless.
+    let records = Records::open(folder).map_err(unusable)?;
+    records.kill_leftovers().map_err(unusable)?;
+    Ok((lock, records))
+}
+
+/// Takes messages of other agents until this one stops, which it does if that fails.
+async fn serve(
+    service: ChannelService,
+    guard: Guard,
+    incoming: impl Stream<Item = io::Result<Secured<Connection>>> + Send + 'static,
+    stop: CancellationToken,
+    failure: Arc<OnceLock<AgentError>>,
+) {
+    let service = ChannelsServer::new(service).max_decoding_message_size(MESSAGE_LIMIT);
+    let known = guard.clone();
+    let arriving = Arriving::new(Memory::default(), Guest::Client, Arc::new(move |headers| known.knows(headers)));
+    let server = Server::builder()
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+        .max_concurrent_streams(STREAMS)
+        .layer(arriving)
+        .add_service(InterceptedService::new(service, guard));
+    let serving = server.serve_with_incoming(incoming);
+    // Streams of other agents are cut, not finished: they are made to be.
+    if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
+        failure.get_or_init(|| AgentError::Serving(error.to_string()));
+        stop.cancel();
+    }
+}
+
+/// Opens what is kept on disk of sessions, if there is a folder for that. Should it fail later, the agent ends.
+fn open_store(
+    data_dir: Option<&Path>,
+    failure: &Arc<OnceLock<AgentError>>,
+    stop: &CancellationToken,
+) -> Result<Option<(Store, JoinHandle<()>)>, StartError> {
+    let Some(folder) = data_dir.map(|folder| folder.join("messages")) else { return Ok(None) };
+    let (failure, stop) = (Arc::clone(failure), stop.clone());
+    let failed = move |error| {
+        failure.get_or_init(|| AgentError::Disk(error));
+        stop.cancel();
+    };
+    let opened = rekindle_files::own_folder(&folder, &["CURRENT"], Links::Refused)
+        .map_err(|error| error.to_string())
+        .and_then(|()| Store::open(&folder, Room::beside(folder.clone()), failed));
+    opened.map(Some).map_err(|reason| StartError::Messages { folder, reason })
+}
+
+/// Opens what is kept of the words of workers.
+fn open_archive(data_dir: Option<&Path>, limits: &Limits) -> Result<(Archive, oneshot::Receiver<()>), StartError> {
+    let folder = data_dir.map(|folder| folder.join("logs"));
+    let opened = Archive::start(folder.as_deref(), limits);
+    opened.map_err(|source| StartError::DataDir { folder: folder.unwrap_or_default(), source })
+}
+
+/// Removes blobs that nobody needs, until this agent ends.
+fn remove_garbage(blobs: Option<&Blobs>, cluster: Client, tasks: &TaskTracker, stop: &CancellationToken) {
+    if let Some(blobs) = blobs {
+        let (janitor, stop) = (Janitor::new(blobs.clone(), cluster), stop.clone());
+        tasks.spawn(async move { stop.run_until_cancelled(janitor.run()).await });
+    }
+}
+
+fn open_blobs(url: &str, data_dir: Option<&Path>) -> Result<Blobs, StartError> {
+    let opened = match data_dir {
+        Some(folder) => Blobs::open(url, folder.join("fetched")),
+        None => Err("it needs a data folder: `agent start --data-dir`".to_owned()),
+    };
+    opened.map_err(|reason| StartError::Blobs { url: url.to_owned(), reason })
+}
+
+/// What the cluster knows processes with this data folder by; without a folder, this process alone.
+fn token(data_dir: Option<&Path>) -> Result<ClusterSecret, StartError> {
+    let new = ClusterSecret::generate();
+    let Some(folder) = data_dir else { return Ok(new) };
+    let file = folder.join("token");
+    match new.write(&file) {
+        Ok(()) => Ok(new),
+        Err(SecretError::Exists { .. }) => ClusterSecret::read(&file).map_err(StartError::Token),
+        Err(error) => Err(StartError::Token(error)),
+    }
+}
+
+/// Whose agent this is.
+fn belonging(data_dir: Option<&Path>) -> Result<Belonging, StartError> {
+    let unusable = |source| StartError::DataDir { folder: data_dir.unwrap_or(Path::new("")).to_owned(), source };
+    Belonging::open(data_dir).map_err(unusable)
+}
+
+fn listen(
+    listener: TcpListener,
+    bounds: Bounds,
+    cut: CancellationToken,
+) -> io::Result<impl Stream<Item = io::Result<Connection>> + Send + 'static> {
+    listener.set_nonblocking(true)?;
+    Ok(incoming(tokio::net::TcpListener::from_std(listener)?, bounds, cut))
+}

@@ -1,0 +1,86 @@
+//! Answers to messages, several at a time: where one message follows the other, an answer for each would be half of the work.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use futures::stream::{self, Stream, StreamExt};
+use rekindle_proto::v1::Acknowledgement;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+/// How long an answer may wait for later ones. Nobody waits for it but who ends, or has sent as much as may be under way.
+pub(crate) const PAUSE: Duration = Duration::from_millis(1);
+
+type Answers = Pin<Box<dyn Stream<Item = Result<Acknowledgement, Status>> + Send>>;
+
+/// The same answers, a little later, without those that later ones replace. What asks for something is not held up.
+pub(crate) fn gather(answers: Answers, pause: Duration) -> Answers {
+    let batches = stream::unfold(answers.fuse(), move |mut answers| async move {
+        let (mut held, mut due) = (Vec::new(), None);
+        loop {
+            let next = match due {
+                Some(due) => timeout_at(due, answers.next()).await,
+                None => Ok(answers.next().await),
+            };
+            match next {
+                Ok(Some(Ok(answer))) => {
+                    let asks = answer.again || answer.unknown;
+                    hold(&mut held, answer);
+                    if asks {
+                        break;
+                    }
+                    due.get_or_insert_with(|| Instant::now() + pause);
+                }
+                Ok(Some(Err(status))) => {
+                    let said = held.into_iter().map(Ok).chain([Err(status)]).collect::<Vec<_>>();
+                    return Some((stream::iter(said), answers));
+                }
+                Ok(None) if held.is_empty() => return None,
+                Ok(None) | Err(_) => break,
+            }
+        }
+        Some((stream::iter(held.into_iter().map(Ok).collect::<Vec<_>>()), answers))
+    });
+    Box::pin(batches.flatten())
+}
+
+/// An answer tells all that the one before told of the same channel, unless that one asked for something.
+fn hold(held: &mut Vec<Acknowledgement>, answer: Acknowledgement) {
+    let channel = |it: &Acknowledgement| (it.generation, it.from, it.to, it.incarnation, it.receiver);
+    let earlier = held.iter_mut().find(|it| channel(it) == channel(&answer) && it.session == answer.session);
+    match earlier {
+        Some(earlier) => *earlier = answer,
+        None => held.push(answer),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(to: u32, held: u64) -> Acknowledgement {
+        Acknowledgement { to, held, ..Acknowledgement::default() }
+    }
+
+    #[tokio::test]
+    async fn the_last_answer_of_a_channel_tells_what_the_others_did() {
+        let said = [answer(1, 1), answer(2, 1), answer(1, 2), answer(1, 3)];
+        // The stream stays open: what it has said goes on all the same.
+        let open = stream::iter(said.map(Ok)).chain(stream::pending());
+        let heard: Vec<_> =
+            gather(Box::pin(open), PAUSE).take(2).map(|answer| answer.expect("an answer")).collect().await;
+        assert_eq!(heard, [answer(1, 3), answer(2, 1)]);
+    }
+
+    #[tokio::test]
+    async fn what_asks_for_something_and_what_ends_the_stream_is_not_held_up() {
+        let asks = Acknowledgement { again: true, ..answer(1, 2) };
+        let never = Duration::from_hours(1);
+        let open = stream::iter([Ok(answer(1, 1)), Ok(asks.clone())]).chain(stream::pending());
+        let heard = gather(Box::pin(open), never).next().await.expect("an answer").expect("no end");
+        assert_eq!(heard, asks);
+        let broken = stream::iter([Ok(answer(1, 1)), Err(Status::internal("broken"))]);
+        let heard: Vec<_> = gather(Box::pin(broken), never).collect().await;
+        assert!(matches!(&heard[..], [Ok(first), Err(_)] if *first == answer(1, 1)), "{heard:?}");
+    }
+}

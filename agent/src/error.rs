@@ -1,0 +1,93 @@
+//! Why an agent does not start, or cannot go on.
+
+use std::io;
+use std::path::PathBuf;
+
+use rekindle_net::secret::SecretError;
+use rekindle_proto::client::ClientError;
+use rekindle_statemachine::command::Rejection;
+use rekindle_statemachine::ids::AgentId;
+
+/// Why an agent does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// There is no node to talk to.
+    #[error("an agent needs the endpoint of at least one node")]
+    NoEndpoints,
+    /// A node's endpoint is none.
+    #[error(transparent)]
+    Endpoint(ClientError),
+    /// The cluster would refuse it: the name or the address is not well-formed.
+    #[error(transparent)]
+    Refused(Rejection),
+    /// The data folder cannot be used.
+    #[error("cannot use the data folder `{}`: {source}", .folder.display())]
+    DataDir {
+        /// The folder.
+        folder: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+    /// What is known of this agent from its last run cannot be read.
+    #[error(
+        "{0}\nhint: without it this agent waits for the end of the lease that it held; remove the file to go on so"
+    )]
+    Token(SecretError),
+    /// What is kept of sessions cannot be opened.
+    #[error(
+        "cannot open the messages in `{}`: {reason}\n\
+         hint: if its disk is full, make room: nothing in it is lost. Only without that folder this agent starts, as one whose disk \
+         is lost", .folder.display()
+    )]
+    Messages {
+        /// The folder.
+        folder: PathBuf,
+        /// What the database said.
+        reason: String,
+    },
+    /// The blob store cannot be used.
+    #[error("cannot use the blob store {url}: {reason}")]
+    Blobs {
+        /// As it was given.
+        url: String,
+        /// What is wrong.
+        reason: String,
+    },
+    /// Another process uses the data folder.
+    #[error("the data folder `{}` is in use by another agent", .folder.display())]
+    DataDirInUse {
+        /// The folder.
+        folder: PathBuf,
+    },
+    /// The listener does not work.
+    #[error("cannot listen: {0}")]
+    Listen(#[source] io::Error),
+    /// The keeper does not start.
+    #[error("cannot start the keeper of the workers: {0}")]
+    Keeper(#[source] io::Error),
+}
+
+/// Why an agent that ran cannot go on.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AgentError {
+    /// Another process of the same name holds the lease; every worker here is killed.
+    #[error(
+        "another local supervisor named `{agent}` took over from {address}; every worker of this one was stopped\n\
+         hint: each local supervisor of a cluster needs a name of its own"
+    )]
+    Superseded {
+        /// The name.
+        agent: AgentId,
+        /// Where the other one is reached.
+        address: String,
+    },
+    /// Messages of other agents cannot be taken any more.
+    #[error("messages of other local supervisors cannot be taken any more: {0}")]
+    Serving(String),
+    /// What has to be on disk cannot be put there, or not be read.
+    #[error(
+        "the disk failed: {0}; every worker of this local supervisor was stopped\n\
+         hint: nothing that it has acknowledged is lost: start it again once the disk works and has room"
+    )]
+    Disk(String),
+}

@@ -1,0 +1,79 @@
+//! The cluster that an agent belongs to: the first one that granted it a lease.
+//!
+//! Another one may answer at the same endpoints, for example one that was restored from a snapshot. It knows nothing of what this agent
+//! has, or less than it did, and would have it forget that. So the agent says whose it is, and a stranger refuses it.
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use rekindle_files::Links;
+
+use crate::blocking::blocking;
+
+const FILE: &str = "cluster";
+/// Many times what it has.
+const BYTES: u64 = 1 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Belonging {
+    /// Where the next process on this folder finds it.
+    file: Option<PathBuf>,
+    /// Empty before there was one.
+    cluster: Vec<u8>,
+}
+
+impl Belonging {
+    /// As the data folder has it, if there is one.
+    pub(crate) fn open(folder: Option<&Path>) -> io::Result<Self> {
+        let Some(file) = folder.map(|folder| folder.join(FILE)) else { return Ok(Self::default()) };
+        let cluster = match rekindle_files::read_text(&file, BYTES, Links::Refused) {
+            Ok(text) => decode(text.trim()).ok_or_else(|| {
+                io::Error::new(ErrorKind::InvalidData, format!("{} names no cluster; remove it", file.display()))
+            })?,
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            Err(error) => return Err(error),
+        };
+        Ok(Belonging { file: Some(file), cluster })
+    }
+
+    pub(crate) fn cluster(&self) -> &[u8] {
+        &self.cluster
+    }
+
+    /// A cluster has granted the lease. One that a release without identities began has none.
+    pub(crate) async fn settle(&mut self, cluster: &[u8]) {
+        if !self.cluster.is_empty() || cluster.is_empty() {
+            return;
+        }
+        cluster.clone_into(&mut self.cluster);
+        let text: String = cluster.iter().map(|byte| format!("{byte:02x}")).collect();
+        let Some(file) = self.file.clone() else { return };
+        if let Err(error) = blocking(move || rekindle_files::replace(&file, text.as_bytes())).await {
+            tracing::warn!(%error, "which cluster this local supervisor belongs to is not written down");
+        }
+    }
+}
+
+fn decode(text: &str) -> Option<Vec<u8>> {
+    let digits = text.as_bytes().chunks(2);
+    digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_first_cluster_is_remembered() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = || Belonging::open(Some(folder.path()));
+        let mut belonging = open().expect("an empty folder");
+        assert!(belonging.cluster().is_empty());
+        belonging.settle(&[]).await;
+        belonging.settle(&[0, 0xa5]).await;
+        belonging.settle(&[7]).await;
+        assert_eq!(open().expect("it is written down").cluster(), [0, 0xa5]);
+        std::fs::write(folder.path().join(FILE), "no").expect("written");
+        assert!(open().expect_err("no cluster").to_string().contains("remove it"));
+    }
+}

@@ -1,0 +1,486 @@
+//! The link to the cluster: one stream to the leader, whoever that is.
+//!
+//! Invariants
+//! * a report is sent again, under the same request id, on every new stream until it is answered;
+//! * the orders that follow the answer to `hello` are all that stand: a session without one is over for this agent;
+//! * no worker runs without a lease: before it can have ended, the keeper stops every worker. They go on if the cluster says
+//!   that it stands. If it has ended it, they are killed and every session is forgotten, and the agent goes on as a new
+//!   instance, which owns nothing;
+//! * an agent whose name another process took over ends;
+//! * an agent belongs to one cluster, and hears of no other.
+
+mod cluster_identity;
+mod endpoints;
+mod lease;
+mod own_store;
+mod pending;
+
+use std::collections::HashMap;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Approach;
+use rekindle_proto::payload::{decode_order, decode_reply};
+use rekindle_proto::v1;
+use rekindle_proto::v1::agent_message::Kind as Say;
+use rekindle_proto::v1::node_message::Kind as Hear;
+use rekindle_session::{Report, Wanted};
+use rekindle_statemachine::command::{Rejection, Reply};
+use rekindle_statemachine::effect::Order;
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::{AgentId, AgentInstance, Generation, NodeId, SessionId};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::blobs::Blobs;
+use crate::channel::carrier::Named;
+use crate::error::AgentError;
+use crate::inbox::Control;
+use crate::local_event::{EventHook, LocalEvent};
+use crate::session::registry::{Said, Sessions};
+use crate::store::writer::Store;
+use crate::worker::keeper::Keeper;
+pub(crate) use cluster_identity::Belonging;
+use endpoints::{Attached, Endpoints};
+use lease::{Lease, Moment};
+use own_store::OwnStore;
+use pending::Pending;
+
+/// Reports that wait for their answers; past that, sessions keep theirs.
+const MOST_PENDING: usize = 4096;
+
+pub(crate) struct Link {
+    agent: AgentId,
+    instance: AgentInstance,
+    /// The instance that was last granted a lease.
+    held: Option<AgentInstance>,
+    address: String,
+    token: ClusterSecret,
+    store: OwnStore,
+    belonging: Belonging,
+    labels: Vec<String>,
+    capacity: Option<NonZeroU32>,
+    endpoints: Endpoints,
+    sessions: Sessions,
+    reports: mpsc::Receiver<Report>,
+    leader: watch::Sender<Option<NodeId>>,
+    hook: EventHook,
+    lease: Lease,
+    pending: Pending,
+    roll_call: Option<RollCall>,
+    /// Of an order that has not come whole.
+    begun: Vec<u8>,
+    keeper: Keeper,
+    blobs: Option<Blobs>,
+    /// Answers to questions, on their way.
+    answers: (mpsc::Sender<Say>, mpsc::Receiver<Say>),
+    /// The last session of which the cluster was asked whether it remembers it.
+    asked_about: Option<Named>,
+}
+
+/// Answers to questions that wait.
+const ANSWERS: usize = 16;
+/// Whoever asks for logs waits no longer than this.
+const LOG_READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// Sessions of which the cluster is asked with each renewal of the lease whether it remembers them.
+const ASKED_ABOUT: usize = 16;
+
+/// Orders that a new stream begins with.
+struct RollCall {
+    missing: u32,
+    standing: HashMap<SessionId, Generation>,
+    /// Whether what is on disk of other sessions is over too.
+    settled: bool,
+}
+
+/// What a link needs.
+pub(crate) struct LinkSetup {
+    pub(crate) agent: AgentId,
+    pub(crate) address: String,
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) approach: Approach,
+    pub(crate) token: ClusterSecret,
+    /// What is on disk here.
+    pub(crate) store: Option<Store>,
+    /// Whose agent it is.
+    pub(crate) belonging: Belonging,
+    pub(crate) labels: Vec<String>,
+    pub(crate) capacity: Option<NonZeroU32>,
+    pub(crate) sessions: Sessions,
+    pub(crate) reports: mpsc::Receiver<Report>,
+    pub(crate) leader: watch::Sender<Option<NodeId>>,
+    pub(crate) hook: EventHook,
+    pub(crate) keeper: Keeper,
+    pub(crate) blobs: Option<Blobs>,
+}
+
+/// Why a stream is over.
+enum Over {
+    /// It broke, or its leader does not answer: attach again.
+    Stream,
+    /// The cluster refuses what this agent says: attach again, later.
+    Refused,
+    /// The lease may be over before it can be renewed.
+    Lapsed,
+    /// The cluster ended the lease.
+    Dismissed(String),
+    /// What is on disk is an older copy.
+    OlderDisk,
+    /// Another process of this name has the lease, at this address.
+    Superseded(String),
+}
+
+impl Link {
+    pub(crate) fn new(setup: LinkSetup) -> Self {
+        Link {
+            agent: setup.agent,
+            instance: new_instance(),
+            held: None,
+            address: setup.address,
+            token: setup.token,
+            store: OwnStore::new(setup.store),
+            belonging: setup.belonging,
+            labels: setup.labels,
+            capacity: setup.capacity,
+            endpoints: Endpoints::new(&setup.endpoints, setup.approach),
+            sessions: setup.sessions,
+            reports: setup.reports,
+            leader: setup.leader,
+            hook: setup.hook,
+            lease: Lease::default(),
+            pending: Pending::default(),
+            roll_call: None,
+            begun: Vec::new(),
+            keeper: setup.keeper,
+            answers: mpsc::channel(ANSWERS),
+            asked_about: None,
+            blobs: setup.blobs,
+        }
+    }
+
+    /// Holds the link until it is dropped, or until the agent is not to go on.
+    pub(crate) async fn run(mut self) -> AgentError {
+        loop {
+            let hello = v1::Hello {
+                agent: self.agent.0.clone(),
+                instance: self.instance.0,
+                address: self.address.clone(),
+                held_instance: self.held.map_or(0, |held| held.0),
+                token: self.token.digits().to_vec(),
+                store: self.store.id().0,
+                labels: self.labels.clone(),
+                capacity: self.capacity.map_or(0, NonZeroU32::get),
+                cluster: self.belonging.cluster().to_vec(),
+                highest_level: Level::HIGHEST.0,
+                // A process that has held a lease has seen to its disk.
+                on_disk: if self.held.is_none() { self.store.reached().await } else { None },
+            };
+            let lapse = self.lapses_at();
+            let over = tokio::select! {
+                attached = self.endpoints.attach(&hello) => self.serve(attached).await,
+                () = at(lapse) => Over::Lapsed,
+            };
+            match over {
+                Over::Stream => self.endpoints.pause().await,
+                Over::Refused => self.back_off().await,
+                Over::Lapsed => self.suspend().await,
+                Over::Dismissed(why) => {
+                    self.start_anew(&why).await;
+                    self.endpoints.back_off().await;
+                }
+                Over::OlderDisk => {
+                    tracing::warn!(
+                        agent = %self.agent,
+                        "what is on disk of sessions is an older copy: it is given up, and its roles go back as if the disk were lost"
+                    );
+                    self.store.start_over().await;
+                    self.endpoints.back_off().await;
+                }
+                Over::Superseded(address) => return AgentError::Superseded { agent: self.agent, address },
+            }
+        }
+    }
+
+    /// When the workers have to be stopped, if they are not.
+    fn lapses_at(&self) -> Option<Instant> {
+        self.lease.lapses_at().filter(|_| !self.sessions.said().suspended)
+    }
+
+    /// Nobody has renewed the lease: the keeper stops the workers, and the cluster will say what becomes of them.
+    async fn suspend(&mut self) {
+        tracing::warn!(agent = %self.agent, "no leader renewed the lease in time: the workers are stopped until one says that it stands");
+        self.keeper.wake();
+        self.sessions.tell_all(Said { suspended: true, ..self.sessions.said() }).await;
+        (self.hook)(&LocalEvent::Suspended);
+    }
+
+    /// The lease stands.
+    async fn go_on(&mut self) {
+        self.prolong();
+        if self.sessions.said().suspended {
+            tracing::warn!(agent = %self.agent, "the lease stands: the workers go on");
+            self.sessions.tell_all(Said { suspended: false, ..self.sessions.said() }).await;
+            (self.hook)(&LocalEvent::GoesOn);
+        }
+    }
+
+    /// Lets the workers run for as long as the lease does.
+    fn prolong(&self) {
+        if let Some(until) = self.lease.lapses_since_boot() {
+            self.keeper.lease(until);
+        }
+    }
+
+    /// Pauses while there is a lease.
+    async fn back_off(&mut self) {
+        let lapse = self.lapses_at();
+        tokio::select! {
+            () = self.endpoints.back_off() => {}
+            () = at(lapse) => {}
+        }
+    }
+
+    /// What the agent ran belongs to others now.
+    async fn start_anew(&mut self, why: &str) {
+        tracing::warn!(agent = %self.agent, why, "the lease is over: every worker is killed");
+        self.sessions.clear().await;
+        self.sessions.tell_all(Said { suspended: false, ..self.sessions.said() }).await;
+        while self.reports.try_recv().is_ok() {}
+        self.pending = Pending::default();
+        self.lease = Lease::default();
+        self.instance = new_instance();
+        (self.hook)(&LocalEvent::LeaseLost { why: why.to_owned() });
+    }
+
+    async fn serve(&mut self, attached: Attached) -> Over {
+        let Attached { say, mut hear, first, hello_at } = attached;
+        self.lease.attached(hello_at);
+        self.pending.start_over();
+        self.roll_call = None;
+        self.begun.clear();
+        // This agent may have missed that it is to take roles again. If it is not, that is said once more.
+        if self.sessions.said().draining {
+            self.sessions.tell_all(Said { draining: false, ..self.sessions.said() }).await;
+        }
+        if let Some(over) = self.hear(first).await {
+            return over;
+        }
+        loop {
+            let renew_at = self.lease.renew_at(self.sessions.runs_any());
+            let renew = renew_at.is_some_and(|at| at <= Instant::now());
+            let talk = renew || (self.lease.is_granted() && self.pending.has_unsent());
+            tokio::select! {
+                biased;
+                () = at(self.lapses_at()) => return Over::Lapsed,
+                message = hear.message() => match message {
+                    Ok(Some(message)) => {
+                        self.lease.heard(Instant::now());
+                        if let Some(over) = self.hear(message).await {
+                            return over;
+                        }
+                    }
+                    Ok(None) => return Over::Stream,
+                    Err(status) => {
+                        return if self.endpoints.learn(&status) { Over::Refused } else { Over::Stream };
+                    }
+                },
+                place = say.reserve(), if talk => match place {
+                    Ok(place) => self.say(place, renew),
+                    Err(_) => return Over::Stream,
+                },
+                Some(answer) = self.answers.1.recv() => {
+                    // A stream that is full has more important things to say.
+                    let _ = say.try_send(v1::AgentMessage { kind: Some(answer) });
+                }
+                Some(report) = self.reports.recv(), if self.pending.len() < MOST_PENDING => self.pending.push(report),
+                () = at(renew_at), if !renew => {}
+                () = at(self.lease.overdue_at()) => {
+                    tracing::debug!(agent = %self.agent, "the leader does not answer");
+                    self.endpoints.avoid_current();
+                    return Over::Stream;
+                }
+            }
+        }
+    }
+
+    fn say(&mut self, place: mpsc::Permit<'_, v1::AgentMessage>, renew: bool) {
+        let now = Instant::now();
+        let kind = if renew {
+            let kept = self.sessions.ended_logs(self.asked_about.as_ref(), ASKED_ABOUT);
+            self.asked_about = kept.last().cloned();
+            let named = |(session, generation): Named| v1::KeptSession { session: session.0, generation: generation.0 };
+            let kept = kept.into_iter().map(named).collect();
+            Some(Say::Renew(v1::Renew { number: self.lease.renew(Moment::now()), kept }))
+        } else {
+            self.pending.send_next(now.into_std()).map(Say::Command)
+        };
+        if kind.is_some() {
+            place.send(v1::AgentMessage { kind });
+        }
+    }
+
+    async fn hear(&mut self, message: v1::NodeMessage) -> Option<Over> {
+        match message.kind {
+            Some(Hear::Granted(granted)) => {
+                self.lease.granted(granted.number, granted.ttl_ms, Instant::now());
+                self.led_by(NodeId(granted.node_id));
+                self.held = Some(self.instance);
+                // Those that run go on while all orders come, which may be many. Those that are stopped wait for them.
+                if !self.sessions.said().suspended {
+                    self.prolong();
+                }
+                for v1::KeptSession { session, generation } in granted.forgotten {
+                    self.sessions.archive().forget((SessionId(session), Generation(generation)));
+                }
+                if granted.number > 0 {
+                    self.endpoints.all_is_well();
+                    if self.roll_call.is_none() {
+                        self.go_on().await;
+                    }
+                } else {
+                    self.belonging.settle(&granted.cluster).await;
+                    if let Some(blobs) = &self.blobs {
+                        blobs.belong_to(&granted.cluster);
+                    }
+                    self.roll_call = Some(RollCall {
+                        missing: granted.outstanding,
+                        standing: HashMap::new(),
+                        settled: granted.settled,
+                    });
+                    self.call_roll().await;
+                }
+            }
+            Some(Hear::Begun(begun)) => self.begun.extend(begun.order),
+            Some(Hear::Order(order)) => {
+                self.begun.extend(order.order);
+                match decode_order(&v1::AgentOrder { order: std::mem::take(&mut self.begun), ..order }) {
+                    Ok(order) => self.order(order).await,
+                    Err(error) => tracing::error!(%error, "an order cannot be read"),
+                }
+            }
+            Some(Hear::Reply(reply)) => self.answered(&reply).await,
+            Some(Hear::Dismissed(dismissed)) => {
+                return Some(match dismissed.superseded_by {
+                    Some(newer) => Over::Superseded(newer.address),
+                    None if dismissed.disk_is_older => Over::OlderDisk,
+                    None => Over::Dismissed(dismissed.reason),
+                });
+            }
+            Some(Hear::Assignment(duty)) => {
+                self.sessions.tell_all(Said { draining: duty.draining, ..self.sessions.said() }).await;
+            }
+            Some(Hear::Describe(describe)) => self.describe(describe),
+            Some(Hear::AskLogs(asked)) => self.read_logs(asked),
+            None => tracing::debug!("a message of an unknown kind is ignored"),
+        }
+        None
+    }
+
+    /// Somebody wants to know how the roles of a session are getting on. The session answers when it comes to it.
+    fn describe(&self, describe: v1::Describe) {
+        let number = describe.number;
+        let (sessions, said) = (self.sessions.clone(), self.answers.0.clone());
+        tokio::spawn(async move {
+            let roles = sessions.describe(describe).await;
+            // Whoever asked does not wait for long.
+            let _ = said.try_send(Say::Description(v1::Description { number, roles }));
+        });
+    }
+
+    /// Somebody wants to know what workers said. The answer comes from the disk, if it comes.
+    fn read_logs(&self, asked: v1::AskLogs) {
+        let v1::AskLogs { number, session, generation, from } = asked;
+        let (archive, said) = (self.sessions.archive().clone(), self.answers.0.clone());
+        tokio::spawn(async move {
+            let read = archive.read((SessionId(session), Generation(generation)), from);
+            if let Ok(processes) = timeout(LOG_READ_TIMEOUT, read).await {
+                // As above.
+                let _ = said.try_send(Say::Logs(v1::Logs { number, processes }));
+            }
+        });
+    }
+
+    async fn order(&mut self, order: Order) {
+        if let Some(roll_call) = &mut self.roll_call {
+            roll_call.missing = roll_call.missing.saturating_sub(1);
+            roll_call.standing.insert(order.session.clone(), order.generation);
+        }
+        self.sessions.order(order).await;
+        self.call_roll().await;
+    }
+
+    /// Once every standing order has come: what has none is over.
+    async fn call_roll(&mut self) {
+        if let Some(roll_call) = self.roll_call.take_if(|roll_call| roll_call.missing == 0) {
+            self.sessions.keep(&roll_call.standing, roll_call.settled).await;
+            self.go_on().await;
+        }
+    }
+
+    async fn answered(&mut self, reply: &v1::AgentReply) {
+        let Some(report) = self.pending.answered(&reply.request_id) else { return };
+        let answer = match decode_reply(&reply.reply) {
+            Ok(answer) => answer,
+            Err(error) => {
+                tracing::error!(%error, "an answer cannot be read");
+                return;
+            }
+        };
+        let session = (report.session.clone(), report.generation);
+        let (role, incarnation) = (report.role, report.incarnation);
+        let refusal = match &answer {
+            Reply::Rejected(rejection) => Some(rejection.clone()),
+            _ => None,
+        };
+        if let Some(rejection) = &refusal {
+            self.tell_refusal(&report, rejection);
+        }
+        match (report.answer, refusal) {
+            (Wanted::Stored(position), _) => {
+                let reply = answer;
+                self.sessions.tell(&session, Control::Answer { role, incarnation, position, reply }).await;
+            }
+            (Wanted::IfRefused, Some(rejection)) if !rejection.is_stale() => {
+                self.sessions.tell(&session, Control::Refused { role, incarnation, rejection }).await;
+            }
+            (Wanted::ToLeave, _) => {
+                self.sessions.tell(&session, Control::MayLeave { role, incarnation, reply: answer }).await;
+            }
+            (Wanted::Step, _) => {
+                self.sessions.tell(&session, Control::Stepped { role, incarnation, reply: answer }).await;
+            }
+            (Wanted::IfRefused | Wanted::Never, _) => {}
+        }
+    }
+
+    /// That the world went on while a report was under way is nothing to tell; any other refusal is.
+    fn tell_refusal(&self, report: &Report, rejection: &Rejection) {
+        let (session, role) = (&report.session, report.role.0);
+        if rejection.is_stale() {
+            tracing::debug!(%session, role, %rejection, "a report came too late");
+            return;
+        }
+        tracing::warn!(%session, role, %rejection, "a report is refused");
+        (self.hook)(&LocalEvent::ReportRefused { session: session.clone(), reason: rejection.to_string() });
+    }
+
+    fn led_by(&self, node: NodeId) {
+        let news = self.leader.send_if_modified(|leader| leader.replace(node) != Some(node));
+        if news {
+            (self.hook)(&LocalEvent::LeaderChanged { node });
+        }
+    }
+}
+
+/// Never 0, which stands for none.
+fn new_instance() -> AgentInstance {
+    AgentInstance(rand::random_range(1..=u64::MAX))
+}
+
+async fn at(moment: Option<Instant>) {
+    match moment {
+        Some(moment) => sleep_until(moment).await,
+        None => std::future::pending().await,
+    }
+}

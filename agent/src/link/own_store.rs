@@ -1,0 +1,43 @@
+//! The store of this agent, as the cluster is told of it.
+
+use rekindle_proto::convert::disk;
+use rekindle_proto::v1;
+use rekindle_statemachine::ids::StoreId;
+
+use crate::store::writer::Store;
+
+/// Of more roles nothing is said: the cluster believes then that all is there.
+const MOST_ROLES: usize = 20_000;
+
+#[derive(Debug)]
+pub(super) struct OwnStore {
+    store: Option<Store>,
+    id: StoreId,
+}
+
+impl OwnStore {
+    pub(super) fn new(store: Option<Store>) -> Self {
+        let id = store.as_ref().map_or(StoreId::NONE, Store::id);
+        OwnStore { store, id }
+    }
+
+    pub(super) fn id(&self) -> StoreId {
+        self.id
+    }
+
+    /// How far roles got by what is there.
+    pub(super) async fn reached(&self) -> Option<v1::OnDisk> {
+        // A store that has failed takes the agent down.
+        let reached = self.store.as_ref()?.reached().await.ok()?;
+        (reached.len() <= MOST_ROLES).then(|| disk::to_wire(reached))
+    }
+
+    /// Gives up all that is there.
+    pub(super) async fn start_over(&mut self) {
+        let Some(store) = &self.store else { return };
+        // As above.
+        if let Ok(id) = store.start_over().await {
+            self.id = id;
+        }
+    }
+}

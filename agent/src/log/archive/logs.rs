@@ -1,0 +1,440 @@
+//! The logs of all processes that ran here, in parts of bounded size.
+//!
+//! Invariants
+//! * the newest process of a role takes no more than half of what its role may take, and all earlier ones no more than the
+//!   other half: whatever a process says after a restart, the last words of the one before stay;
+//! * all logs together take no more than they may: what was written longest ago goes first;
+//! * what cannot be written is dropped, and its numbers are missing.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use rekindle_proto::v1;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::ids::Incarnation;
+
+use super::Process;
+use super::line::{self, millis};
+use super::medium::{Content, Found, Medium, Part, label};
+use crate::channel::carrier::Named;
+
+/// Lines that are written at once.
+const CHUNK: u64 = 64 << 10;
+/// What each part costs beside its bytes: an empty log takes room too.
+const PART_COST: u64 = 16 << 10;
+/// Most of the text in one answer.
+const PAGE: usize = 64 << 10;
+
+/// How much is kept, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Room {
+    /// Of one role.
+    pub(super) role: u64,
+    /// Of all together.
+    pub(super) total: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Logs {
+    medium: Medium,
+    room: Room,
+    processes: BTreeMap<Process, Log>,
+    /// Processes with lines that are not written yet.
+    unwritten: Vec<Process>,
+    /// What all parts cost.
+    cost: u64,
+    /// Somebody was told that nothing can be written; once, until something can.
+    failing: bool,
+}
+
+/// What one process said.
+#[derive(Debug, Default)]
+struct Log {
+    label: String,
+    /// Oldest first.
+    parts: VecDeque<Span>,
+    /// Number of its next line. Of what an earlier agent left, which is over, it is looked up when somebody asks.
+    next: Option<u64>,
+    /// Lines that are not written yet, and the number of the first.
+    unwritten: (u64, Vec<u8>),
+    /// Its last part may end in the middle of a line.
+    torn: bool,
+    /// It says nothing more.
+    over: bool,
+}
+
+/// A part of a log.
+#[derive(Debug)]
+struct Span {
+    first: u64,
+    bytes: u64,
+    written_ms: u64,
+}
+
+impl Logs {
+    /// With what an earlier agent left there.
+    pub(super) fn open(medium: Medium, room: Room) -> Self {
+        let found = medium.found().unwrap_or_else(|error| {
+            tracing::warn!(%error, "what workers said under an earlier local supervisor cannot be read");
+            Vec::new()
+        });
+        let mut logs =
+            Logs { medium, room, processes: BTreeMap::new(), unwritten: Vec::new(), cost: 0, failing: false };
+        for Found { content, bytes, written_ms } in found {
+            let Content { session, role, label, incarnation, first } = content;
+            let log = logs.processes.entry(Process { session: Arc::new(session), role, incarnation }).or_default();
+            log.parts.push_back(Span { first, bytes, written_ms });
+            (log.label, log.over) = (label, true);
+            logs.cost += bytes + PART_COST;
+        }
+        for log in logs.processes.values_mut() {
+            log.parts.make_contiguous().sort_by_key(|part| part.first);
+        }
+        logs.make_room();
+        logs
+    }
+
+    /// Sessions of which something is kept.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = &Arc<Named>> {
+        self.processes.keys().map(|process| &process.session)
+    }
+
+    /// A process was started. One that never says anything is known by its empty log.
+    pub(super) fn begin(&mut self, process: &Process, role: &str) {
+        let log = self.processes.entry(process.clone()).or_default();
+        log.over = false;
+        if log.parts.is_empty() {
+            log.label = label(role);
+            let next = *log.next.get_or_insert(1);
+            self.write(process, next, &[]);
+            self.make_room_of(process);
+        }
+    }
+
+    /// A process said something. What comes after its session is forgotten is of no interest.
+    pub(super) fn add(&mut self, process: &Process, at_ms: u64, text: &str) {
+        let next = self.next(process);
+        let Some(log) = self.processes.get_mut(process) else { return };
+        let (first, lines) = &mut log.unwritten;
+        if lines.is_empty() {
+            *first = next;
+            self.unwritten.push(process.clone());
+        }
+        line::write(lines, next, at_ms, text);
+        log.next = Some(next + 1);
+        if lines.len() as u64 >= CHUNK.min(self.room.part()) {
+            self.flush();
+        }
+    }
+
+    /// A process said more, which was dropped.
+    pub(super) fn skip(&mut self, process: &Process, lines: u64) {
+        let next = self.next(process);
+        if let Some(log) = self.processes.get_mut(process) {
+            log.next = Some(next + lines);
+        }
+    }
+
+    /// A process says nothing more.
+    pub(super) fn end(&mut self, process: &Process) {
+        if let Some(log) = self.processes.get_mut(process) {
+            log.over = true;
+        }
+    }
+
+    /// Forgets a session.
+    pub(super) fn forget(&mut self, session: &Arc<Named>) {
+        let gone: Vec<_> = self.processes.range(Process::all_of(session)).map(|(process, _)| process.clone()).collect();
+        for process in gone {
+            while self.drop_oldest(&process) {}
+            self.processes.remove(&process);
+        }
+    }
+
+    /// Writes what is not written yet.
+    pub(super) fn flush(&mut self) {
+        for process in std::mem::take(&mut self.unwritten) {
+            let Some(log) = self.processes.get_mut(&process) else { continue };
+            let (first, lines) = std::mem::take(&mut log.unwritten);
+            self.write(&process, first, &lines);
+            self.make_room_of(&process);
+        }
+        self.make_room();
+    }
+
+    /// Lines from these places on, as many as fit; without places, which processes there are. A process that the answer
+    /// does not name had no room in it.
+    pub(super) fn read(&mut self, session: &Arc<Named>, from: &[v1::LogPlace]) -> Vec<v1::ProcessLog> {
+        self.flush();
+        if from.is_empty() {
+            let all: Vec<_> =
+                self.processes.range(Process::all_of(session)).map(|(process, _)| process.clone()).collect();
+            return all.iter().map(|process| self.describe(process)).collect();
+        }
+        let (mut room, mut answer) = (PAGE, Vec::new());
+        for place in from {
+            let role = RoleId(u16::try_from(place.role).unwrap_or(u16::MAX));
+            let process = Process { session: Arc::clone(session), role, incarnation: Incarnation(place.incarnation) };
+            let mut log = self.describe(&process);
+            log.lines = self.lines(&process, place.line, &mut room);
+            answer.push(log);
+            if room == 0 {
+                break;
+            }
+        }
+        answer
+    }
+
+    fn describe(&mut self, process: &Process) -> v1::ProcessLog {
+        let next = self.next(process);
+        let log = self.processes.get(process);
+        v1::ProcessLog {
+            role: process.role.0.into(),
+            incarnation: process.incarnation.0,
+            first: log.and_then(|log| log.parts.front()).map_or(next, |part| part.first),
+            next,
+            over: log.is_none_or(|log| log.over),
+            lines: Vec::new(),
+        }
+    }
+
+    /// Lines of one process from a number on: what there is in the first part that has any.
+    fn lines(&self, process: &Process, from: u64, room: &mut usize) -> Vec<v1::LogLine> {
+        let Some(log) = self.processes.get(process).filter(|log| log.next.is_none_or(|next| from < next)) else {
+            return Vec::new();
+        };
+        // The part before the first that begins later has the line, if any has.
+        let begin = log.parts.partition_point(|part| part.first <= from).saturating_sub(1);
+        let mut lines = Vec::new();
+        for part in log.parts.range(begin..) {
+            let bytes = self.bytes_of(process, log, part);
+            for (number, rest) in line::numbered(&bytes).skip_while(|(number, _)| *number < from) {
+                if rest.len() > *room && !lines.is_empty() {
+                    *room = 0;
+                    break;
+                }
+                lines.extend(line::read(number, rest));
+                *room = room.saturating_sub(rest.len());
+            }
+            if !lines.is_empty() {
+                break;
+            }
+        }
+        lines
+    }
+
+    fn bytes_of(&self, process: &Process, log: &Log, part: &Span) -> Vec<u8> {
+        // A line may begin before the end of a part and end after it.
+        let longest = 2 * (self.room.part() + CHUNK);
+        self.medium.read(&name(process, log, part.first), longest).unwrap_or_else(|error| {
+            tracing::warn!(%error, session = %process.session.0, "a part of what a worker said cannot be read");
+            Vec::new()
+        })
+    }
+
+    /// Number of the next line of a process.
+    fn next(&mut self, process: &Process) -> u64 {
+        let Some(log) = self.processes.get(process) else { return 1 };
+        if let Some(next) = log.next {
+            return next;
+        }
+        let next = log.parts.back().map_or(1, |part| {
+            let bytes = self.bytes_of(process, log, part);
+            line::numbered(&bytes).last().map_or(part.first, |(number, _)| number + 1)
+        });
+        if let Some(log) = self.processes.get_mut(process) {
+            log.next = Some(next);
+        }
+        next
+    }
+
+    /// Writes lines to the last part of a log, or to a new one.
+    fn write(&mut self, process: &Process, first: u64, lines: &[u8]) {
+        let Some(log) = self.processes.get_mut(process) else { return };
+        let fits = |part: &Span| !log.torn && part.bytes < self.room.part();
+        let at = log.parts.back().filter(|part| fits(part)).map_or(first, |part| part.first);
+        let place = name(process, log, at);
+        let written = if self.medium.has_room() {
+            self.medium.append(&place, lines)
+        } else {
+            Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"))
+        };
+        log.torn = written.is_err();
+        if let Err(error) = written {
+            if !std::mem::replace(&mut self.failing, true) {
+                tracing::warn!(%error, "what workers say is not kept for now");
+            }
+            return;
+        }
+        self.failing = false;
+        let (bytes, written_ms) = (lines.len() as u64, millis(SystemTime::now()));
+        if let Some(part) = log.parts.back_mut().filter(|part| part.first == at) {
+            (part.bytes, part.written_ms) = (part.bytes + bytes, written_ms);
+        } else {
+            log.parts.push_back(Span { first: at, bytes, written_ms });
+            self.cost += PART_COST;
+        }
+        self.cost += bytes;
+    }
+
+    /// Holds a role to what it may take.
+    fn make_room_of(&mut self, process: &Process) {
+        let Process { session, role, .. } = process;
+        loop {
+            let mut all = self.processes.range(Process::all_in(session, *role));
+            let Some((newest, log)) = all.next_back() else { return };
+            let excess = if log.parts.len() > 1 && log.cost() > self.room.role / 2 {
+                Some(newest.clone())
+            } else {
+                let earlier: u64 = all.clone().map(|(_, log)| log.cost()).sum();
+                let oldest = all.find(|(_, log)| !log.parts.is_empty());
+                oldest.filter(|_| earlier > self.room.role / 2).map(|(process, _)| process.clone())
+            };
+            let Some(excess) = excess else { return };
+            self.drop_oldest(&excess);
+        }
+    }
+
+    /// Holds all logs to what they may take together.
+    fn make_room(&mut self) {
+        while self.cost > self.room.total {
+            let parts =
+                self.processes.iter().filter_map(|(process, log)| Some((log.parts.front()?.written_ms, process)));
+            let Some(oldest) = parts.min().map(|(_, process)| process.clone()) else { return };
+            self.drop_oldest(&oldest);
+        }
+    }
+
+    /// Removes the oldest part of a log, and the log with its last one if nothing more comes; whether there was one.
+    fn drop_oldest(&mut self, process: &Process) -> bool {
+        let Some(log) = self.processes.get_mut(process) else { return false };
+        let Some(part) = log.parts.pop_front() else { return false };
+        self.cost -= part.bytes + PART_COST;
+        if let Err(error) = self.medium.remove(&name(process, log, part.first)) {
+            tracing::warn!(%error, session = %process.session.0, "a part of what a worker said stays on the disk");
+        }
+        if log.parts.is_empty() && log.over {
+            self.processes.remove(process);
+        }
+        true
+    }
+}
+
+impl Room {
+    /// Size at which a part is full.
+    fn part(self) -> u64 {
+        self.role / 8
+    }
+}
+
+impl Log {
+    fn cost(&self) -> u64 {
+        self.parts.iter().map(|part| part.bytes + PART_COST).sum()
+    }
+}
+
+fn name(process: &Process, log: &Log, first: u64) -> Part {
+    let (session, label) = (Named::clone(&process.session), log.label.clone());
+    Content { session, role: process.role, label, incarnation: process.incarnation, first }.part()
+}
+
+#[cfg(test)]
+mod tests {
+    use rekindle_statemachine::ids::{Generation, SessionId};
+
+    use super::*;
+
+    const ROOM: Room = Room { role: 2 << 20, total: 1 << 30 };
+
+    fn process(role: u16, incarnation: u64) -> Process {
+        let session = Arc::new((SessionId("s".to_owned()), Generation(7)));
+        Process { session, role: RoleId(role), incarnation: Incarnation(incarnation) }
+    }
+
+    fn in_memory(room: Room) -> Logs {
+        Logs::open(Medium::Memory(std::collections::HashMap::new()), room)
+    }
+
+    /// A process that says so many lines of 1 KiB, and ends.
+    fn speak(logs: &mut Logs, process: &Process, lines: u64) {
+        logs.begin(process, "Buyer");
+        for number in 1..=lines {
+            logs.add(process, number, &format!("{number:01000}"));
+        }
+        logs.flush();
+        logs.end(process);
+    }
+
+    /// All lines of a process, read piece by piece, and how many pieces there were.
+    fn read_all(logs: &mut Logs, process: &Process) -> (Vec<v1::LogLine>, usize) {
+        let (mut lines, mut pieces, mut next) = (Vec::new(), 0, 1);
+        loop {
+            let place = v1::LogPlace { role: process.role.0.into(), incarnation: process.incarnation.0, line: next };
+            let mut read = logs.read(&process.session, &[place]).remove(0);
+            let Some(last) = read.lines.last() else { return (lines, pieces) };
+            assert!(read.lines.iter().map(|line| line.text.len()).sum::<usize>() <= PAGE);
+            next = last.number + 1;
+            lines.append(&mut read.lines);
+            pieces += 1;
+        }
+    }
+
+    #[test]
+    fn the_process_before_keeps_its_last_words_however_much_the_next_one_says() {
+        let mut logs = in_memory(ROOM);
+        for incarnation in 1..=3 {
+            speak(&mut logs, &process(0, incarnation), 10_000);
+        }
+        let known: Vec<_> = logs.read(&process(0, 1).session, &[]).iter().map(|log| log.incarnation).collect();
+        assert!(known.ends_with(&[2, 3]) && logs.cost <= ROOM.role, "{known:?} in {} bytes", logs.cost);
+        for incarnation in [2, 3] {
+            let (lines, _) = read_all(&mut logs, &process(0, incarnation));
+            assert_eq!(lines.last().map(|line| line.number), Some(10_000));
+            let kept = lines.len() as u64 * 1_024;
+            assert!(kept > ROOM.role / 4 && kept <= ROOM.role / 2, "{kept} of incarnation {incarnation}");
+        }
+    }
+
+    #[test]
+    fn all_logs_together_have_their_bound_and_the_oldest_go_first() {
+        let mut logs = in_memory(Room { total: 3 << 20, ..ROOM });
+        for role in 0..8 {
+            speak(&mut logs, &process(role, 1), 900);
+            // Times have a resolution.
+            logs.processes.values_mut().flat_map(|log| &mut log.parts).for_each(|part| part.written_ms -= 1);
+        }
+        assert!(logs.cost <= 3 << 20, "{}", logs.cost);
+        let known: Vec<_> = logs.read(&process(0, 1).session, &[]).iter().map(|log| log.role).collect();
+        assert!(known.ends_with(&[6, 7]) && !known.contains(&0), "{known:?}");
+    }
+
+    #[test]
+    fn the_next_agent_on_the_folder_finds_everything_and_forgets_what_it_is_told_to() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = || Logs::open(Medium::Folder(folder.path().to_owned()), ROOM);
+        let (loud, silent) = (process(0, 1), process(1, 4));
+        let mut logs = open();
+        logs.begin(&silent, "Seller");
+        speak(&mut logs, &loud, 500);
+        logs.skip(&loud, 10);
+        logs.add(&loud, 1_797_509_776_123, "after ten that are missing");
+        logs.flush();
+        drop(logs);
+
+        let mut logs = open();
+        let known = logs.read(&loud.session, &[]);
+        let known: Vec<_> = known.iter().map(|log| (log.role, log.incarnation, log.next, log.over)).collect();
+        assert_eq!(known, [(0, 1, 512, true), (1, 4, 1, true)]);
+        let (lines, pieces) = read_all(&mut logs, &loud);
+        assert!(pieces > 5, "{pieces}");
+        let numbers: Vec<_> = lines.iter().map(|line| line.number).collect();
+        assert_eq!(numbers, (1..=500).chain([511]).collect::<Vec<_>>());
+        assert_eq!(lines[500].text, "after ten that are missing");
+
+        logs.forget(&loud.session);
+        assert_eq!((logs.cost, logs.sessions().count()), (0, 0));
+        assert_eq!(std::fs::read_dir(folder.path()).expect("it is there").count(), 0);
+    }
+}

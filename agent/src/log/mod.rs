@@ -1,0 +1,215 @@
+//! Where the words of workers go: their standard error and their `log` lines.
+
+pub(crate) mod archive;
+mod rate_limit;
+mod secrets;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::ids::{Incarnation, SessionId};
+use rekindle_statemachine::printable::printable;
+use tokio::time::Instant;
+
+use self::archive::{Archive, Process};
+use self::rate_limit::Allowance;
+use self::secrets::Secrets;
+use crate::channel::carrier::Named;
+use rekindle_session::Limits;
+
+/// One line of a worker's log, without its line break.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkerLog<'a> {
+    /// The worker's session.
+    pub session: &'a SessionId,
+    /// The role that it plays.
+    pub role: &'a str,
+    /// Which process of that role.
+    pub incarnation: Incarnation,
+    /// What it wrote, with control characters as escapes.
+    pub text: &'a str,
+}
+
+impl fmt::Display for WorkerLog<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.role, self.text)
+    }
+}
+
+/// Takes the lines. Called from the tasks of the agent: it must not block, whoever reads or does not.
+pub type LogSink = Arc<dyn Fn(&WorkerLog<'_>) + Send + Sync>;
+
+/// A sink that hands the lines to `tracing`, at level `info` with target `worker`.
+pub fn tracing_sink() -> LogSink {
+    Arc::new(|line| {
+        tracing::info!(target: "worker", session = %line.session, incarnation = %line.incarnation, "{line}");
+    })
+}
+
+/// Who speaks: one process of a role.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Speaker<'a> {
+    pub(crate) role: RoleId,
+    /// Of the role.
+    pub(crate) name: &'a str,
+    pub(crate) incarnation: Incarnation,
+}
+
+/// What the roles of one session say, on its way to the sink and to what is kept; bounded for each role, whichever process
+/// of it speaks.
+pub(crate) struct Words {
+    session: Arc<Named>,
+    sink: LogSink,
+    archive: Archive,
+    longest_line: usize,
+    burst: u64,
+    per_second: u64,
+    roles: Mutex<HashMap<String, Allowance>>,
+    secrets: Mutex<Secrets>,
+}
+
+impl Words {
+    pub(crate) fn new(session: Named, sink: LogSink, archive: Archive, limits: &Limits) -> Self {
+        let (burst, per_second) = (limits.log_burst_bytes, limits.log_bytes_per_second);
+        let (roles, secrets) = (Mutex::default(), Mutex::default());
+        let (session, longest_line) = (Arc::new(session), limits.log_line_bytes);
+        Words { session, sink, archive, longest_line, burst, per_second, roles, secrets }
+    }
+
+    /// A role was given these values, which nobody is to read in a log.
+    pub(crate) fn hide(&self, role: &str, values: &[String]) {
+        self.secrets.lock().unwrap_or_else(PoisonError::into_inner).set(role, values);
+    }
+
+    /// A line of a role without its secrets.
+    pub(crate) fn without_secrets(&self, role: &str, text: &str) -> String {
+        self.secrets.lock().unwrap_or_else(PoisonError::into_inner).hide(role, text)
+    }
+
+    /// A process was started.
+    pub(crate) fn begin(&self, speaker: Speaker<'_>) {
+        self.archive.begin(self.process(speaker), speaker.name);
+    }
+
+    /// One line of a process.
+    pub(crate) fn say(&self, speaker: Speaker<'_>, text: &str) {
+        let now = Instant::now();
+        self.with(speaker.name, now, |allowance| allowance.take(text, now, |text| self.pass(speaker, text)));
+    }
+
+    /// A text for the log, of one line or several.
+    pub(crate) fn log(&self, speaker: Speaker<'_>, text: &str) {
+        let mut lines = LogLines::new(self.longest_line);
+        let say = |text: &str| self.say(speaker, &self.without_secrets(speaker.name, text));
+        lines.push(text.as_bytes(), say);
+        lines.finish(say);
+    }
+
+    /// The standard error of a process is at its end.
+    pub(crate) fn pause(&self, speaker: Speaker<'_>) {
+        self.with(speaker.name, Instant::now(), |allowance| {
+            allowance.tell(&mut |text: &str| self.pass(speaker, text));
+        });
+    }
+
+    /// A process says nothing more, in no way.
+    pub(crate) fn end(&self, speaker: Speaker<'_>) {
+        self.archive.end(self.process(speaker));
+    }
+
+    fn with(&self, role: &str, now: Instant, what: impl FnOnce(&mut Allowance)) {
+        let mut roles = self.roles.lock().unwrap_or_else(PoisonError::into_inner);
+        if !roles.contains_key(role) {
+            roles.insert(role.to_owned(), Allowance::new(self.burst, self.per_second, now));
+        }
+        if let Some(allowance) = roles.get_mut(role) {
+            what(allowance);
+        }
+    }
+
+    fn pass(&self, speaker: Speaker<'_>, text: &str) {
+        let Speaker { name: role, incarnation, .. } = speaker;
+        (self.sink)(&WorkerLog { session: &self.session.0, role, incarnation, text });
+        self.archive.keep(self.process(speaker), text);
+    }
+
+    fn process(&self, speaker: Speaker<'_>) -> Process {
+        let Speaker { role, incarnation, .. } = speaker;
+        Process { session: Arc::clone(&self.session), role, incarnation }
+    }
+}
+
+/// Cuts a stream of bytes into log lines of bounded length.
+#[derive(Debug)]
+pub(crate) struct LogLines {
+    partial: Vec<u8>,
+    longest: usize,
+}
+
+impl LogLines {
+    pub(crate) fn new(longest: usize) -> Self {
+        LogLines { partial: Vec::new(), longest: longest.max(1) }
+    }
+
+    /// Takes bytes, gives every line that they complete.
+    pub(crate) fn push(&mut self, bytes: &[u8], mut line: impl FnMut(&str)) {
+        for piece in bytes.split_inclusive(|&byte| byte == b'\n') {
+            let (text, ended) = match piece.strip_suffix(b"\n") {
+                Some(text) => (text, true),
+                None => (piece, false),
+            };
+            let mut text = text;
+            while self.partial.len() + text.len() > self.longest {
+                let (now, later) = text.split_at(self.longest - self.partial.len());
+                self.partial.extend_from_slice(now);
+                self.flush(&mut line);
+                text = later;
+            }
+            self.partial.extend_from_slice(text);
+            if ended {
+                self.flush(&mut line);
+            }
+        }
+    }
+
+    /// Gives what is left, at the end of the stream.
+    pub(crate) fn finish(&mut self, mut line: impl FnMut(&str)) {
+        if !self.partial.is_empty() {
+            self.flush(&mut line);
+        }
+    }
+
+    fn flush(&mut self, line: &mut impl FnMut(&str)) {
+        line(&printable(String::from_utf8_lossy(&self.partial).trim_end_matches('\r')));
+        self.partial.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cut(longest: usize, chunks: &[&str]) -> Vec<String> {
+        let mut lines = LogLines::new(longest);
+        let mut out = Vec::new();
+        for chunk in chunks {
+            lines.push(chunk.as_bytes(), |line| out.push(line.to_owned()));
+        }
+        lines.finish(|line| out.push(line.to_owned()));
+        out
+    }
+
+    #[test]
+    fn lines_are_cut_at_breaks_and_at_the_limit() {
+        assert_eq!(cut(80, &["one\ntw", "o\r\n", "\n", "rest"]), ["one", "two", "", "rest"]);
+        assert_eq!(cut(4, &["abcdefghij\nk\n"]), ["abcd", "efgh", "ij", "k"]);
+        assert_eq!(cut(4, &["abcd\n"]), ["abcd"]);
+    }
+
+    #[test]
+    fn a_line_cannot_command_a_terminal() {
+        assert_eq!(cut(80, &["\u{1b}[2Jé\u{7}\r\n"]), [r"\u{1b}[2Jé\u{7}"]);
+    }
+}

@@ -1,0 +1,591 @@
+//! The task that owns a session: brings it inputs, carries out its effects.
+//!
+//! Invariants
+//! * the actor waits for nothing but its own inputs: neither for the link, nor for carriers, nor for workers;
+//! * a process of a role is started only when every earlier one of that role is gone;
+//! * it has one batch of changes at the disk at a time: what comes meanwhile makes the next one.
+
+mod describe;
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use rekindle_proto::v1;
+use rekindle_protocol::image::RoleId;
+use rekindle_session::store::{Change, KeptRole, Withheld};
+use rekindle_session::{Effect, Lacking, Launch, Report, Session, Source};
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::effect::{Goal, Order};
+use rekindle_statemachine::ids::Incarnation;
+use rekindle_statemachine::saved::BlobName;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::routes::Ways;
+use super::shutdown::Farewell;
+use crate::channel::carrier::{Named, Way};
+use crate::channel::handover::{answer as said, answered, fetch, parcel};
+use crate::channel::mac::Seals;
+use crate::inbox::{Control, Input};
+use crate::local_event::LocalEvent;
+use crate::log::{Speaker, Words};
+use crate::session::host::Host;
+use crate::worker::{Surroundings, Worker};
+
+/// Inputs that are taken at once before effects are carried out.
+const BATCH: usize = 64;
+/// How long the end of killed processes is waited for. A process in uninterruptible sleep dies later.
+const LAST_WAIT: Duration = Duration::from_secs(2);
+
+/// Before a process that could not be started is started again; twice as long each time.
+const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// Whoever comes so late to an appointment was stopped, or had no processor: its workers too, maybe.
+const OVERSLEPT: Duration = Duration::from_secs(1);
+
+pub(crate) struct Actor {
+    session: Session,
+    host: Arc<Host>,
+    seals: Seals,
+    controls: mpsc::Receiver<Control>,
+    inputs: mpsc::Receiver<Input>,
+    surroundings: Surroundings,
+    workers: HashMap<RoleId, Worker>,
+    /// Wait for the role's earlier process to be gone.
+    launches: HashMap<RoleId, Launch>,
+    reports: VecDeque<Report>,
+    ways: HashMap<String, Way>,
+    /// Answers to other agents that wait for what they promise to be on disk.
+    answers: Withheld<(oneshot::Sender<Vec<v1::Acknowledgement>>, Vec<v1::Acknowledgement>)>,
+    /// To be put on disk, and the number of the last one.
+    changes: (Vec<Change>, u64),
+    /// Under way to the disk: the number of the last change, and who tells.
+    writing: Option<(u64, oneshot::Receiver<()>)>,
+    /// An order that waits for what its roles have left elsewhere, and those for which that is missing.
+    awaiting: Option<(Order, Vec<Lacking>)>,
+    /// Who wants the messages of a role whose process here has not ended yet.
+    handovers: Vec<(RoleId, Incarnation, oneshot::Sender<KeptRole>)>,
+    /// What is told once no process of its role can act any more.
+    farewells: Vec<Report>,
+    /// Processes that are gone, and whose last lines may not have gone to the log yet.
+    silent: Vec<(RoleId, Incarnation)>,
+    /// How many roles may still leave, once they are to.
+    leaving: watch::Sender<Option<usize>>,
+    over: bool,
+    /// How the roles stood when the session was over.
+    last: Vec<v1::RoleNow>,
+}
+
+impl Actor {
+    pub(crate) fn new(
+        session: Session,
+        host: Arc<Host>,
+        seals: Seals,
+        controls: mpsc::Receiver<Control>,
+        inputs: mpsc::Receiver<Input>,
+        mailbox: mpsc::Sender<Input>,
+        leaving: watch::Sender<Option<usize>>,
+    ) -> Self {
+        let named = session.name();
+        let words = Words::new(named.clone(), Arc::clone(&host.log), host.archive.clone(), &host.setup.limits);
+        let surroundings = Surroundings {
+            session: named.0,
+            generation: named.1,
+            inputs: mailbox,
+            words: Arc::new(words),
+            limits: session.limits().clone(),
+            blobs: host.blobs.clone(),
+            keeper: host.keeper.clone(),
+            records: host.records.clone(),
+            sayings: Arc::clone(&host.sayings),
+            versions: host.versions.clone(),
+            tasks: host.workers.clone(),
+            free: CancellationToken::new(),
+        };
+        Actor {
+            session,
+            host,
+            seals,
+            controls,
+            inputs,
+            surroundings,
+            workers: HashMap::new(),
+            launches: HashMap::new(),
+            reports: VecDeque::new(),
+            ways: HashMap::new(),
+            answers: Withheld::default(),
+            changes: (Vec::new(), 0),
+            writing: None,
+            awaiting: None,
+            handovers: Vec::new(),
+            farewells: Vec::new(),
+            silent: Vec::new(),
+            leaving,
+            over: false,
+            last: Vec::new(),
+        }
+    }
+
+    /// To be cancelled once no worker is left of the session that had the name before.
+    pub(crate) fn free(&self) -> CancellationToken {
+        self.surroundings.free.clone()
+    }
+
+    /// Runs until the session ends or `stop`; every process of it is gone then. Gives the revision of the last order, and how the
+    /// roles stood if the session is over.
+    pub(crate) async fn run(mut self, stop: Farewell) -> (u64, Vec<v1::RoleNow>) {
+        let reports = self.host.reports.clone();
+        let recalled = tokio::select! {
+            recalled = self.recall() => recalled,
+            () = stop.said() => false,
+        };
+        if !recalled {
+            return (self.session.revision(), Vec::new());
+        }
+        while !self.over {
+            let deadline = self.session.next_deadline();
+            tokio::select! {
+                biased;
+                () = stop.said() => break,
+                control = self.controls.recv() => match control {
+                    Some(control) => self.control(control),
+                    None => break,
+                },
+                place = reports.reserve(), if !self.reports.is_empty() => match (place, self.reports.pop_front()) {
+                    (Ok(place), Some(report)) => place.send(report),
+                    _ => break,
+                },
+                synced = synced(&mut self.writing) => match synced {
+                    Some(last) => self.synced(last),
+                    // The disk has failed, and the agent ends.
+                    None => break,
+                },
+                Some(input) = self.inputs.recv() => self.inputs(input),
+                () = sleep_until(deadline) => {
+                    let now = Instant::now();
+                    if deadline.is_some_and(|deadline| now.duration_since(deadline) > OVERSLEPT) {
+                        self.session.excuse(now);
+                    }
+                    self.session.on_time(now);
+                }
+            }
+            self.carry_out();
+        }
+        self.stop(if self.over { Some("the session is over") } else { stop.why() }, &stop).await;
+        if self.over
+            && let Some(store) = self.host.store.as_ref().filter(|_| self.session.is_durable())
+        {
+            store.forget(self.named());
+        }
+        if self.over
+            && let Some(blobs) = &self.host.blobs
+        {
+            blobs.forget(self.named());
+        }
+        (self.session.revision(), self.last)
+    }
+
+    /// Takes over what an earlier process of this agent had; whether there is a disk that answers, if one is needed.
+    async fn recall(&mut self) -> bool {
+        if !self.session.is_durable() {
+            return true;
+        }
+        let Some(store) = &self.host.store else {
+            tracing::error!(session = %self.surroundings.session, "a session that needs a disk came to an agent without one");
+            return false;
+        };
+        let loaded = store.load(self.named()).await;
+        loaded.map(|kept| self.session.recall(kept)).is_ok()
+    }
+
+    fn named(&self) -> Named {
+        self.session.name()
+    }
+
+    fn synced(&mut self, last: u64) {
+        self.writing = None;
+        self.session.sync(last, Instant::now());
+        self.answer();
+    }
+
+    fn answer(&mut self) {
+        while let Some((answer, answers)) = self.answers.release(self.session.synced()) {
+            // The stream that the messages came on may be gone.
+            drop(answer.send(answers));
+        }
+    }
+
+    /// Puts on disk what is to be there, unless something is under way.
+    fn write_down(&mut self) {
+        if self.writing.is_none()
+            && !self.changes.0.is_empty()
+            && let Some(store) = &self.host.store
+        {
+            let changes = std::mem::take(&mut self.changes.0);
+            self.writing = Some((self.changes.1, store.keep(self.named(), changes)));
+        }
+    }
+
+    fn control(&mut self, control: Control) {
+        let now = Instant::now();
+        match control {
+            Control::Order(order) => {
+                if matches!(order.goal, Goal::End) {
+                    // Nothing is known of them afterwards.
+                    self.last = self.describe(&v1::Describe { events: u32::MAX, ..Default::default() }, now);
+                }
+                self.order(*order, now);
+            }
+            Control::MayLeave { role, incarnation, reply } => self.session.may_leave(role, incarnation, &reply, now),
+            Control::Stepped { role, incarnation, reply } => self.session.stepped(role, incarnation, reply, now),
+            Control::Drain(draining) => self.session.drain(draining, now),
+            Control::Suspend(suspended) => self.session.suspend(suspended, now),
+            Control::Answer { role, incarnation, position, reply } => {
+                self.session.answered(role, incarnation, position, &reply, now);
+            }
+            Control::Refused { role, incarnation, rejection } => {
+                self.session.refused(role, incarnation, &rejection, now);
+            }
+        }
+    }
+
+    /// Carries an order out, once everything is here that its roles have left elsewhere.
+    fn order(&mut self, order: Order, now: Instant) {
+        let lacking = self.session.lacks(&order);
+        if lacking.is_empty() {
+            return self.obey(order, now);
+        }
+        if self.awaiting.as_ref().is_some_and(|(awaiting, _)| awaiting.revision == order.revision) {
+            return;
+        }
+        for Lacking { role, incarnation, former, .. } in &lacking {
+            let (role, incarnation, address) = (*role, *incarnation, former.address.clone());
+            let grace = self.session.grace(role);
+            let asked =
+                fetch(self.host.carriers.approach(), address, self.named(), (role, grace), incarnation, self.seals);
+            let inputs = self.surroundings.inputs.clone();
+            self.host.tasks.spawn(async move {
+                let belongings = tokio::select! {
+                    belongings = asked => belongings,
+                    () = inputs.closed() => return,
+                };
+                // The session may have ended meanwhile.
+                drop(inputs.send(Input::Brought { role, incarnation, belongings }).await);
+            });
+        }
+        self.awaiting = Some((order, lacking));
+    }
+
+    fn obey(&mut self, order: Order, now: Instant) {
+        self.awaiting = None;
+        self.session.obey(order, now);
+        let session = &self.session;
+        self.ways.retain(|address, _| session.involves(address));
+    }
+
+    fn brought(&mut self, role: RoleId, incarnation: Incarnation, belongings: Option<KeptRole>, now: Instant) {
+        let Some((_, lacking)) = &mut self.awaiting else { return };
+        let Some(at) = lacking.iter().position(|it| (it.role, it.incarnation) == (role, incarnation)) else { return };
+        let missing = lacking.swap_remove(at);
+        let complete = lacking.is_empty();
+        let Some(belongings) = belongings else {
+            // Nobody has said that the former process is gone: the order is not carried out.
+            self.awaiting = None;
+            return self.session.bereft(missing);
+        };
+        self.session.bring(role, belongings);
+        if complete && let Some((order, _)) = self.awaiting.take() {
+            self.obey(order, now);
+        }
+    }
+
+    /// Gives away the messages of roles whose processes are gone.
+    fn hand_over(&mut self) {
+        let workers = &self.workers;
+        for (role, next, answer) in self.handovers.extract_if(.., |(role, ..)| !workers.contains_key(role)) {
+            if let Some(belongings) = self.session.part_with(role, next) {
+                // Who asked may have gone; it asks again.
+                let _ = answer.send(belongings);
+            }
+        }
+    }
+
+    fn inputs(&mut self, first: Input) {
+        self.input(first);
+        for _ in 1..BATCH {
+            match self.inputs.try_recv() {
+                Ok(input) => self.input(input),
+                Err(_) => return,
+            }
+        }
+    }
+
+    fn input(&mut self, input: Input) {
+        let now = Instant::now();
+        match input {
+            Input::Started { role, incarnation, pid, unlimited } => {
+                self.tell(|session, name| LocalEvent::WorkerStarted { session, role: name, incarnation, pid }, role);
+                if let Some(worker) = self.workers.get_mut(&role).filter(|worker| worker.incarnation() == incarnation) {
+                    worker.runs_as(pid);
+                }
+                self.session.started(role, incarnation, now);
+                self.session.unlimited(role, incarnation, &unlimited);
+            }
+            Input::CannotStart { mut launch, obstacle } => {
+                self.workers.remove(&launch.role);
+                launch.failures += 1;
+                if self.launches.contains_key(&launch.role) {
+                    self.launch_waiting(launch.role);
+                } else if self.session.cannot_start(&launch, &obstacle.message, obstacle.lasts) {
+                    launch.delay = (FIRST_PAUSE * 2u32.saturating_pow(launch.failures - 1)).min(LONGEST_PAUSE);
+                    self.launch(*launch);
+                }
+                self.hand_over();
+            }
+            Input::CheckpointLost { launch, message } => {
+                self.workers.remove(&launch.role);
+                self.launch_waiting(launch.role);
+                self.session.checkpoint_lost(&launch, message, now);
+                self.hand_over();
+            }
+            Input::CodeChanged { launch } => {
+                self.workers.remove(&launch.role);
+                self.launch_waiting(launch.role);
+                self.session.code_changed(&launch, now);
+                self.hand_over();
+            }
+            Input::Version { role, incarnation, version } => self.session.runs_version(role, incarnation, version),
+            Input::Saved { role, name, outcome } => self.session.saved(role, name, outcome, now),
+            Input::Describe { asked, answer } => {
+                // Whoever asked may wait no longer.
+                let _ = answer.send(self.describe(&asked, now));
+            }
+            Input::Hangs { role, pid } => {
+                self.workers.entry(role).and_modify(Worker::hangs);
+                self.session.hangs(role, pid);
+            }
+            Input::HandOver { role, next, answer } => {
+                // Its process is stopped if it still runs.
+                if self.session.part_with(role, next).is_some() {
+                    self.handovers.push((role, next, answer));
+                    self.hand_over();
+                }
+            }
+            Input::Brought { role, incarnation, belongings } => self.brought(role, incarnation, belongings, now),
+            Input::Lines { role, incarnation, lines } => self.session.lines(role, incarnation, lines, now),
+            Input::Deaf { role, incarnation } => self.session.deaf(role, incarnation, now),
+            Input::Closed { role, incarnation } => self.session.closed(role, incarnation, now),
+            Input::Written { role, incarnation, lines } => self.session.written(role, incarnation, lines, now),
+            Input::Exited { role, incarnation, exit, last_words } => {
+                self.workers.remove(&role);
+                self.silent.push((role, incarnation));
+                self.launch_waiting(role);
+                self.session.exited(role, incarnation, exit, &last_words, now);
+                self.hand_over();
+            }
+            Input::Incoming { envelopes, answer } => {
+                let (count, session) = (envelopes.len(), self.named());
+                let parcels: Vec<_> = envelopes.into_iter().filter_map(parcel).collect();
+                if parcels.len() < count {
+                    tracing::error!(session = %session.0, "a message whose payload is no JSON is refused");
+                }
+                let answers = self.session.incoming(parcels, now).into_iter().map(|it| said(&session, it));
+                self.answers.push(self.session.asked(), (answer, answers.collect()));
+                self.answer();
+            }
+            Input::Answers { acknowledgements } => {
+                let answers: Vec<_> = acknowledgements.iter().filter_map(answered).collect();
+                self.session.acknowledged(&answers, now);
+            }
+            Input::Connected { address } => self.session.connected(&address),
+            Input::Disconnected { address } => self.session.disconnected(&address, now),
+        }
+    }
+
+    fn carry_out(&mut self) {
+        let mut wire = Ways { open: &mut self.ways, host: &self.host, around: &self.surroundings, seals: self.seals };
+        self.session.pump(&mut wire, Instant::now());
+        for effect in self.session.take_effects() {
+            self.perform(effect);
+        }
+        let acts = |role: &RoleId| self.workers.get(role).is_some_and(Worker::can_act);
+        self.reports.extend(self.farewells.extract_if(.., |report| !acts(&report.role)));
+        for (role, incarnation) in std::mem::take(&mut self.silent) {
+            self.surroundings.words.end(self.speaker(role, incarnation));
+        }
+        self.write_down();
+        if let fenced @ 1.. = self.session.take_fenced() {
+            self.host.fenced.fetch_add(fenced, Ordering::Relaxed);
+        }
+        let leaving = self.session.leaving();
+        self.leaving.send_if_modified(|known| std::mem::replace(known, leaving) != leaving);
+    }
+
+    fn perform(&mut self, effect: Effect) {
+        match effect {
+            Effect::Start(launch) => {
+                if self.workers.contains_key(&launch.role) {
+                    self.launches.insert(launch.role, *launch);
+                } else {
+                    self.launch(*launch);
+                }
+            }
+            Effect::Stop { role, gently } => {
+                self.launches.remove(&role);
+                match self.workers.get(&role) {
+                    Some(worker) if gently => worker.stop("it is started anew, or elsewhere"),
+                    Some(worker) => worker.kill(),
+                    None => {}
+                }
+            }
+            Effect::Crash { role, incarnation, events } => {
+                let leader = *self.host.leader.borrow();
+                self.tell(
+                    |session, name| LocalEvent::WorkerCrashedByFault {
+                        session,
+                        role: name,
+                        incarnation,
+                        events,
+                        leader,
+                    },
+                    role,
+                );
+                if let Some(worker) = self.workers.get(&role) {
+                    worker.kill();
+                }
+            }
+            Effect::Write { role, incarnation, line } => {
+                if let Some(worker) = self.worker(role, incarnation) {
+                    worker.write(line);
+                }
+            }
+            Effect::Consumed { role, incarnation, bytes } => {
+                if let Some(worker) = self.worker(role, incarnation) {
+                    worker.consumed(bytes);
+                }
+            }
+            Effect::Save { role, name, source } => self.save(role, name, source),
+            Effect::Tidy { role, tidy } => {
+                if let Some(blobs) = &self.host.blobs {
+                    blobs.tidy(&self.named(), role, tidy);
+                }
+            }
+            Effect::Log { role, incarnation, text } => {
+                self.surroundings.words.log(self.speaker(role, incarnation), &text);
+            }
+            Effect::Warn { role, text } => {
+                tracing::warn!(session = %self.surroundings.session, role = self.session.role_name(role), "{text}");
+            }
+            Effect::Fault { role, text } => {
+                tracing::error!(session = %self.surroundings.session, role = self.session.role_name(role), "{text}");
+            }
+            Effect::Report(mut report) => {
+                if let Command::ReportFailure { last_words, .. } = &mut report.command {
+                    let name = self.speaker(report.role, report.incarnation).name;
+                    *last_words = self.surroundings.words.without_secrets(name, last_words);
+                }
+                self.reports.push_back(*report);
+            }
+            Effect::ReportOnceGone(report) => self.farewells.push(*report),
+            Effect::Keep { changes, last } => {
+                self.changes.0.extend(changes);
+                self.changes.1 = last;
+            }
+            Effect::End => self.over = true,
+        }
+    }
+
+    fn save(&self, role: RoleId, name: BlobName, source: Source) {
+        let Some(blobs) = self.host.blobs.clone() else { return };
+        let (session, limit) = (self.named(), self.session.spec().sizes.checkpoint_bytes);
+        let inputs = self.surroundings.inputs.clone();
+        self.host.tasks.spawn(async move {
+            let outcome = tokio::select! {
+                outcome = blobs.save_patiently(&session, role, name, &source, limit) => outcome,
+                () = inputs.closed() => return,
+            };
+            // The session may have ended meanwhile.
+            drop(inputs.send(Input::Saved { role, name, outcome }).await);
+        });
+    }
+
+    fn speaker(&self, role: RoleId, incarnation: Incarnation) -> Speaker<'_> {
+        Speaker { role, name: self.session.role_name(role), incarnation }
+    }
+
+    fn worker(&self, role: RoleId, incarnation: Incarnation) -> Option<&Worker> {
+        self.workers.get(&role).filter(|worker| worker.incarnation() == incarnation)
+    }
+
+    fn launch_waiting(&mut self, role: RoleId) {
+        if let Some(launch) = self.launches.remove(&role) {
+            self.launch(launch);
+        }
+    }
+
+    fn launch(&mut self, launch: Launch) {
+        let role = launch.role;
+        self.workers.insert(role, Worker::start(launch, self.surroundings.clone()));
+    }
+
+    fn tell(&self, event: impl FnOnce(rekindle_statemachine::ids::SessionId, String) -> LocalEvent, role: RoleId) {
+        (self.host.hook)(&event(self.surroundings.session.clone(), self.session.role_name(role).to_owned()));
+    }
+
+    /// Stops every process of the session and waits until they are gone. Whoever is told why has its time to end; the others
+    /// are killed. So is everybody as soon as there is a hurry.
+    async fn stop(&mut self, why: Option<&str>, farewell: &Farewell) {
+        let gone: Vec<CancellationToken> = self.workers.values().map(Worker::gone).collect();
+        let grace = self.workers.values().map(Worker::grace).max().filter(|_| why.is_some()).unwrap_or_default();
+        for worker in self.workers.values() {
+            match why {
+                Some(why) => worker.stop(why),
+                None => worker.kill(),
+            }
+        }
+        farewell.heed();
+        // Nobody listens any more, and nobody is to wait for that.
+        self.inputs.close();
+        self.controls.close();
+        let all_gone = {
+            let all_gone = async {
+                for worker in gone {
+                    worker.cancelled().await;
+                }
+            };
+            let drained = async { while self.inputs.recv().await.is_some() {} };
+            let mut both = std::pin::pin!(async { tokio::join!(all_gone, drained) });
+            tokio::select! {
+                _ = &mut both => true,
+                () = tokio::time::sleep(grace + LAST_WAIT) => false,
+                () = farewell.hurried() => {
+                    self.workers.values().for_each(Worker::kill);
+                    tokio::time::timeout(LAST_WAIT, both).await.is_ok()
+                }
+            }
+        };
+        if !all_gone {
+            tracing::error!(session = %self.surroundings.session, "a killed worker does not end: it still hangs in the kernel");
+        }
+        for (role, worker) in &self.workers {
+            self.surroundings.words.end(self.speaker(*role, worker.incarnation()));
+        }
+    }
+}
+
+/// The number of the last change that is on disk now; `None` if the disk will never tell.
+async fn synced(writing: &mut Option<(u64, oneshot::Receiver<()>)>) -> Option<u64> {
+    match writing {
+        Some((last, done)) => done.await.is_ok().then_some(*last),
+        None => std::future::pending().await,
+    }
+}
+
+async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,443 @@
+//! The sessions of this agent.
+//!
+//! Invariants
+//! * at most one actor per name; a newer session of that name takes the place of an older one, whose workers are gone before it starts any;
+//! * whoever brings orders never waits for processes to end: one that hangs would cost the lease, and every worker with it;
+//! * an order that is older than a session's end does not bring it back;
+//! * after [`Sessions::clear`] returns, no worker of any session runs.
+
+use std::collections::{HashMap, VecDeque};
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures::future::join_all;
+use rekindle_proto::v1;
+use rekindle_protocol::image::RoleId;
+use rekindle_session::{Report, Session, Wanted};
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::effect::{Goal, Order};
+use rekindle_statemachine::ids::{Generation, RecoveryNumber, SessionId};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
+
+use crate::channel::carrier::Named;
+use crate::channel::mac::Seals;
+use crate::inbox::{Control, Input};
+use crate::log::archive::Archive;
+use crate::session::actor::Actor;
+use crate::session::host::Host;
+use crate::session::shutdown::Farewell;
+use crate::store::writer::Store;
+
+const CONTROLS: usize = 64;
+const INPUTS: usize = 256;
+/// Ended sessions that are remembered, so that a late order is recognised.
+const REMEMBERED: usize = 1024;
+/// Ended sessions of which it is remembered what their roles did last.
+const DESCRIBED: usize = 16;
+
+/// A handle on all sessions.
+#[derive(Clone)]
+pub(crate) struct Sessions {
+    host: Arc<Host>,
+    table: Arc<Mutex<Table>>,
+}
+
+impl std::fmt::Debug for Sessions {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Sessions").finish_non_exhaustive()
+    }
+}
+
+/// All sessions of an agent together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Roles that it runs.
+    pub roles: u64,
+    /// Of the messages that are kept for them.
+    pub kept_bytes: u64,
+    /// Messages that were dropped as they came because a recovery had undone them, since the agent was started.
+    pub fenced: u64,
+}
+
+/// What holds for all sessions of this agent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Said {
+    /// Roles are to leave where they can: the cluster says so.
+    pub(crate) draining: bool,
+    /// The same, because this agent is to end.
+    pub(crate) ending: bool,
+    /// The workers are stopped, because the lease cannot be renewed.
+    pub(crate) suspended: bool,
+}
+
+impl Said {
+    async fn to(self, controls: &mpsc::Sender<Control>) {
+        // A session that has just ended needs to know nothing.
+        drop(controls.send(Control::Suspend(self.suspended)).await);
+        drop(controls.send(Control::Drain(self.draining || self.ending)).await);
+    }
+
+    /// The same for a session that has just begun, and has room for it.
+    fn begin(self, controls: &mpsc::Sender<Control>) {
+        if self != Said::default() {
+            drop(controls.try_send(Control::Suspend(self.suspended)));
+            drop(controls.try_send(Control::Drain(self.draining || self.ending)));
+        }
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    said: Said,
+    running: HashMap<SessionId, Running>,
+    /// Sessions that were stopped, and whose processes may not be gone yet.
+    stopped: HashMap<SessionId, Stopped>,
+    ended: VecDeque<(Named, u64)>,
+    /// How the roles of sessions stood that ended last, for who looks at them.
+    last: VecDeque<(Named, Vec<v1::RoleNow>)>,
+}
+
+struct Stopped {
+    stop: Farewell,
+    task: JoinHandle<()>,
+}
+
+struct Running {
+    generation: Generation,
+    seals: Seals,
+    controls: mpsc::Sender<Control>,
+    inputs: mpsc::Sender<Input>,
+    stop: Farewell,
+    /// How many of its roles may still leave this agent, once it knows that they are to.
+    leaving: watch::Receiver<Option<usize>>,
+    task: JoinHandle<()>,
+}
+
+impl Sessions {
+    pub(crate) fn new(host: Arc<Host>) -> Self {
+        Sessions { host, table: Arc::default() }
+    }
+
+    /// Where inputs of a session go, and what proves that they are meant for it.
+    pub(crate) fn find(&self, (session, generation): &Named) -> Option<(mpsc::Sender<Input>, Seals)> {
+        let table = self.table();
+        let running = table.running.get(session).filter(|running| running.generation == *generation)?;
+        Some((running.inputs.clone(), running.seals))
+    }
+
+    /// Hands an order to its session, which begins here with its first `Restore`.
+    pub(crate) async fn order(&self, order: Order) {
+        let earlier = |session: &SessionId, running: &mut Running| {
+            *session == order.session && running.generation < order.generation
+        };
+        {
+            let mut table = self.table();
+            let replaced: Vec<_> = table.running.extract_if(earlier).collect();
+            for (session, running) in replaced {
+                running.stop.gently("the session is over");
+                table.retire(session, running);
+            }
+        }
+        let Some(controls) = self.session_for(&order) else {
+            self.look_on_disk(&order);
+            tracing::debug!(session = %order.session, revision = order.revision, "an order for a session that is not here");
+            return;
+        };
+        // A session that has just ended needs no orders.
+        drop(controls.send(Control::Order(Box::new(order))).await);
+    }
+
+    /// Hands the answer to a report, or what to make of it, to the session that made the report.
+    pub(crate) async fn tell(&self, (session, generation): &Named, control: Control) {
+        let controls = {
+            let table = self.table();
+            let running = table.running.get(session).filter(|running| running.generation == *generation);
+            running.map(|running| running.controls.clone())
+        };
+        if let Some(controls) = controls {
+            drop(controls.send(control).await);
+        }
+    }
+
+    /// Stops every session and forgets all of them. Their workers are killed at once, and gone at the end.
+    pub(crate) async fn clear(&self) {
+        let stopped = {
+            let mut table = self.table();
+            table.ended.clear();
+            let running = std::mem::take(&mut table.running);
+            for (session, running) in running {
+                table.stop(session, running);
+            }
+            std::mem::take(&mut table.stopped)
+        };
+        for Stopped { stop, .. } in stopped.values() {
+            stop.at_once();
+        }
+        for (session, Stopped { task, .. }) in stopped {
+            gone(&session, task).await;
+        }
+    }
+
+    /// The same, but workers have their time to end.
+    pub(crate) async fn dismiss(&self, why: &'static str) {
+        let running = std::mem::take(&mut self.table().running);
+        for running in running.values() {
+            running.stop.gently(why);
+        }
+        for (session, running) in running {
+            gone(&session, running.task).await;
+        }
+        self.clear().await;
+    }
+
+    /// How the roles of a session are getting on; none if it is not here.
+    pub(crate) async fn describe(&self, asked: v1::Describe) -> Vec<v1::RoleNow> {
+        let session = (SessionId(asked.session.clone()), Generation(asked.generation));
+        let Some((inputs, _)) = self.find(&session) else { return self.last_of(&session, asked.events) };
+        let (answer, answered) = oneshot::channel();
+        drop(inputs.send(Input::Describe { asked, answer }).await);
+        answered.await.unwrap_or_default()
+    }
+
+    /// Asks every session.
+    pub(crate) async fn figures(&self) -> Figures {
+        let describe = |(session, running): (&SessionId, &Running)| v1::Describe {
+            session: session.0.clone(),
+            generation: running.generation.0,
+            ..Default::default()
+        };
+        let questions: Vec<_> = self.table().running.iter().map(describe).collect();
+        let roles = join_all(questions.into_iter().map(|asked| self.describe(asked))).await.concat();
+        let kept_bytes = roles.iter().map(|role| role.kept_bytes).sum();
+        Figures { roles: roles.len() as u64, kept_bytes, fenced: self.host.fenced.load(Ordering::Relaxed) }
+    }
+
+    /// How the roles stood of a session that has ended, if it is remembered.
+    fn last_of(&self, session: &Named, events: u32) -> Vec<v1::RoleNow> {
+        let mut roles = {
+            let table = self.table();
+            let known = table.last.iter().rev().find(|(named, _)| named == session);
+            known.map(|(_, roles)| roles.clone()).unwrap_or_default()
+        };
+        for role in &mut roles {
+            let surplus = role.events.len().saturating_sub(usize::try_from(events).unwrap_or(usize::MAX));
+            role.events.drain(..surplus);
+        }
+        roles
+    }
+
+    /// What workers said here.
+    pub(crate) fn archive(&self) -> &Archive {
+        &self.host.archive
+    }
+
+    /// Whether any session runs here.
+    pub(crate) fn runs_any(&self) -> bool {
+        !self.table().running.is_empty()
+    }
+
+    /// Some sessions that do not run here, and of which something is kept that workers said: the next ones after `last`.
+    pub(crate) fn ended_logs(&self, last: Option<&Named>, count: usize) -> Vec<Named> {
+        let table = self.table();
+        let runs = |(session, generation): &Named| {
+            table.running.get(session).is_some_and(|running| running.generation == *generation)
+        };
+        self.host.archive.sessions_after(last, count, |session| !runs(session))
+    }
+
+    /// Tells every session something, those too that begin later.
+    pub(crate) async fn tell_all(&self, said: Said) {
+        let controls: Vec<_> = {
+            let mut table = self.table();
+            table.said = said;
+            table.running.values().map(|running| running.controls.clone()).collect()
+        };
+        for controls in controls {
+            said.to(&controls).await;
+        }
+    }
+
+    /// What every session was told last.
+    pub(crate) fn said(&self) -> Said {
+        self.table().said
+    }
+
+    /// Waits until no role can leave any more.
+    pub(crate) async fn departed(&self) {
+        loop {
+            // A session that has ended has no roles here.
+            let may_go = |it: &watch::Receiver<Option<usize>>| it.has_changed().is_ok() && *it.borrow() != Some(0);
+            let next = self.table().running.values().map(|running| running.leaving.clone()).find(may_go);
+            let Some(mut leaving) = next else { return };
+            let _ = leaving.wait_for(|leaving| *leaving == Some(0)).await;
+        }
+    }
+
+    /// An order for a session that only the disk knows.
+    fn look_on_disk(&self, order: &Order) {
+        let Some(store) = &self.host.store else { return };
+        let session = (order.session.clone(), order.generation);
+        match &order.goal {
+            Goal::Freeze { recovery, roles } => self.tell_positions(store, session, *recovery, roles.clone()),
+            Goal::End => store.forget(session),
+            Goal::Restore(_) | Goal::Run => {}
+        }
+    }
+
+    /// An agent that was killed is asked how far its roles got, before it is told to go on with them: its disk knows.
+    fn tell_positions(
+        &self,
+        store: &Store,
+        (session, generation): Named,
+        recovery: RecoveryNumber,
+        roles: Vec<RoleId>,
+    ) {
+        let (loaded, reports) = (store.load((session.clone(), generation)), self.host.reports.clone());
+        self.host.tasks.spawn(async move {
+            // A disk that has failed takes the agent down.
+            let Ok(kept) = loaded.await else { return };
+            for role in roles {
+                let Some(known) = kept.roles.get(&role) else {
+                    tracing::error!(%session, role = role.0, "what this agent is asked for is not on its disk");
+                    continue;
+                };
+                let (session, incarnation, history) = (session.clone(), known.incarnation, known.history());
+                let command = Command::ReportPosition {
+                    session: session.clone(),
+                    generation,
+                    role,
+                    incarnation,
+                    recovery,
+                    history,
+                };
+                let answer = Wanted::Never;
+                let report = Report { session, generation, role, incarnation, command, since: None, answer };
+                // The link is gone only when the agent ends.
+                drop(reports.send(report).await);
+            }
+        });
+    }
+
+    /// Stops every session but these, and forgets all others, what is on disk of them too. Their processes are told to end before
+    /// this returns.
+    pub(crate) async fn keep(&self, standing: &HashMap<SessionId, Generation>, settled: bool) {
+        let over: Vec<Farewell> = {
+            let mut table = self.table();
+            table.ended.retain(|((session, _), _)| standing.contains_key(session));
+            let over: Vec<_> = table.running.extract_if(|session, _| !standing.contains_key(session)).collect();
+            let farewells = over.iter().map(|(_, running)| running.stop.clone()).collect();
+            for (session, running) in over {
+                table.stop(session, running);
+            }
+            farewells
+        };
+        for farewell in over {
+            farewell.heeded().await;
+        }
+        if let Some(store) = self.host.store.as_ref().filter(|_| settled) {
+            store.retain(standing.clone());
+        }
+    }
+
+    fn session_for(&self, order: &Order) -> Option<mpsc::Sender<Control>> {
+        let mut table = self.table();
+        if let Some(running) = table.running.get(&order.session) {
+            // An order to an earlier session of this name comes late: that one is gone.
+            return (running.generation == order.generation).then(|| running.controls.clone());
+        }
+        let Goal::Restore(restore) = &order.goal else { return None };
+        let ended = |((session, generation), revision): &(Named, u64)| {
+            *session == order.session && (*generation, *revision) >= (order.generation, order.revision)
+        };
+        if table.ended.iter().any(ended) {
+            return None;
+        }
+        let session = Session::new(self.host.setup.clone(), order.session.clone(), order.generation, restore);
+        let (controls, controlled) = mpsc::channel(CONTROLS);
+        let (inputs, input) = mpsc::channel(INPUTS);
+        let stop = Farewell::default();
+        let (leave, leaving) = watch::channel(None);
+        let seals = Seals::new(restore.secret);
+        let actor = Actor::new(session, Arc::clone(&self.host), seals, controlled, input, inputs.clone(), leave);
+        let generation = order.generation;
+        let (sessions, named, stopped) = (self.clone(), (order.session.clone(), generation), stop.clone());
+        let (earlier, free) = (table.stopped.remove(&order.session), actor.free());
+        let task = self.host.tasks.spawn(async move {
+            let _heeded = stopped.heed_when_dropped();
+            let before = async {
+                if let Some(earlier) = earlier {
+                    earlier.gone(&named.0, stopped.hurried()).await;
+                }
+                free.cancel();
+            };
+            let ((revision, last), ()) = tokio::join!(actor.run(stopped.clone()), before);
+            // A session that was cleared away is out of the table already.
+            let mut table = sessions.table();
+            if !stopped.is_said() {
+                table.end(named, revision, last);
+            }
+        });
+        table.running.insert(
+            order.session.clone(),
+            Running { generation, seals, controls: controls.clone(), inputs, stop, leaving, task },
+        );
+        table.said.begin(&controls);
+        Some(controls)
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Waits until no process of a session is left that was stopped.
+async fn gone(session: &SessionId, task: JoinHandle<()>) {
+    if task.await.is_err() {
+        tracing::error!(%session, "a session broke down");
+    }
+}
+
+impl Stopped {
+    /// Waits until no process of it is left. None has time to end any more once there is a hurry.
+    async fn gone(self, session: &SessionId, hurried: impl Future<Output = ()>) {
+        let mut gone = pin!(gone(session, self.task));
+        tokio::select! {
+            () = &mut gone => {}
+            () = hurried => {
+                self.stop.at_once();
+                gone.await;
+            }
+        }
+    }
+}
+
+impl Table {
+    /// Has every worker of a session killed.
+    fn stop(&mut self, session: SessionId, running: Running) {
+        running.stop.at_once();
+        self.retire(session, running);
+    }
+
+    /// The next session of that name waits for the end of this one's workers before it starts its own.
+    fn retire(&mut self, session: SessionId, Running { stop, task, .. }: Running) {
+        self.stopped.retain(|_, stopped| !stopped.task.is_finished());
+        // An earlier one that is still there is waited for by this one's task.
+        self.stopped.insert(session, Stopped { stop, task });
+    }
+
+    fn end(&mut self, named: Named, revision: u64, last: Vec<v1::RoleNow>) {
+        if self.running.get(&named.0).is_some_and(|running| running.generation == named.1) {
+            self.running.remove(&named.0);
+        }
+        self.last.push_back((named.clone(), last));
+        if self.last.len() > DESCRIBED {
+            self.last.pop_front();
+        }
+        self.ended.push_back((named, revision));
+        if self.ended.len() > REMEMBERED {
+            self.ended.pop_front();
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! The database of an agent.
+//!
+//! `RocksDB`, as the nodes use it: a torn end of its log, as a crash leaves it, is accepted, any other damage refused.
+
+use std::path::Path;
+
+use rand::random_range;
+use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_session::store::{Change, Kept, events};
+use rekindle_statemachine::agents::{OnDisk, Reached};
+use rekindle_statemachine::ids::StoreId;
+use rocksdb::{DB, DBRecoveryMode, Direction as Order, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions};
+
+use super::keys::{self, Head, IDENTITY, Subject};
+use crate::channel::carrier::Named;
+
+/// What is written since the last table file. Little of it is read again, and most is deleted before long.
+const WRITE_BUFFER: usize = 32 << 20;
+const WRITE_AHEAD_LOG: u64 = 128 << 20;
+/// It keeps this many of the logs that it writes for people.
+const INFO_LOGS: usize = 4;
+const INFO_LOG_SIZE: usize = 1 << 20;
+
+pub(crate) struct Disk {
+    db: DB,
+    id: StoreId,
+}
+
+/// Key and value.
+type Record = (Box<[u8]>, Box<[u8]>);
+
+/// Changes that are written together: all of them, or none.
+#[derive(Default)]
+pub(crate) struct Batch(WriteBatch);
+
+impl Disk {
+    /// Opens the database in `folder`, or makes one. A new one has an identity that no other has.
+    pub(crate) fn open(folder: &Path) -> Result<Self, String> {
+        let mut options = Options::default();
+        options.create_if_missing(true);
+        options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+        options.set_track_and_verify_wals_in_manifest(true);
+        options.set_paranoid_checks(true);
+        options.set_max_total_wal_size(WRITE_AHEAD_LOG);
+        options.set_write_buffer_size(WRITE_BUFFER);
+        options.set_keep_log_file_num(INFO_LOGS);
+        options.set_max_log_file_size(INFO_LOG_SIZE);
+        let db = DB::open(&options, folder).map_err(|error| error.to_string())?;
+        let known = db.get(IDENTITY).map_err(|error| error.to_string())?;
+        let id = if let Some(bytes) = known {
+            keys::decode(&bytes).ok_or("its identity cannot be read")?
+        } else {
+            let id = new_id();
+            let mut batch = WriteBatch::default();
+            batch.put(IDENTITY, keys::encode(&id));
+            write(&db, batch)?;
+            id
+        };
+        Ok(Disk { db, id })
+    }
+
+    /// Which store it is.
+    pub(crate) fn id(&self) -> StoreId {
+        self.id
+    }
+
+    /// Gives up all that is here: what comes from now on is another store.
+    pub(crate) fn start_over(&mut self) -> Result<StoreId, String> {
+        let id = new_id();
+        let mut batch = WriteBatch::default();
+        // The identity is before every session.
+        batch.delete_range(vec![1], keys::END.to_vec());
+        batch.put(IDENTITY, keys::encode(&id));
+        write(&self.db, batch)?;
+        self.id = id;
+        Ok(id)
+    }
+
+    /// How far every role got.
+    pub(crate) fn reached(&self) -> Result<OnDisk, String> {
+        let mut found = OnDisk::new();
+        for session in self.sessions()? {
+            let end = keys::after(keys::of_session(&session));
+            let mut from = keys::of_session(&session);
+            while let Some((key, _)) = self.first(&from, Order::Forward)?.filter(|(key, _)| **key < *end) {
+                let role = keys::parse(&key[keys::of_session(&session).len()..]).ok_or("a key cannot be read")?.0;
+                from = keys::after(keys::of_role(&session, role));
+                if let Some(reached) = self.reached_by(&session, role)? {
+                    found.insert((session.0.clone(), session.1, role), reached);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// `None` if only messages are kept of the role.
+    fn reached_by(&self, session: &Named, role: RoleId) -> Result<Option<Reached>, String> {
+        let head = self.db.get(keys::key(session, role, Subject::Head, 0)).map_err(|error| error.to_string())?;
+        let Some(head) = head else { return Ok(None) };
+        let Head { incarnation, base } = keys::decode(&head).ok_or("a record of a role cannot be read")?;
+        let (first, last) = [0, u64::MAX].map(|index| keys::key(session, role, Subject::Event, index)).into();
+        let event = self.first(&last, Order::Reverse)?.filter(|(key, _)| **key >= *first);
+        let event = event.and_then(|(key, _)| keys::parse(&key[keys::of_session(session).len()..]));
+        let position = event.map_or(0, |(_, _, index)| index + 1).max(base.position);
+        Ok(Some(Reached { incarnation, position }))
+    }
+
+    /// The record at this key, or the next one in this direction.
+    fn first(&self, from: &[u8], order: Order) -> Result<Option<Record>, String> {
+        self.db.iterator(IteratorMode::From(from, order)).next().transpose().map_err(|error| error.to_string())
+    }
+
+    /// Writes and syncs. What failed is not tried again: nobody knows what it left behind.
+    pub(crate) fn write(&self, batch: Batch) -> Result<(), String> {
+        write(&self.db, batch.0)
+    }
+
+    /// Gives back the room of what is deleted. The database does that by itself only as more is written.
+    pub(crate) fn compact(&self) {
+        self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
+    }
+
+    /// All that is kept of a session.
+    pub(crate) fn load(&self, session: &Named) -> Result<Kept, String> {
+        let prefix = keys::of_session(session);
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(keys::after(prefix.clone()));
+        let mut kept = Kept::default();
+        for record in self.db.iterator_opt(IteratorMode::From(&prefix, Order::Forward), options) {
+            let (key, value) = record.map_err(|error| error.to_string())?;
+            read(&mut kept, &key[prefix.len()..], &value)
+                .ok_or_else(|| format!("a record of session `{}` cannot be read", session.0))?;
+        }
+        Ok(kept)
+    }
+
+    /// The sessions of which anything is kept.
+    pub(crate) fn sessions(&self) -> Result<Vec<Named>, String> {
+        let mut found = Vec::new();
+        let mut from = vec![1];
+        loop {
+            let mut records = self.db.iterator(IteratorMode::From(&from, Order::Forward));
+            let Some(record) = records.next() else { return Ok(found) };
+            let (key, _) = record.map_err(|error| error.to_string())?;
+            let session = keys::session_of(&key).ok_or("a key cannot be read")?;
+            from = keys::after(keys::of_session(&session));
+            found.push(session);
+        }
+    }
+}
+
+/// Neither that of no store, nor that of a lost one.
+fn new_id() -> StoreId {
+    StoreId(random_range(1..u64::MAX))
+}
+
+fn write(db: &DB, batch: WriteBatch) -> Result<(), String> {
+    let mut options = WriteOptions::default();
+    options.set_sync(true);
+    db.write_opt(batch, &options).map_err(|error| error.to_string())
+}
+
+fn read(kept: &mut Kept, rest: &[u8], value: &[u8]) -> Option<()> {
+    let (role, subject, index) = keys::parse(rest)?;
+    let role = kept.roles.entry(role).or_default();
+    match subject {
+        Subject::Head => Head { incarnation: role.incarnation, base: role.base } = keys::decode(value)?,
+        Subject::Event => {
+            role.events.insert(index, keys::decode(value)?);
+        }
+        Subject::Message(direction, peer) => {
+            let message = keys::decode_message(index, value)?;
+            role.messages.entry((direction, peer)).or_default().insert(index, message.into());
+        }
+    }
+    Some(())
+}
+
+impl Batch {
+    /// Whether there is nothing to write.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Bytes to write.
+    pub(crate) fn size(&self) -> usize {
+        self.0.size_in_bytes()
+    }
+
+    /// Nothing of the session is needed any more.
+    pub(crate) fn forget(&mut self, session: &Named) {
+        let prefix = keys::of_session(session);
+        self.0.delete_range(prefix.clone(), keys::after(prefix));
+    }
+
+    /// Adds a change.
+    pub(crate) fn add(&mut self, session: &Named, change: &Change) {
+        match change {
+            Change::Begin { role, incarnation, history } => {
+                self.head(session, *role, &Head { incarnation: *incarnation, base: history.base.clone() });
+                self.delete(session, *role, Subject::Event, 0..=u64::MAX);
+                for (position, event) in events(history) {
+                    self.0.put(keys::key(session, *role, Subject::Event, position), keys::encode_event(event));
+                }
+            }
+            Change::Event { role, position, event } => {
+                self.0.put(keys::key(session, *role, Subject::Event, *position), keys::encode_event(*event));
+            }
+            Change::Message { role, peer, direction, message } => {
+                let key = keys::key(session, *role, Subject::Message(*direction, *peer), message.index);
+                self.0.put(key, keys::encode_message(message));
+            }
+            Change::Undo { role, peer, direction, last } => {
+                self.delete(session, *role, Subject::Message(*direction, *peer), last + 1..=u64::MAX);
+            }
+            Change::Forget { role, incarnation, base } => {
+                self.head(session, *role, &Head { incarnation: *incarnation, base: base.clone() });
+                if let Some(last) = base.position.checked_sub(1) {
+                    self.delete(session, *role, Subject::Event, 0..=last);
+                }
+                for (counts, direction) in [(&base.sent, Direction::Send), (&base.received, Direction::Receive)] {
+                    for (peer, last) in counts.iter() {
+                        self.delete(session, *role, Subject::Message(direction, peer), 0..=last);
+                    }
+                }
+            }
+            Change::Leave { role } => {
+                let prefix = keys::of_role(session, *role);
+                self.0.delete_range(prefix.clone(), keys::after(prefix));
+            }
+        }
+    }
+
+    fn head(&mut self, session: &Named, role: RoleId, head: &Head) {
+        self.0.put(keys::key(session, role, Subject::Head, 0), keys::encode(head));
+    }
+
+    fn delete(&mut self, session: &Named, role: RoleId, subject: Subject, indices: std::ops::RangeInclusive<u64>) {
+        let key = |index: &u64| keys::key(session, role, subject, *index);
+        self.0.delete_range(key(indices.start()), keys::after(key(indices.end())));
+    }
+}

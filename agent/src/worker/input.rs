@@ -1,0 +1,80 @@
+//! A worker's standard input.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_session::worker_api::{self, END_OF_INPUT};
+use rekindle_statemachine::ids::Incarnation;
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::pipe;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::{CHUNK, EXIT_AFTER_CLOSE};
+use crate::inbox::Input;
+
+/// Writes to a worker's standard input.
+pub(super) struct Writer {
+    pub(super) role: RoleId,
+    pub(super) incarnation: Incarnation,
+    pub(super) inputs: mpsc::Sender<Input>,
+    pub(super) stdin: pipe::Sender,
+    /// After how many lines the session is told that they are written: some fewer than may be unread.
+    pub(super) tells_after: usize,
+}
+
+impl Writer {
+    /// Ends with the worker, or with its handle. A worker that has closed its input and asks for nothing just reads nothing any
+    /// more.
+    pub(super) async fn run(mut self, start: Vec<u8>, mut unread: mpsc::Receiver<Vec<u8>>, dead: CancellationToken) {
+        let (mut next, mut untold) = (Some(start), 0);
+        while let Some(mut text) = next.filter(|text| *text != END_OF_INPUT) {
+            untold += 1;
+            let mut ends = false;
+            let mut asked = worker_api::is_answer(&text);
+            while text.len() < CHUNK
+                && let Ok(line) = unread.try_recv()
+            {
+                ends = line == END_OF_INPUT;
+                if ends {
+                    break;
+                }
+                untold += 1;
+                asked |= worker_api::is_answer(&line);
+                text.extend(line);
+            }
+            tokio::select! {
+                () = dead.cancelled() => return,
+                written = self.stdin.write_all(&text) => {
+                    if let Err(error) = written {
+                        tracing::debug!(%error, "a worker does not read");
+                        if asked {
+                            return self.outlive(&dead).await;
+                        }
+                    }
+                }
+            }
+            if ends {
+                return;
+            }
+            if untold >= self.tells_after {
+                let lines = std::mem::take(&mut untold);
+                let written = Input::Written { role: self.role, incarnation: self.incarnation, lines };
+                if self.inputs.send(written).await.is_err() {
+                    return;
+                }
+            }
+            next = tokio::select! {
+                () = dead.cancelled() => None,
+                line = unread.recv() => line,
+            };
+        }
+    }
+
+    /// An answer cannot be written: mostly because the worker has just ended, but it may live on.
+    async fn outlive(self, dead: &CancellationToken) {
+        if timeout(EXIT_AFTER_CLOSE, dead.cancelled()).await.is_err() {
+            // A session that is gone has no use for it either.
+            let _ = self.inputs.send(Input::Deaf { role: self.role, incarnation: self.incarnation }).await;
+        }
+    }
+}

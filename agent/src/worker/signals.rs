@@ -1,0 +1,102 @@
+//! What people have roles say, for the workers that say it.
+//!
+//! A worker has no right to ask the cluster anything; its local supervisor has, and asks for it. Workers come to a socket that
+//! has a name and no file, and that answers processes of the same user only.
+
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener as StdListener, UnixStream as StdStream};
+use std::time::Duration;
+
+use rekindle_net::backoff::Backoff;
+use rekindle_proto::client::Client;
+use rekindle_proto::v1;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+/// The variable of a worker that has the name of the socket.
+pub const VARIABLE: &str = "REKINDLE_SAYINGS";
+/// Bytes of a question, many times what it takes.
+const QUESTION: u64 = 4 << 10;
+/// How long a worker has to ask.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Asks for what a role is to say after so many messages.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Question {
+    /// Its session.
+    pub session: String,
+    /// The generation of that.
+    pub generation: u64,
+    /// Its name.
+    pub role: String,
+    /// How many messages it has sent.
+    pub after: u64,
+}
+
+/// What it is to say next.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Saying {
+    /// To whom.
+    pub to: String,
+    /// The message's label.
+    pub label: String,
+    /// JSON.
+    pub payload: String,
+}
+
+/// Answers workers until told to stop. Gives the name of the socket.
+pub(crate) fn answer(cluster: Client, tasks: &TaskTracker, stop: &CancellationToken) -> io::Result<String> {
+    let name = format!("rekindle-{:032x}", rand::random::<u128>());
+    let listener = StdListener::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
+    listener.set_nonblocking(true)?;
+    let listener = UnixListener::from_std(listener)?;
+    let (each, over) = (tasks.clone(), stop.clone());
+    tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
+        let mut backoff = Backoff::new(REQUEST_TIMEOUT / 100, REQUEST_TIMEOUT);
+        loop {
+            match listener.accept().await {
+                Ok((worker, _)) => {
+                    backoff.reset();
+                    let answering = answer_one(cluster.clone(), worker);
+                    // Who breaks off needs no answer.
+                    let answering = async move { drop(answering.await) };
+                    each.spawn(over.clone().run_until_cancelled_owned(answering));
+                }
+                // Out of descriptors, most likely. A worker asks again.
+                Err(_) => tokio::time::sleep(backoff.next_wait()).await,
+            }
+        }
+    }));
+    Ok(name)
+}
+
+async fn answer_one(cluster: Client, mut worker: UnixStream) -> io::Result<()> {
+    if worker.peer_cred()?.uid() != rustix::process::geteuid().as_raw() {
+        return Ok(());
+    }
+    let mut line = String::new();
+    let (read, mut write) = worker.split();
+    timeout(REQUEST_TIMEOUT, BufReader::new(read.take(QUESTION)).read_line(&mut line)).await??;
+    let Question { session, generation, role, after } = serde_json::from_str(&line)?;
+    let asked = v1::ListSayingsRequest { session, generation, role, after };
+    // A cluster that does not answer now is asked again by the worker.
+    let sayings = cluster.list_sayings(asked).await.unwrap_or_default();
+    let first = sayings.into_iter().next().map(|v1::Saying { to, label, payload }| Saying { to, label, payload });
+    write.write_all(&serde_json::to_vec(&first)?).await
+}
+
+/// What a role is to say next, if somebody has said it; for a worker, which has the name of the socket from its environment.
+pub async fn ask(socket: &str, question: &Question) -> io::Result<Option<Saying>> {
+    let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
+    stream.set_nonblocking(true)?;
+    let mut stream = UnixStream::from_std(stream)?;
+    stream.write_all(&[serde_json::to_vec(question)?, b"\n".to_vec()].concat()).await?;
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer).await?;
+    Ok(serde_json::from_slice(&answer)?)
+}

@@ -1,0 +1,49 @@
+//! The modules of this crate come in layers: each uses only those below it, so that no circle can come back.
+
+use std::path::Path;
+
+use crate::layers::{check, uses};
+
+/// From the bottom to the top. Submodules that are not listed belong to the layer of their parent.
+const LAYERS: [&str; 24] = [
+    "blocking",
+    "inbox",
+    "session::shutdown",
+    "channel::mac",
+    "channel::carrier",
+    "channel::acks",
+    "channel::handover",
+    "blobs",
+    "worker::descriptors",
+    "worker::keeper",
+    "worker::orphans",
+    "local_event",
+    "error",
+    "log",
+    "store",
+    "worker::signals",
+    "worker",
+    "session::host",
+    "session::routes",
+    "session::actor",
+    "session::registry",
+    "session::channel_service",
+    "link",
+    "agent",
+];
+
+/// The layer of a module, or of something in it.
+fn layer<'a>(parts: impl Iterator<Item = &'a str>) -> Option<String> {
+    let is_module = |part: &&str| part.chars().all(|letter| letter.is_lowercase() || letter == '_');
+    let parts: Vec<&str> = parts.map(str::trim).take_while(is_module).take(2).collect();
+    let whole = parts.join("::");
+    if LAYERS.contains(&&*whole) { Some(whole) } else { parts.first().map(|first| (*first).to_owned()) }
+}
+
+#[test]
+fn modules_use_only_those_below() {
+    let module = |below: &Path| layer(below.to_str()?.trim_end_matches(".rs").split('/'));
+    let arrows = uses(|path| layer(path.split("::")), module);
+    assert!(arrows.len() > 40, "the sources were not read: {arrows:?}");
+    check(&LAYERS, &arrows);
+}

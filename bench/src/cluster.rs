@@ -1,0 +1,438 @@
+//! `rekindle bench cluster`: how fast three nodes write and answer, beside three nodes of etcd.
+//!
+//! Both run on this machine with their usual settings, and the same loop drives both, in turns: what else the machine does meets
+//! both. A write of either is acknowledged once a majority has it on disk; a read is one of the present state.
+
+pub(crate) mod args;
+mod etcd;
+mod report;
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use futures::StreamExt;
+use hdrhistogram::Histogram;
+use rekindle_client::runtime::block_on;
+use rekindle_client::terminal::output::Output;
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_keeper::family::Process;
+use rekindle_local::LocalNodes;
+use rekindle_local::secret;
+use rekindle_net::secret::ClusterSecret;
+use rekindle_proto::client::{Client, new_request_id};
+use rekindle_proto::v1;
+use rekindle_statemachine::ids::NodeId;
+use serde::Serialize;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::UnboundedReceiverStream;
+
+use self::args::BenchCluster;
+use self::etcd::Etcd;
+use self::report::{Report, Row, gaps_of, name, text, write_files};
+use crate::floors;
+use crate::load::{self, TICK_MS};
+use crate::options::Global;
+use crate::scratch::Scratch;
+
+/// Connections that clients share, if they do not have one each.
+const SHARED: usize = 8;
+/// An answer that takes longer has failed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for one try after the leader was killed; the next one asks another node.
+const TRY: Duration = Duration::from_millis(200);
+/// A session that is cancelled again and again: the least that goes through the log and succeeds.
+const ENDED: &str = "ended";
+/// Clients that write while the leader is killed.
+const WRITERS: usize = 16;
+/// Between two kills, so that all nodes are there again.
+const REST: Duration = Duration::from_secs(4);
+
+/// What is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum What {
+    /// Writes, each a call of its own
+    Write,
+    /// Writes over a stream for each connection, which etcd does not have
+    Stream,
+    /// Reads of the present state
+    Read,
+}
+
+/// One thing to measure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Case {
+    what: What,
+    clients: usize,
+    /// Whether each client has a connection of its own.
+    own: bool,
+}
+
+/// Who is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum System {
+    Rekindle,
+    Etcd,
+}
+
+/// How a leader is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Loss {
+    Killed,
+    HandedOver,
+}
+
+/// Somebody who asks.
+#[derive(Clone)]
+enum Caller {
+    Rekindle(Client),
+    Etcd(etcd::Client),
+}
+
+/// Both clusters.
+struct Site {
+    nodes: LocalNodes,
+    secret: ClusterSecret,
+    /// `None` where it is not installed.
+    etcd: Option<Etcd>,
+}
+
+/// What was measured of one case, in all rounds together.
+struct Measured {
+    times: Histogram<u64>,
+    failed: u64,
+    seconds: f64,
+    /// Of all nodes, on processors.
+    busy_ms: u64,
+    /// Of the leader.
+    syncs: u64,
+}
+
+/// Measures what was asked for.
+pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
+    let report = block_on(async {
+        let secret_file = scratch.path().join("secret");
+        let secret = secret::of_folder(&secret_file)?;
+        let nodes = LocalNodes::start(scratch.path(), &secret_file, &global.log)?;
+        let etcd = match scratch.unless_interrupted(Box::pin(Etcd::start(&args.etcd, scratch.path()))).await {
+            Ok(etcd) => Some(etcd),
+            Err(_) if scratch.go_on().is_err() => None,
+            Err(error) => {
+                say(&format!("etcd is left out: {error:#}"));
+                None
+            }
+        };
+        let mut site = Site { nodes, secret, etcd };
+        let measured = scratch.unless_interrupted(Box::pin(site.measure(args, scratch.path()))).await;
+        site.nodes.stop().await;
+        measured
+    })?;
+    if let Some(out) = &args.out {
+        write_files(out, &report)?;
+    }
+    output.value(&report, text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Site {
+    async fn measure(&mut self, args: &BenchCluster, folder: &Path) -> Result<Report> {
+        self.prepare().await.context("the cluster does not begin")?;
+        let whats = if args.what.is_empty() { What::value_variants() } else { &args.what };
+        let pairs = whats.iter().flat_map(|what| args.clients.iter().map(move |clients| (*what, *clients)));
+        let cases = pairs.flat_map(|(what, clients)| {
+            // As many as share connections, or fewer, have one each anyway.
+            let owns = if clients > SHARED { &[false, true][..] } else { &[true] };
+            owns.iter().map(move |own| Case { what, clients, own: *own })
+        });
+        let (mut rows, term) = (Vec::new(), self.term().await?);
+        for case in cases {
+            for (system, measured) in self.case(case, args).await? {
+                rows.push(Row::new(case, system, &measured)?);
+            }
+            say(&format!("measured: {} by {} clients", name(case.what), case.clients));
+        }
+        let elections = self.term().await?.saturating_sub(term);
+        let mut gaps = Vec::new();
+        for system in self.systems() {
+            for _ in 0..args.kills {
+                gaps.push(((system, Loss::Killed), self.lose_leader(system, Loss::Killed).await?));
+            }
+        }
+        for _ in 0..args.kills {
+            let (system, loss) = (System::Rekindle, Loss::HandedOver);
+            gaps.push(((system, loss), self.lose_leader(system, loss).await?));
+        }
+        Ok(Report {
+            rows,
+            elections,
+            gaps: gaps_of(&gaps),
+            sync_us: floors::sync(folder)?,
+            call_us: floors::call().await?,
+        })
+    }
+
+    /// Registers the protocol that is read, and starts the session that is written to.
+    async fn prepare(&self) -> Result<()> {
+        let client = Client::connect(self.nodes.endpoints())?.with_secret(Some(&self.secret));
+        let protocol = load::register(&client, load::ring("Ring", 3)).await?;
+        client.start_session(load::session(ENDED, &protocol, &["A", "B", "C"], v1::Mode::Restart)).await?;
+        Ok(())
+    }
+
+    fn systems(&self) -> Vec<System> {
+        std::iter::once(System::Rekindle).chain(self.etcd.iter().map(|_| System::Etcd)).collect()
+    }
+
+    /// All rounds of one case, in turns.
+    async fn case(&self, case: Case, args: &BenchCluster) -> Result<Vec<(System, Measured)>> {
+        let mut all: Vec<(System, Measured)> = Vec::new();
+        for _ in 0..args.rounds {
+            for system in self.systems() {
+                if case.what == What::Stream && system == System::Etcd {
+                    continue;
+                }
+                let once = self.round(case, system, Duration::from_secs(args.seconds)).await?;
+                match all.iter_mut().find(|(known, _)| *known == system) {
+                    Some((_, known)) => known.add(&once)?,
+                    None => all.push((system, once)),
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    async fn round(&self, case: Case, system: System, span: Duration) -> Result<Measured> {
+        let connections = if case.own { case.clients } else { SHARED };
+        let callers = self.callers(system, connections).await?;
+        let (syncs, busy) = (self.syncs(system).await?, self.busy_ms(system));
+        let begin = Instant::now();
+        let end = begin + span;
+        let mut clients = JoinSet::new();
+        for number in 0..case.clients {
+            let caller = callers[number % connections].clone();
+            match (case.what, caller) {
+                // One task for each connection, with all that is under way there.
+                (What::Stream, Caller::Rekindle(client)) if number < connections => {
+                    let under_way = (case.clients - number).div_ceil(connections);
+                    clients.spawn(stream(client, under_way, end));
+                }
+                (What::Stream, _) => {}
+                (what, caller) => drop(clients.spawn(ask(caller, what, end))),
+            }
+        }
+        let mut measured = Measured::new()?;
+        while let Some(asked) = clients.join_next().await {
+            let (times, failed) = asked??;
+            measured.times.add(times)?;
+            measured.failed += failed;
+        }
+        measured.seconds = begin.elapsed().as_secs_f64();
+        measured.busy_ms = self.busy_ms(system).saturating_sub(busy);
+        measured.syncs = self.syncs(system).await?.saturating_sub(syncs);
+        Ok(measured)
+    }
+
+    /// Callers with a connection each, which stands.
+    async fn callers(&self, system: System, count: usize) -> Result<Vec<Caller>> {
+        let leader = match &self.etcd {
+            Some(etcd) if system == System::Etcd => etcd.leader().await?,
+            _ => 0,
+        };
+        let connect = || {
+            if let (Some(etcd), System::Etcd) = (&self.etcd, system) {
+                return Ok(Caller::Etcd(etcd.client()?.with(leader)));
+            }
+            let client = Client::connect(self.nodes.endpoints())?.with_secret(Some(&self.secret));
+            anyhow::Ok(Caller::Rekindle(client.with_timeout(REQUEST_TIMEOUT)))
+        };
+        let mut callers = (0..count).map(|_| connect()).collect::<Result<Vec<_>>>()?;
+        let first = callers.iter_mut().map(|caller| caller.ask(What::Write, REQUEST_TIMEOUT));
+        let first: Vec<Result<()>> = futures::stream::iter(first).buffer_unordered(SHARED).collect().await;
+        first.into_iter().collect::<Result<()>>().context("the cluster does not answer")?;
+        Ok(callers)
+    }
+
+    /// Milliseconds on processors of all its nodes.
+    fn busy_ms(&self, system: System) -> u64 {
+        let me = i32::try_from(std::process::id()).unwrap_or_default();
+        let theirs = self.etcd.as_ref().map(Etcd::pids).unwrap_or_default();
+        let is_theirs = |pid: i32| u32::try_from(pid).is_ok_and(|pid| theirs.contains(&pid));
+        let nodes = Process::all().filter(|process| process.parent == me);
+        nodes.filter(|node| is_theirs(node.pid) == (system == System::Etcd)).map(|node| node.ticks * TICK_MS).sum()
+    }
+
+    /// Has the leader go while many write, and gives the time from then until the next one has acknowledged a write.
+    async fn lose_leader(&mut self, system: System, loss: Loss) -> Result<Duration> {
+        let callers = self.callers(system, WRITERS).await?;
+        let (tell, mut acknowledged) = mpsc::unbounded_channel();
+        let mut writers = JoinSet::new();
+        for mut caller in callers {
+            let tell = tell.clone();
+            writers.spawn(async move {
+                loop {
+                    let begin = Instant::now();
+                    let written = caller.ask(What::Write, TRY).await;
+                    // Nobody listens once the time is known.
+                    if written.is_ok() && tell.send((begin, Instant::now())).is_err() {
+                        return;
+                    }
+                }
+            });
+        }
+        sleep(Duration::from_millis(500)).await;
+        let (asked, gone) = match loss {
+            Loss::Killed => (self.kill(system).await?, Instant::now()),
+            Loss::HandedOver => (self.hand_over().await?, Instant::now()),
+        };
+        let next = async {
+            loop {
+                let (begin, end) = acknowledged.recv().await.context("nobody writes any more")?;
+                if begin > gone {
+                    return anyhow::Ok(end - asked);
+                }
+            }
+        };
+        let gap =
+            timeout(REQUEST_TIMEOUT * 3, next).await.context("nobody can write since the leader was killed")??;
+        drop(writers);
+        if let Some(etcd) = self.etcd.as_mut().filter(|_| system == System::Etcd) {
+            etcd.revive()?;
+        }
+        if loss == Loss::Killed {
+            sleep(REST).await;
+        }
+        Ok(gap)
+    }
+
+    /// A client that is connected to the leader.
+    async fn leader(&self) -> Result<(Client, NodeId)> {
+        let client = Client::connect(self.nodes.endpoints())?.with_secret(Some(&self.secret));
+        let leader = client.get_status(v1::GetStatusRequest::default()).await?.leader_id;
+        Ok((client, NodeId(leader)))
+    }
+
+    /// Each election raises it.
+    async fn term(&self) -> Result<u64> {
+        Ok(self.leader().await?.0.get_status(v1::GetStatusRequest::default()).await?.term)
+    }
+
+    /// Synced writes of the leader so far; etcd is not asked.
+    async fn syncs(&self, system: System) -> Result<u64> {
+        if system == System::Etcd {
+            return Ok(0);
+        }
+        let metrics = self.leader().await?.0.get_metrics().await?;
+        let count = metrics.lines().find_map(|line| line.strip_prefix("rekindle_fsync_seconds_count "));
+        Ok(count.context("the leader does not count its syncs")?.parse()?)
+    }
+
+    async fn hand_over(&self) -> Result<Instant> {
+        let (client, _) = self.leader().await?;
+        let now = Instant::now();
+        client.transfer_leader(None).await?;
+        Ok(now)
+    }
+
+    async fn kill(&mut self, system: System) -> Result<Instant> {
+        if let Some(etcd) = self.etcd.as_mut().filter(|_| system == System::Etcd) {
+            let leader = etcd.leader().await?;
+            let now = Instant::now();
+            etcd.kill(leader)?;
+            return Ok(now);
+        }
+        let (_, leader) = self.leader().await?;
+        let now = Instant::now();
+        ensure!(self.nodes.kill(leader).await, "there is no node {leader}");
+        Ok(now)
+    }
+}
+
+impl Caller {
+    async fn ask(&mut self, what: What, within: Duration) -> Result<()> {
+        match self {
+            Caller::Rekindle(client) if what == What::Read => drop(client.list_protocols(false).await?),
+            Caller::Rekindle(client) => client.cancel_session(write()).await?,
+            Caller::Etcd(client) if what == What::Read => client.read(within).await?,
+            Caller::Etcd(client) => client.write(within).await?,
+        }
+        Ok(())
+    }
+}
+
+fn write() -> v1::CancelSessionRequest {
+    v1::CancelSessionRequest { session: ENDED.to_owned(), ..Default::default() }
+}
+
+/// Asks again and again until the time is over.
+async fn ask(mut caller: Caller, what: What, end: Instant) -> Result<(Histogram<u64>, u64)> {
+    let (mut times, mut failed) = (histogram()?, 0);
+    while Instant::now() < end {
+        let begin = Instant::now();
+        match caller.ask(what, REQUEST_TIMEOUT).await {
+            Ok(()) => times.record(micros(begin.elapsed()))?,
+            Err(_) => failed += 1,
+        }
+    }
+    Ok((times, failed))
+}
+
+/// Writes over one stream, with so many under way, until the time is over.
+async fn stream(client: Client, under_way: usize, end: Instant) -> Result<(Histogram<u64>, u64)> {
+    let (mut times, mut failed) = (histogram()?, 0);
+    let (say, said) = mpsc::unbounded_channel();
+    let mut replies = client.execute(UnboundedReceiverStream::new(said)).await?;
+    let mut asked = HashMap::new();
+    let next = |asked: &mut HashMap<Vec<u8>, Instant>| {
+        let request_id = new_request_id().0.to_vec();
+        asked.insert(request_id.clone(), Instant::now());
+        let command = Some(v1::command_request::Command::CancelSession(write()));
+        say.send(v1::CommandRequest { request_id, command }).ok().context("a stream ended")
+    };
+    for _ in 0..under_way {
+        next(&mut asked)?;
+    }
+    while !asked.is_empty() {
+        let reply = timeout(REQUEST_TIMEOUT, replies.next()).await.context("a stream gives no answer")?;
+        let reply = reply.context("a stream ended")??;
+        let begin = asked.remove(&reply.request_id).context("an answer to nothing")?;
+        match reply.outcome {
+            Some(v1::command_reply::Outcome::Refusal(_)) => failed += 1,
+            _ => times.record(micros(begin.elapsed()))?,
+        }
+        if Instant::now() < end {
+            next(&mut asked)?;
+        }
+    }
+    Ok((times, failed))
+}
+
+fn histogram() -> Result<Histogram<u64>> {
+    Ok(Histogram::new_with_bounds(1, 60_000_000, 3)?)
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX).clamp(1, 60_000_000)
+}
+
+impl Measured {
+    fn new() -> Result<Self> {
+        Ok(Measured { times: histogram()?, failed: 0, seconds: 0.0, busy_ms: 0, syncs: 0 })
+    }
+
+    fn add(&mut self, other: &Measured) -> Result<()> {
+        self.times.add(&other.times)?;
+        self.failed += other.failed;
+        self.seconds += other.seconds;
+        self.busy_ms += other.busy_ms;
+        self.syncs += other.syncs;
+        Ok(())
+    }
+}

@@ -1,0 +1,234 @@
+//! Three nodes of etcd on this machine, with their usual settings, and the calls that are measured.
+
+use std::fs::File;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use rekindle_net::transport::Transport;
+use rekindle_proto::codec::Codec;
+use tokio::time::{sleep, timeout};
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+
+const NODES: usize = 3;
+/// For a cluster to begin.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Between two looks at who leads.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Of a write: as long as what a client of Rekindle sends with its own.
+const VALUE: [u8; 32] = [b'x'; 32];
+
+/// The running nodes. They are killed when this is dropped.
+pub(super) struct Etcd {
+    program: PathBuf,
+    folder: PathBuf,
+    /// For clients, and for each other.
+    addresses: Vec<[String; 2]>,
+    nodes: Vec<Child>,
+}
+
+impl Etcd {
+    /// Starts a new cluster, its data below this folder, and waits until it writes.
+    pub(super) async fn start(program: &Path, folder: &Path) -> Result<Self> {
+        // Free a moment ago: nobody else is expected to take them.
+        let listeners = (0..NODES * 2).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
+        let addresses = listeners.iter().map(|listener| Ok(format!("http://{}", listener.local_addr()?)));
+        let addresses = addresses.collect::<Result<Vec<String>>>()?;
+        let addresses = addresses.chunks_exact(2).map(|pair| [pair[0].clone(), pair[1].clone()]).collect();
+        drop(listeners);
+        let mut etcd = Etcd { program: program.to_owned(), folder: folder.to_owned(), addresses, nodes: Vec::new() };
+        for number in 0..NODES {
+            let node = etcd.spawn(number)?;
+            etcd.nodes.push(node);
+        }
+        let mut client = etcd.client()?;
+        let end = Instant::now() + START_TIMEOUT;
+        while client.write(Duration::from_secs(1)).await.is_err() {
+            if Instant::now() > end {
+                bail!("etcd does not begin; its words are in {}, as long as this runs", folder.display());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(etcd)
+    }
+
+    fn spawn(&self, number: usize) -> Result<Child> {
+        let [clients, peers] = &self.addresses[number];
+        let cluster: Vec<_> =
+            (0..).zip(&self.addresses).map(|(other, [_, peers])| format!("n{other}={peers}")).collect();
+        let words = File::options().create(true).append(true).open(self.folder.join(format!("etcd-{number}.log")))?;
+        Command::new(&self.program)
+            .args(["--name", &format!("n{number}"), "--initial-cluster", &cluster.join(",")])
+            .args(["--listen-client-urls", clients, "--advertise-client-urls", clients])
+            .args(["--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers])
+            .args(["--logger", "zap", "--log-level", "error", "--data-dir"])
+            .arg(self.folder.join(format!("etcd-{number}")))
+            .stdin(Stdio::null())
+            .stdout(words.try_clone()?)
+            .stderr(words)
+            .spawn()
+            .with_context(|| format!("cannot start `{}`", self.program.display()))
+    }
+
+    /// Process ids.
+    pub(super) fn pids(&self) -> Vec<u32> {
+        self.nodes.iter().map(Child::id).collect()
+    }
+
+    /// A new connection to each node.
+    pub(super) fn client(&self) -> Result<Client> {
+        let connect = |[clients, _]: &[String; 2]| {
+            let endpoint = Endpoint::from_shared(clients.clone())?.tcp_nodelay(true);
+            anyhow::Ok(Transport::default().connect_lazy(&endpoint))
+        };
+        Ok(Client { nodes: self.addresses.iter().map(connect).collect::<Result<_>>()?, at: 0 })
+    }
+
+    /// Waits until somebody leads and all know it, and gives the place of that node.
+    pub(super) async fn leader(&self) -> Result<usize> {
+        let client = self.client()?;
+        let end = Instant::now() + START_TIMEOUT;
+        while Instant::now() < end {
+            let mut known = Vec::new();
+            for node in 0..NODES {
+                known.push(client.status(node).await.ok());
+            }
+            let leader = known[0].as_ref().map(|status| status.leader).filter(|leader| *leader != 0);
+            if leader.is_some() && known.iter().all(|status| status.as_ref().map(|status| status.leader) == leader) {
+                let place = known.iter().flatten().position(|status| Some(status.member()) == leader);
+                return place.context("etcd is led by nobody that it knows");
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        bail!("nobody leads etcd")
+    }
+
+    /// Kills a node.
+    pub(super) fn kill(&mut self, number: usize) -> Result<()> {
+        self.nodes[number].kill()?;
+        self.nodes[number].wait()?;
+        Ok(())
+    }
+
+    /// Starts those again that have ended.
+    pub(super) fn revive(&mut self) -> Result<()> {
+        for number in 0..NODES {
+            if self.nodes[number].try_wait()?.is_some() {
+                self.nodes[number] = self.spawn(number)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Etcd {
+    fn drop(&mut self) {
+        for node in &mut self.nodes {
+            // Fails only if it has ended.
+            let _ = node.kill();
+            let _ = node.wait();
+        }
+    }
+}
+
+/// Asks one node, and the next one after a failure.
+#[derive(Clone)]
+pub(super) struct Client {
+    nodes: Arc<[Channel]>,
+    at: usize,
+}
+
+impl Client {
+    /// The same client, which begins with this node.
+    pub(super) fn with(mut self, node: usize) -> Self {
+        self.at = node;
+        self
+    }
+
+    /// Answered once a majority has it on disk.
+    pub(super) async fn write(&mut self, within: Duration) -> Result<(), Status> {
+        let put = Put { key: b"nobody".to_vec(), value: VALUE.to_vec() };
+        self.ask(put, "/etcdserverpb.KV/Put", within).await
+    }
+
+    /// As it is now: the leader makes sure that it leads.
+    pub(super) async fn read(&mut self, within: Duration) -> Result<(), Status> {
+        self.ask(Range { key: b"nothing".to_vec() }, "/etcdserverpb.KV/Range", within).await
+    }
+
+    async fn ask<Q: prost::Message + Send + Sync + 'static>(
+        &mut self,
+        question: Q,
+        path: &'static str,
+        within: Duration,
+    ) -> Result<(), Status> {
+        let answer = timeout(within, call::<Q, Nothing>(self.nodes[self.at].clone(), question, path)).await;
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
+        if answer.is_err() {
+            self.at = (self.at + 1) % self.nodes.len();
+        }
+        answer.map(drop)
+    }
+
+    async fn status(&self, node: usize) -> Result<Known, Status> {
+        let asked = call(self.nodes[node].clone(), Nothing {}, "/etcdserverpb.Maintenance/Status");
+        timeout(Duration::from_secs(1), asked).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+    }
+}
+
+async fn call<Q, R>(channel: Channel, question: Q, path: &'static str) -> Result<R, Status>
+where
+    Q: prost::Message + Send + Sync + 'static,
+    R: prost::Message + Default + Send + Sync + 'static,
+{
+    let mut client = Grpc::new(channel);
+    client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+    let codec = Codec::<Q, R>::default();
+    Ok(client.unary(Request::new(question), PathAndQuery::from_static(path), codec).await?.into_inner())
+}
+
+// What is needed of etcd's messages; the numbers are those of its `rpc.proto`.
+
+/// Any answer: nobody looks into it.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Nothing {}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Put {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    value: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Range {
+    #[prost(bytes = "vec", tag = "1")]
+    key: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Known {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Header>,
+    #[prost(uint64, tag = "4")]
+    leader: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Header {
+    #[prost(uint64, tag = "2")]
+    member: u64,
+}
+
+impl Known {
+    fn member(&self) -> u64 {
+        self.header.as_ref().map(|header| header.member).unwrap_or_default()
+    }
+}

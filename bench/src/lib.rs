@@ -1,0 +1,48 @@
+//! `rekindle bench …`: measurements on this machine.
+
+mod args;
+mod cluster;
+mod floors;
+mod load;
+mod messages;
+mod neighbour;
+mod options;
+mod plain;
+mod player;
+mod plot;
+mod recovery;
+mod scratch;
+mod strategies;
+mod worker;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::ValueEnum;
+use rekindle_client::runtime::block_on;
+use rekindle_client::terminal::output::Output;
+
+pub use self::args::Bench;
+pub use self::options::Global;
+use self::scratch::Scratch;
+
+pub fn run(bench: Bench, global: &Global, output: &Output) -> Result<ExitCode> {
+    match bench {
+        Bench::Load { kinds, seconds } => {
+            let all = load::Kind::value_variants();
+            let kinds = if kinds.is_empty() { all } else { &kinds };
+            Scratch::with(|scratch| load::run(kinds, Duration::from_secs(seconds), scratch, global, output))
+        }
+        Bench::Cluster(args) => Scratch::with(|scratch| cluster::run(&args, scratch, global, output)),
+        Bench::Recovery { crashes } => Scratch::with(|scratch| recovery::run(crashes, scratch, global, output)),
+        Bench::Messages(args) => Scratch::with(|scratch| messages::run(&args, scratch, global, output)),
+        Bench::Strategies(args) => Scratch::with(|scratch| strategies::run(&args, scratch, global, output)),
+        Bench::Part { plan } => strategies::play_part(&plan),
+        Bench::Player { rounds, bytes, crash_every, under_way, times } => {
+            player::run(&player::Part { rounds, bytes, crash_every, under_way }, &times)
+        }
+        Bench::Echo => block_on(plain::answer()),
+        Bench::Worker { crash_every, times } => worker::run(crash_every, &times),
+    }
+}

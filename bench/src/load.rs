@@ -1,0 +1,337 @@
+//! `rekindle bench load`: what happens to a cluster while somebody asks for a lot.
+//!
+//! Three nodes on this machine commit small changes all the time. Beside them come loads, one kind after the other. Each
+//! should leave the leader where it is, and the commits about as fast as they were, but for what the disk alone costs.
+
+mod floor;
+mod kinds;
+mod probe;
+mod stand_in;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use rekindle_client::runtime::block_on;
+use rekindle_client::terminal::output::{Output, columns};
+use rekindle_keeper::family::Process;
+use rekindle_local::LocalNodes;
+use rekindle_local::secret;
+use rekindle_net::backoff::Backoff;
+use rekindle_net::secret::ClusterSecret;
+use rekindle_proto::client::{Client, ClientError};
+use rekindle_proto::v1;
+use serde::Serialize;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+pub(crate) use self::kinds::Kind;
+use self::probe::Measured;
+use crate::options::Global;
+use crate::scratch::Scratch;
+
+/// After each load, so that what it left does not count for the next one.
+const REST: Duration = Duration::from_secs(2);
+/// A commit that takes longer has failed.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How much longer than without a load 99 of 100 commits may take.
+const SLOWER: u64 = 3;
+
+/// Of the times that Linux tells, on every machine that this runs on.
+pub(super) const TICK_MS: u64 = 10;
+
+/// A cluster under load.
+#[derive(Clone)]
+pub(super) struct Site {
+    endpoints: Vec<String>,
+    secret: ClusterSecret,
+    client: Client,
+    /// Where the nodes have their data.
+    folder: PathBuf,
+}
+
+impl Site {
+    /// One with connections of its own: one carries no more than so many calls at a time.
+    fn another_client(&self) -> Result<Client> {
+        Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)).with_timeout(COMMIT_TIMEOUT))
+    }
+}
+
+/// Puts each kind of load on a new cluster for so long. Succeeds if it stays calm under all of them.
+pub(super) fn run(
+    kinds: &[Kind],
+    each: Duration,
+    scratch: &Scratch,
+    global: &Global,
+    output: &Output,
+) -> Result<ExitCode> {
+    let report = block_on(async {
+        let secret_file = scratch.path().join("secret");
+        let secret = secret::of_folder(&secret_file)?;
+        let nodes = LocalNodes::start(scratch.path(), &secret_file, &global.log)?;
+        let endpoints = nodes.endpoints().to_vec();
+        let client = Client::connect(&endpoints)?.with_secret(Some(&secret)).with_timeout(COMMIT_TIMEOUT);
+        let site = Site { endpoints, secret, client, folder: scratch.path().to_owned() };
+        let measured = scratch.unless_interrupted(Box::pin(measure(&site, kinds, each))).await;
+        nodes.stop().await;
+        measured
+    })?;
+    output.value(&report, text)?;
+    let is_calm = report.loads.iter().all(|row| row.verdict.is_calm());
+    Ok(if is_calm { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn measure(site: &Site, kinds: &[Kind], each: Duration) -> Result<Report> {
+    // Waits for the first leader, too.
+    commit(&site.client).await.context("the cluster does not begin")?;
+    let idle = under(site, "nothing", each, std::future::pending()).await?;
+    let usual = idle.p99_us;
+    let mut loads = vec![idle];
+    for kind in kinds {
+        let site_of_its_own = Site { client: site.another_client()?, ..site.clone() };
+        let ready = Box::pin(kind.prepare(&site_of_its_own))
+            .await
+            .with_context(|| format!("cannot prepare the load `{kind}`"))?;
+        let row = Box::pin(under(site, &kind.to_string(), each, ready.press())).await?;
+        loads.push(Row { verdict: row.judge(usual), ..row });
+        sleep(REST).await;
+    }
+    Ok(Report { loads })
+}
+
+/// Commits for so long beside a load. The load is dropped at the end, as clients that go away drop theirs.
+async fn under(site: &Site, load: &str, each: Duration, press: impl Future<Output = Result<u64>>) -> Result<Row> {
+    let (before, used, begin) = (reached(site).await?, used_by_nodes()?, Instant::now());
+    let Measured { times, failed } = tokio::select! {
+        measured = probe::measure(site, each) => measured?,
+        ended = press => {
+            ended.with_context(|| format!("the load `{load}` broke off"))?;
+            bail!("the load `{load}` ended by itself")
+        }
+    };
+    let took_ms = u64::try_from(begin.elapsed().as_millis())?.max(1);
+    let used = used_by_nodes()?.into_iter().map(|(node, now)| now.since(used.get(&node)));
+    let used: Vec<Used> = used.collect();
+    let after = reached(site).await?;
+    let elections = after.term.saturating_sub(before.term);
+    let written: Vec<u64> = used.iter().map(|used| used.written * 1_000 / took_ms).collect();
+    let (folder, rates) = (site.folder.clone(), written.clone());
+    let floor_us = spawn_blocking(move || floor::p99(&folder, &rates, each)).await??;
+    Ok(Row {
+        load: load.to_owned(),
+        verdict: if elections == 0 { Verdict::Calm } else { Verdict::Elections },
+        busiest_percent: used.iter().map(|used| used.processor_ms).max().unwrap_or_default() * 100 / took_ms,
+        elections,
+        entries_per_second: after.entries.saturating_sub(before.entries) * 1_000 / took_ms,
+        commits: times.len(),
+        failed,
+        median_us: times.value_at_quantile(0.5),
+        p99_us: times.value_at_quantile(0.99),
+        max_us: times.max(),
+        written_per_second: written.into_iter().max().unwrap_or_default(),
+        floor_us,
+    })
+}
+
+/// The least that goes through the log: a command that is refused after it was committed.
+async fn commit(client: &Client) -> Result<(), ClientError> {
+    match cancel(client, "nobody").await {
+        Ok(()) | Err(ClientError::Refused { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+async fn cancel(client: &Client, session: &str) -> Result<(), ClientError> {
+    let request = v1::CancelSessionRequest { session: session.to_owned(), ..Default::default() };
+    client.cancel_session(request).await
+}
+
+/// How far the cluster is, by the node that knows most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Reached {
+    term: u64,
+    entries: u64,
+}
+
+async fn reached(site: &Site) -> Result<Reached> {
+    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+    let asked = async {
+        loop {
+            let statuses = site.client.statuses(false).await;
+            let known = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
+            match known.map(|node| Reached { term: node.term, entries: node.last_log_index }).max() {
+                Some(reached) => return reached,
+                None => sleep(backoff.next_wait()).await,
+            }
+        }
+    };
+    timeout(COMMIT_TIMEOUT, asked).await.context("no node says how it is")
+}
+
+#[derive(Serialize)]
+struct Report {
+    loads: Vec<Row>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    load: String,
+    verdict: Verdict,
+    /// Terms that began.
+    elections: u64,
+    /// Of the log, those of the load among them.
+    entries_per_second: u64,
+    commits: u64,
+    failed: u64,
+    median_us: u64,
+    p99_us: u64,
+    max_us: u64,
+    /// By the node that took most, which is the leader, of one processor, …
+    busiest_percent: u64,
+    /// … and bytes on the disk.
+    written_per_second: u64,
+    /// The slowest but one in a hundred syncs of as many bytes by nobody but the disk.
+    floor_us: u64,
+}
+
+/// What a load does to a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Verdict {
+    /// No elections, and commits are about as fast as they were.
+    Calm,
+    /// Commits are slower, and so is the disk alone with as much to write.
+    SlowDisk,
+    Slow,
+    Elections,
+}
+
+impl Verdict {
+    fn is_calm(self) -> bool {
+        matches!(self, Verdict::Calm | Verdict::SlowDisk)
+    }
+
+    fn word(self) -> &'static str {
+        match self {
+            Verdict::Calm => "calm",
+            Verdict::SlowDisk => "calm, slow disk",
+            Verdict::Slow => "SLOW",
+            Verdict::Elections => "ELECTIONS",
+        }
+    }
+}
+
+impl Row {
+    /// Against what commits take without a load.
+    fn judge(&self, usual_us: u64) -> Verdict {
+        if self.elections > 0 {
+            Verdict::Elections
+        } else if self.failed == 0 && self.p99_us <= SLOWER * usual_us {
+            Verdict::Calm
+        } else if self.failed == 0 && self.p99_us <= SLOWER * self.floor_us {
+            Verdict::SlowDisk
+        } else {
+            Verdict::Slow
+        }
+    }
+}
+
+/// What a node has taken of the machine since it was started.
+#[derive(Clone, Copy, Default)]
+struct Used {
+    processor_ms: u64,
+    /// Bytes, to the disk.
+    written: u64,
+}
+
+impl Used {
+    fn since(self, before: Option<&Used>) -> Self {
+        // One that was not there before has been started again.
+        let before = before.copied().unwrap_or_default();
+        Used { processor_ms: self.processor_ms - before.processor_ms, written: self.written - before.written }
+    }
+}
+
+/// By process id: nodes are the only children of this process.
+fn used_by_nodes() -> Result<BTreeMap<i32, Used>> {
+    let me = i32::try_from(std::process::id())?;
+    let nodes = Process::all().filter(|process| process.parent == me);
+    nodes
+        .map(|node| Ok((node.pid, Used { processor_ms: node.ticks * TICK_MS, written: written_by(node.pid)? })))
+        .collect()
+}
+
+fn written_by(process: i32) -> Result<u64> {
+    let path = format!("/proc/{process}/io");
+    let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+    let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
+    Ok(bytes.with_context(|| format!("{path} says nothing of what was written"))?.parse()?)
+}
+
+fn text(report: &Report) -> String {
+    let ms = |us: u64| format!("{}.{:01} ms", us / 1000, us % 1000 / 100);
+    let headings = [
+        "LOAD",
+        "VERDICT",
+        "ELECTIONS",
+        "ENTRIES/S",
+        "COMMITS",
+        "FAILED",
+        "MEDIAN",
+        "P99",
+        "MAX",
+        "DISK'S P99",
+        "WRITTEN",
+        "LEADER'S CPU",
+    ];
+    let row = |row: &Row| {
+        let counts = [row.elections, row.entries_per_second, row.commits, row.failed].map(|count| count.to_string());
+        let times = [row.median_us, row.p99_us, row.max_us, row.floor_us].map(ms);
+        let written =
+            format!("{}.{:01} MB/s", row.written_per_second / 1_000_000, row.written_per_second / 100_000 % 10);
+        let names = [row.load.clone(), row.verdict.word().to_owned()].into_iter();
+        names.chain(counts).chain(times).chain([written, format!("{} %", row.busiest_percent)]).collect()
+    };
+    let headings = headings.map(str::to_owned).to_vec();
+    columns(&std::iter::once(headings).chain(report.loads.iter().map(row)).collect::<Vec<_>>())
+}
+
+/// One after the other, each role to the next.
+pub(super) fn ring(name: &str, interactions: usize) -> String {
+    let mut text = format!("module {name};\nglobal protocol {name}(role A, role B, role C) {{\n");
+    for at in 0..interactions {
+        let roles = ["A", "B", "C"];
+        text.push_str(&format!("m{}() from {} to {};\n", at % 50, roles[at % 3], roles[(at + 1) % 3]));
+    }
+    text + "}\n"
+}
+
+/// Registers the protocol of one module, and gives its id.
+pub(super) async fn register(client: &Client, text: String) -> Result<String, ClientError> {
+    let path = "protocol.scr".to_owned();
+    let sources = vec![v1::Source { path: path.clone(), text }];
+    client.register_protocol(v1::RegisterProtocolRequest { sources, main: path, ..Default::default() }).await
+}
+
+/// What starts a session whose workers do nothing.
+pub(super) fn session(name: &str, protocol: &str, roles: &[&str], mode: v1::Mode) -> v1::StartSessionRequest {
+    let role = |name: &&str| v1::RoleSpec {
+        role: (*name).to_owned(),
+        mode: mode.into(),
+        command: vec!["true".to_owned()],
+        ..Default::default()
+    };
+    let spec = v1::SessionSpec {
+        retention: v1::Retention::Retained.into(),
+        roles: roles.iter().map(role).collect(),
+        max_restarts: 1_000,
+        window_ms: 1_000,
+        checkpoint_every: 1,
+        folder: "/".to_owned(),
+        ..Default::default()
+    };
+    let (session, protocol_id) = (name.to_owned(), protocol.to_owned());
+    v1::StartSessionRequest { session, protocol_id, spec: Some(spec), ..Default::default() }
+}

@@ -1,0 +1,222 @@
+//! The loads: what took the leader down once, each.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use clap::ValueEnum;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use rekindle_proto::client::ClientError;
+use rekindle_proto::v1::Mode;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::stand_in::StandIn;
+use super::{Site, cancel, commit, register, ring};
+
+const LONG: usize = 200_000;
+const MEDIUM: usize = 9_000;
+/// Some fewer than the limit: another load may have left one.
+const SESSIONS: usize = 4_000;
+const CLIENTS: usize = 1_024;
+/// How often it is looked whether they hold them.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const LEASES: usize = 2_000;
+/// So many local supervisors come at a time.
+const AT_ONCE: usize = 32;
+/// 21,000 of these are 60 MB.
+const CHECKPOINT: usize = 60_000_000 / 21_000;
+/// A role's history has a bound, so each session takes so many checkpoints.
+const CHECKPOINTS: u64 = 21_000;
+
+/// What to put on the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Kind {
+    /// A protocol of 200,000 interactions is registered, again and again
+    Protocol,
+    /// Six of them at once
+    Protocols,
+    /// Sessions of a protocol of 9,000 interactions are started
+    Sessions,
+    /// 60 MB of checkpoints in 21,000 entries, again and again
+    Checkpoints,
+    /// Local supervisors come and go beside 4,000 sessions that wait for them
+    Agents,
+    /// 1,024 clients, each with a change at a time
+    Clients,
+    /// 2,000 local supervisors that do nothing but hold their leases
+    Leases,
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let value = self.to_possible_value();
+        f.write_str(value.as_ref().map_or("unknown", clap::builder::PossibleValue::get_name))
+    }
+}
+
+/// A load with what has to be there before it counts.
+pub(super) struct Ready {
+    site: Site,
+    kind: Kind,
+    /// Of a protocol that was registered for it.
+    protocol: String,
+    next: Arc<AtomicU64>,
+    agent: Option<StandIn>,
+    /// They do nothing.
+    others: Vec<StandIn>,
+}
+
+impl Kind {
+    pub(super) async fn prepare(self, site: &Site) -> Result<Ready> {
+        let text = match self {
+            Kind::Sessions => ring("Medium", MEDIUM),
+            Kind::Checkpoints | Kind::Agents => {
+                "module Ball;\nglobal protocol Ball(role A, role B) {\n  rec Again { ping() from A to B; pong() from B \
+                 to A; continue Again; }\n}\n"
+                    .to_owned()
+            }
+            Kind::Protocol | Kind::Protocols | Kind::Clients | Kind::Leases => String::new(),
+        };
+        let protocol = if text.is_empty() { String::new() } else { register(&site.client, text).await? };
+        let next = Arc::new(AtomicU64::new(0));
+        let agent = match self {
+            Kind::Checkpoints | Kind::Agents => Some(StandIn::attach(site, "first").await?),
+            Kind::Protocol | Kind::Protocols | Kind::Sessions | Kind::Clients | Kind::Leases => None,
+        };
+        let others = if self == Kind::Leases { many(site).await? } else { Vec::new() };
+        let ready = Ready { site: site.clone(), kind: self, protocol, next, agent, others };
+        if self == Kind::Agents {
+            for _ in 0..SESSIONS {
+                ready.start(&["A", "B"], Mode::Restart).await?;
+            }
+        }
+        Ok(ready)
+    }
+}
+
+impl Ready {
+    /// Does not end, unless something is wrong with the load itself.
+    pub(super) async fn press(self) -> Result<u64> {
+        match self.kind {
+            Kind::Protocol => self.protocols(1).await,
+            Kind::Protocols => self.protocols(6).await,
+            Kind::Sessions => self.sessions().await,
+            Kind::Checkpoints => self.checkpoints().await,
+            Kind::Agents => self.agents().await,
+            Kind::Clients => self.clients().await,
+            Kind::Leases => self.leases().await,
+        }
+    }
+
+    async fn protocols(self, at_once: usize) -> Result<u64> {
+        let mut clients = JoinSet::new();
+        for _ in 0..at_once {
+            let (site, next) = (self.site.clone(), Arc::clone(&self.next));
+            clients.spawn(async move {
+                loop {
+                    let name = format!("Long{}", next.fetch_add(1, Ordering::Relaxed));
+                    // It is refused for its size once it is compiled.
+                    is_load(register(&site.client, ring(&name, LONG)).await, &["LIMIT", "OVERLOADED"])?;
+                }
+            });
+        }
+        never(clients).await
+    }
+
+    async fn sessions(self) -> Result<u64> {
+        loop {
+            // Without a local supervisor they wait, and not many may.
+            let session = self.start(&["A", "B", "C"], Mode::Checkpoint).await?;
+            cancel(&self.site.client, &session).await?;
+        }
+    }
+
+    async fn checkpoints(mut self) -> Result<u64> {
+        while let Some(agent) = self.agent.take() {
+            let session = self.start(&["A", "B"], Mode::Checkpoint).await?;
+            // A leader that cannot confirm in time that it leads sends everybody away: whoever was sent comes again.
+            self.agent = match fill(&agent, &session).await {
+                Ok(()) => Some(agent),
+                Err(_) => Some(StandIn::attach(&self.site, "first").await?),
+            };
+            cancel(&self.site.client, &session).await?;
+        }
+        Ok(0)
+    }
+
+    async fn agents(self) -> Result<u64> {
+        let mut here = self.agent;
+        loop {
+            // Its lease runs out, and its sessions wait; the next one gets all of them.
+            drop(here.take());
+            let name = format!("agent-{}", self.next.fetch_add(1, Ordering::Relaxed));
+            let agent = StandIn::attach(&self.site, &name).await?;
+            agent.has_been_given(SESSIONS).await?;
+            here = Some(agent);
+        }
+    }
+
+    async fn clients(self) -> Result<u64> {
+        let mut clients = JoinSet::new();
+        for _ in 0..CLIENTS {
+            let client = self.site.client.clone();
+            clients.spawn(async move {
+                loop {
+                    is_load(commit(&client).await, &[])?;
+                }
+            });
+        }
+        never(clients).await
+    }
+
+    async fn leases(self) -> Result<u64> {
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let gone = self.others.iter().filter(|agent| !agent.is_attached()).count();
+            ensure!(gone == 0, "{gone} of {LEASES} local supervisors were sent away");
+        }
+    }
+
+    async fn start(&self, roles: &[&str], mode: Mode) -> Result<String> {
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let session = format!("{}-{number}", self.kind);
+        let request = super::session(&session, &self.protocol, roles, mode);
+        self.site.client.start_session(request).await?;
+        Ok(session)
+    }
+}
+
+/// As many local supervisors as hold a lease at a time.
+async fn many(site: &Site) -> Result<Vec<StandIn>> {
+    let names: Vec<String> = (0..LEASES).map(|number| format!("idle-{number}")).collect();
+    let coming = stream::iter(&names).map(|name| StandIn::attach(site, name)).buffer_unordered(AT_ONCE);
+    coming.try_collect().await
+}
+
+/// Stores as many checkpoints as a session takes.
+async fn fill(agent: &StandIn, session: &str) -> Result<()> {
+    let generation = agent.runs(session).await?;
+    for count in 0..CHECKPOINTS {
+        agent.store(session, generation, count, vec![1; CHECKPOINT]).await?;
+    }
+    Ok(())
+}
+
+/// Whoever gets no answer asks again. What is refused for another reason than these has cost the cluster nothing, and is no load.
+fn is_load<T>(answer: Result<T, ClientError>, reasons: &[&str]) -> Result<()> {
+    match answer {
+        Err(ClientError::Refused { reason, message, .. }) if !reasons.contains(&reason.as_str()) => bail!(message),
+        _ => Ok(()),
+    }
+}
+
+/// Tasks that do not end, until they are dropped.
+async fn never(mut tasks: JoinSet<Result<()>>) -> Result<u64> {
+    while let Some(ended) = tasks.join_next().await {
+        ended??;
+    }
+    Ok(0)
+}

@@ -1,0 +1,55 @@
+//! A second local supervisor beside that of a local site.
+
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use rekindle_local::LocalSite;
+use rekindle_net::secret::variables;
+use rekindle_proto::client::Client;
+use rekindle_proto::v1;
+
+/// The name of the second one; that of the site is `local`.
+pub(super) const SECOND: &str = "second";
+
+/// A process of its own. It is killed, and all that it runs, when this is dropped.
+pub(super) struct Neighbour(Child);
+
+impl Neighbour {
+    /// Starts it, and waits until the cluster knows both.
+    pub(super) async fn start(site: &LocalSite, folder: &Path, client: &Client) -> Result<Self> {
+        let free = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let mut command = Command::new(std::env::current_exe()?);
+        // Those are for another cluster.
+        for variable in variables::ALL {
+            command.env_remove(variable);
+        }
+        let agent = command
+            .args(["agent", "start", "--name", SECOND, "--listen", &free.to_string(), "--data-dir"])
+            .arg(folder.join(SECOND))
+            .arg("--secret-file")
+            .arg(folder.join("site").join("secret"))
+            .env("REKINDLE_ENDPOINTS", site.endpoints().join(","))
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .spawn();
+        let neighbour = Neighbour(agent.context("cannot start the second local supervisor")?);
+        let end = Instant::now() + Duration::from_secs(60);
+        while client.get_status(v1::GetStatusRequest::default()).await?.agents.len() < 2 {
+            if Instant::now() > end {
+                bail!("the second local supervisor does not come");
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(neighbour)
+    }
+}
+
+impl Drop for Neighbour {
+    fn drop(&mut self) {
+        // Fails only if it has ended.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,353 @@
+//! `rekindle bench strategies`: what crashes cost, by who is restarted.
+//!
+//! Every strategy plays the same workloads with the same crashes, chosen by a seed: on a cluster of three nodes with two local
+//! supervisors, and where Erlang is installed as processes under its supervisors. A run that gets no further counts as stuck.
+
+pub(crate) mod args;
+mod erlang;
+mod part;
+mod pipes;
+mod report;
+mod site;
+mod workload;
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use clap::ValueEnum;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rekindle_client::runtime::block_on_beside_workers;
+use rekindle_client::start::{prepare, random_session};
+use rekindle_client::terminal::output::Output;
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_local::{LocalSite, SiteConfig};
+use rekindle_proto::client::Client;
+use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::v1;
+use rekindle_proto::v1::session_event::Kind as Event;
+use rekindle_protocol::recovery::policy::Mode;
+use rekindle_statemachine::spec::Strategy;
+use serde::Serialize;
+use tokio::time::interval;
+use tokio_stream::StreamExt;
+
+use self::args::BenchStrategies;
+pub(super) use self::part::run as play_part;
+use self::part::{Crash, Plan};
+use self::report::Report;
+use self::site::Site;
+pub(crate) use self::workload::Kind;
+use self::workload::Workload;
+use crate::neighbour::Neighbour;
+use crate::options::Global;
+use crate::scratch::Scratch;
+
+/// Whoever does nothing for so long, and for the longest work, does nothing any more.
+const STUCK: Duration = Duration::from_millis(600);
+/// The same where nobody can wait for ever: a busy machine is given time.
+const LATE: Duration = Duration::from_secs(60);
+/// What is compared: the strategy, and the mode of all roles.
+const STRATEGIES: [(&str, Strategy, Mode); 5] = [
+    ("protocol", Strategy::Protocol, Mode::Stateless),
+    ("protocol, workers start over", Strategy::Protocol, Mode::Restart),
+    ("one-for-one", Strategy::OneForOne, Mode::Restart),
+    ("rest-for-one", Strategy::RestForOne, Mode::Restart),
+    (ALL_FOR_ONE, Strategy::AllForOne, Mode::Restart),
+];
+/// What the others are compared with.
+const ALL_FOR_ONE: &str = "all-for-one";
+
+/// One run.
+#[derive(Clone, Debug, Serialize)]
+struct Run {
+    system: &'static str,
+    workload: Kind,
+    unit_ms: u64,
+    strategy: String,
+    /// That were planned; the same for every strategy.
+    crashes: usize,
+    /// That happened. Who gets stuck before does not come to the rest.
+    hit: u64,
+    run: usize,
+    outcome: Outcome,
+    ms: f64,
+    /// Until every role ran, if that can be told.
+    launch_ms: Option<f64>,
+    /// Processes that were started beyond the first ones.
+    restarted: u64,
+    /// Events that were done again.
+    redone: u64,
+    /// What was sent again.
+    bytes_again: u64,
+}
+
+/// How a run ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Outcome {
+    Done,
+    /// Nobody did anything any more.
+    Deadlock,
+    /// Somebody left the protocol, again and again.
+    Violation,
+}
+
+impl Outcome {
+    fn word(self) -> &'static str {
+        match self {
+            Outcome::Done => "done",
+            Outcome::Deadlock => "deadlock",
+            Outcome::Violation => "violation",
+        }
+    }
+}
+
+/// What the marks of a run's workers say.
+struct Counts {
+    starts: u64,
+    sent: u64,
+    received: u64,
+    hit: u64,
+}
+
+/// Measures everything that was asked for.
+pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
+    let kinds = if args.workload.is_empty() { Kind::value_variants() } else { &args.workload };
+    let crashes = if args.crashes.is_empty() { (0..=8).collect() } else { args.crashes.clone() };
+    let site = Site::start()?;
+    let mut cases = Vec::new();
+    for kind in kinds {
+        for unit_ms in &args.unit {
+            for count in &crashes {
+                cases.extend(
+                    (0..usize::from(args.runs)).map(|run| Case::new(args, *kind, *unit_ms, *count, run, &site)),
+                );
+            }
+        }
+    }
+    // Both mostly wait, and so they meet the same machine.
+    let in_erlang = erlang::Playing::start(&cases, scratch.path())?;
+    let pipes_ms = on_pipes(&cases, scratch)?;
+    let mut runs = block_on_beside_workers(on_a_cluster(&cases, scratch, global))?;
+    match in_erlang {
+        Some(playing) => runs.extend(playing.finish(scratch)?),
+        None => say("Erlang is left out: `erlc` is not there"),
+    }
+    let report = Report::new(args.seed, args.length, &runs, &pipes_ms);
+    if let Some(out) = &args.out {
+        report.write(out, &runs)?;
+    }
+    output.value(&report, Report::text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// One workload with its crashes.
+struct Case {
+    kind: Kind,
+    workload: Workload,
+    crashes: Vec<Crash>,
+    run: usize,
+    unit_ms: u64,
+    /// Port of the web site.
+    site: u16,
+}
+
+impl Case {
+    /// Every crash hits some role at a random moment of a run without crashes. What counts is the place in the work and not the
+    /// clock, so that every strategy has the same crashes, and all of them.
+    fn new(args: &BenchStrategies, kind: Kind, unit_ms: u64, count: usize, run: usize, site: &Site) -> Self {
+        let workload = Workload::new(kind).repeated(args.length);
+        let numbers = [args.seed, kind as u64, count as u64, run as u64];
+        let mut chance = StdRng::seed_from_u64(numbers.iter().fold(0, |sum, number| sum * 1_000_003 + number));
+        let mut crashes = Vec::new();
+        while crashes.len() < count {
+            let role = chance.random_range(0..workload.roles.len());
+            let moment = f64::from(workload.units()) * chance.random_range(0.05..0.95);
+            // Who is done by then cannot crash.
+            if let Some((step, units)) = workload.step_at(role, moment) {
+                let after = Duration::from_millis(unit_ms).mul_f64(units);
+                crashes.push(Crash { role: workload.roles[role].clone(), step, after });
+            }
+        }
+        Case { kind, workload, crashes, run, unit_ms, site: site.port }
+    }
+
+    fn unit(&self) -> Duration {
+        Duration::from_millis(self.unit_ms)
+    }
+
+    /// How long nothing happens at most while something does. Only whoever starts over alone can miss what others do not say again.
+    fn patience(&self, can_miss: bool) -> Duration {
+        let longest = if can_miss && !self.crashes.is_empty() { STUCK } else { LATE };
+        longest + self.unit() * 10
+    }
+
+    /// Writes down what the workers are to do, and an empty file for their marks.
+    fn plan(&self, folder: &Path) -> Result<(PathBuf, PathBuf)> {
+        let (plan, marks, spent) = (folder.join("plan"), folder.join("marks"), folder.join("spent"));
+        std::fs::write(&marks, "")?;
+        if spent.exists() {
+            std::fs::remove_dir_all(&spent)?;
+        }
+        std::fs::create_dir(&spent)?;
+        let (steps, crashes) = (self.workload.steps(), self.crashes.clone());
+        let (downloaders, site) = (self.workload.downloaders.clone(), self.site);
+        let known = Plan { steps, downloaders, site, unit: self.unit(), crashes, marks: marks.clone(), spent };
+        std::fs::write(&plan, serde_json::to_vec(&known)?)?;
+        Ok((plan, marks))
+    }
+
+    fn result(&self, system: &'static str, strategy: &str, (outcome, ms): (Outcome, f64), counts: &Counts) -> Run {
+        let messages = self.workload.events() / 2;
+        Run {
+            system,
+            workload: self.kind,
+            unit_ms: self.unit_ms,
+            strategy: strategy.to_owned(),
+            crashes: self.crashes.len(),
+            hit: counts.hit,
+            run: self.run,
+            outcome,
+            ms,
+            launch_ms: None,
+            restarted: counts.starts.saturating_sub(self.workload.roles.len() as u64),
+            redone: (counts.sent + counts.received).saturating_sub(self.workload.events()),
+            bytes_again: counts.sent.saturating_sub(messages) * part::PAYLOAD as u64,
+        }
+    }
+}
+
+impl Counts {
+    fn read(marks: &Path) -> Result<Self> {
+        let marks = std::fs::read_to_string(marks)?;
+        let count = |mark: char| marks.matches(mark).count() as u64;
+        ensure!(count('w') == 0, "a worker has received what nobody sent");
+        Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), hit: count('c') })
+    }
+}
+
+async fn on_a_cluster(cases: &[Case], scratch: &Scratch, global: &Global) -> Result<Vec<Run>> {
+    let folder = scratch.path();
+    let (told, _faults) = tokio::sync::mpsc::unbounded_channel();
+    let site = LocalSite::start(SiteConfig::new(folder.join("site"), &global.log), told).await?;
+    let played = async {
+        let client = site.client()?.with_timeout(global.timeout.max(Duration::from_secs(60)));
+        let _second = Neighbour::start(&site, folder, &client).await?;
+        let mut runs = Vec::new();
+        for (number, case) in cases.iter().enumerate() {
+            for by in STRATEGIES {
+                let run = play(&client, case, by, folder).await?;
+                // Nothing that is measured after that would mean anything.
+                let (name, strategy, _) = by;
+                ensure!(
+                    run.outcome == Outcome::Done || strategy != Strategy::Protocol,
+                    "{:?} with {} crashes got stuck under `{name}`: {:?}",
+                    case.kind,
+                    case.crashes.len(),
+                    case.crashes
+                );
+                runs.push(run);
+            }
+            if number % 10 == 9 {
+                say(&format!("{} of {} cases", number + 1, cases.len()));
+            }
+        }
+        anyhow::Ok(runs)
+    };
+    let played = scratch.unless_interrupted(Box::pin(played)).await;
+    site.stop().await;
+    played
+}
+
+async fn play(client: &Client, case: &Case, by: (&str, Strategy, Mode), folder: &Path) -> Result<Run> {
+    let (name, strategy, mode) = by;
+    let can_miss = matches!(strategy, Strategy::OneForOne | Strategy::RestForOne);
+    let (plan, marks) = case.plan(folder)?;
+    let mut deployment = format!(
+        "protocol = \"work.scr\"\nrecovery = \"{}\"\nmax_restarts = 1000\n\
+         backoff = {{ first = \"1ms\", most = \"1ms\" }}\n",
+        strategy.word()
+    );
+    let program = std::env::current_exe()?;
+    for role in &case.workload.roles {
+        let _ = writeln!(
+            deployment,
+            "roles.{role} = {{ recovery = \"{}\", command = [\"{}\", \"bench\", \"part\", \"--plan\", \"{}\"] }}",
+            mode.word(),
+            program.display(),
+            plan.display()
+        );
+    }
+    std::fs::write(folder.join("work.scr"), case.workload.protocol())?;
+    std::fs::write(folder.join("work.toml"), deployment)?;
+    let prepared = prepare(&folder.join("work.toml"), &[])?;
+    let session = random_session();
+    let begin = Instant::now();
+    prepared.start(client, &session).await?;
+    let (outcome, launched) = ends(client, &session, &marks, case.patience(can_miss)).await?;
+    let ms = as_ms(begin.elapsed());
+    if outcome != Outcome::Done {
+        client.cancel_session(v1::CancelSessionRequest { session, ..Default::default() }).await?;
+    }
+    let launch_ms = launched.map(|launched| as_ms(launched - begin));
+    let counts = Counts::read(&marks)?;
+    let Counts { sent, received, hit, .. } = counts;
+    ensure!(
+        outcome != Outcome::Done
+            || (sent.min(received) >= case.workload.events() / 2 && hit == case.crashes.len() as u64),
+        "{:?} has ended under `{name}` with a part left out: {sent} messages sent, {received} received, {hit} crashes",
+        case.kind
+    );
+    Ok(Run { launch_ms, ..case.result("rekindle", name, (outcome, ms), &counts) })
+}
+
+fn as_ms(time: Duration) -> f64 {
+    time.as_secs_f64() * 1_000.0
+}
+
+/// Waits for the end of a session, or until nothing has happened in it for so long. Also says when all of its roles ran.
+async fn ends(client: &Client, session: &str, marks: &Path, patience: Duration) -> Result<(Outcome, Option<Instant>)> {
+    let mut events = pin!(client.watch_session(session, 0));
+    let mut look = interval(Duration::from_millis(20));
+    let (mut launched, mut last) = (None, (0, Instant::now()));
+    loop {
+        tokio::select! {
+            event = events.next() => match event.transpose()?.and_then(|event| event.kind) {
+                Some(Event::Running(_)) => launched = Some(Instant::now()),
+                Some(Event::Ended(ended)) => {
+                    ensure!(ended.outcome() == v1::Outcome::Completed, "a session failed: {}", ended.reason);
+                    return Ok((Outcome::Done, launched));
+                }
+                // Before anybody is known to wait for ever, the patience of this benchmark is at its end.
+                Some(Event::Paused(_)) => return Ok((Outcome::Violation, launched)),
+                _ => {}
+            },
+            _ = look.tick() => {
+                let marks = std::fs::metadata(marks)?.len();
+                if marks != last.0 {
+                    last = (marks, Instant::now());
+                } else if last.1.elapsed() > patience {
+                    return Ok((Outcome::Deadlock, launched));
+                }
+            }
+        }
+    }
+}
+
+/// Milliseconds that the same workers take on plain pipes without crashes, by workload and unit.
+fn on_pipes(cases: &[Case], scratch: &Scratch) -> Result<BTreeMap<(Kind, u64), Vec<f64>>> {
+    let mut times: BTreeMap<(Kind, u64), Vec<f64>> = BTreeMap::new();
+    for case in cases.iter().filter(|case| case.crashes.is_empty()) {
+        scratch.go_on()?;
+        let (plan, _) = case.plan(scratch.path())?;
+        let took = pipes::run(&case.workload.roles, &plan)?;
+        times.entry((case.kind, case.unit_ms)).or_default().push(as_ms(took));
+    }
+    Ok(times)
+}

@@ -1,0 +1,109 @@
+//! The same workloads in Erlang, each role a `gen_server` under a supervisor, where `erl` is installed.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::part::Crash;
+use super::workload::Step;
+use super::{Case, Counts, Outcome, Run};
+use crate::scratch::Scratch;
+
+const MODULE: &str = include_str!("work.erl");
+/// Between two looks at whether it has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// As the module calls them, and as they are printed.
+pub(super) const STRATEGIES: [&str; 3] = ["one_for_one", "rest_for_one", "one_for_all"];
+
+/// One virtual machine that plays every case under every strategy. It is killed when this is dropped.
+pub(super) struct Playing<'a> {
+    machine: Child,
+    asked: Vec<(&'a Case, &'static str)>,
+    results: PathBuf,
+}
+
+impl<'a> Playing<'a> {
+    /// `None` where Erlang is not installed.
+    pub(super) fn start(cases: &'a [Case], folder: &Path) -> Result<Option<Self>> {
+        std::fs::write(folder.join("work.erl"), MODULE)?;
+        let compiled = match Command::new("erlc").arg("work.erl").current_dir(folder).output() {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            compiled => compiled.context("cannot run `erlc`")?,
+        };
+        let complaint = String::from_utf8_lossy(&compiled.stdout).into_owned();
+        ensure!(compiled.status.success(), "the module does not compile: {complaint}");
+        let asked: Vec<_> = cases.iter().flat_map(|case| STRATEGIES.map(|strategy| (case, strategy))).collect();
+        let terms: String = asked.iter().map(|(case, strategy)| term(case, strategy)).collect();
+        std::fs::write(folder.join("work.terms"), terms)?;
+        let results = folder.join("work.results");
+        let machine = Command::new("erl")
+            // It does not spin while it has nothing to do, and ends at Ctrl-C.
+            .args(["+sbwt", "none", "+Bd", "-noshell", "-kernel", "logger_level", "none", "-s", "work", "main"])
+            .current_dir(folder)
+            .stdin(Stdio::null())
+            .stdout(File::create(&results)?)
+            .spawn()?;
+        Ok(Some(Playing { machine, asked, results }))
+    }
+
+    pub(super) fn finish(mut self, scratch: &Scratch) -> Result<Vec<Run>> {
+        while self.machine.try_wait()?.is_none() {
+            scratch.go_on()?;
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        let text = std::fs::read_to_string(&self.results)?;
+        let runs = text.lines().zip(&self.asked).map(|(line, (case, strategy))| read(line, case, strategy));
+        let runs: Vec<Run> = runs.collect::<Result<_>>()?;
+        ensure!(runs.len() == self.asked.len(), "it ended after {} of {} runs: {text}", runs.len(), self.asked.len());
+        Ok(runs)
+    }
+}
+
+impl Drop for Playing<'_> {
+    fn drop(&mut self) {
+        // Fails only if it has ended.
+        drop(self.machine.kill().and_then(|()| self.machine.wait()));
+    }
+}
+
+/// A case as the module reads it.
+fn term(case: &Case, strategy: &str) -> String {
+    let step = |role: &String, step: &Step| match step {
+        Step::Send(units, to, label) => {
+            let ms = case.unit_ms * u64::from(*units);
+            let downloads = case.workload.downloaders.contains(role);
+            let work = if downloads { format!("{{fetch,{},{ms}}}", case.site) } else { ms.to_string() };
+            format!("{{send,{work},'{to}',{label}}}")
+        }
+        Step::Receive(from, label) => format!("{{hear,'{from}',{label}}}"),
+    };
+    let steps: BTreeMap<String, Vec<Step>> = case.workload.steps();
+    let list = |items: Vec<String>| format!("[{}]", items.join(","));
+    let roles = case.workload.roles.iter().map(|role| {
+        let steps = steps.get(role).into_iter().flatten().map(|next| step(role, next)).collect();
+        format!("{{'{role}',{}}}", list(steps))
+    });
+    let crash = |crash: &Crash| format!("{{'{}',{},{}}}", crash.role, crash.step, crash.after.as_millis());
+    let crashes = case.crashes.iter().map(crash).collect();
+    let mut text = String::new();
+    let patience = case.patience(strategy != "one_for_all").as_millis();
+    let _ = writeln!(text, "{{{strategy},{patience},{},{}}}.", list(roles.collect()), list(crashes));
+    text
+}
+
+/// `done|stuck MICROSECONDS STARTS SENT RECEIVED HIT`
+fn read(line: &str, case: &Case, strategy: &str) -> Result<Run> {
+    let words: Vec<&str> = line.split(' ').collect();
+    let &[outcome, us, starts, sent, received, hit] = words.as_slice() else { anyhow::bail!("not a result: {line}") };
+    // What nobody expects stays in a mailbox for ever.
+    let outcome = if outcome == "done" { Outcome::Done } else { Outcome::Deadlock };
+    let counts =
+        Counts { starts: starts.parse()?, sent: sent.parse()?, received: received.parse()?, hit: hit.parse()? };
+    Ok(case.result("erlang", strategy, (outcome, us.parse::<f64>()? / 1_000.0), &counts))
+}

@@ -1,0 +1,131 @@
+//! The workers of `bench strategies`: each plays one role of a workload, and dies when the plan says so.
+//!
+//! Work is a pause, as if each role had a machine of its own, or the wait for a page.
+//! What happens is counted in a file to which every process appends
+//! letters: `s` for a start, `m` for a message that it sends, `r` for one that it receives, `c` for a crash, `w` for a message that
+//! carries something else than was sent under its label.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use nix::sys::signal::{Signal, raise};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::workload::Step;
+
+/// Bytes of what a message carries.
+pub(super) const PAYLOAD: usize = 1_000;
+
+/// What all workers of a run know.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Plan {
+    pub(super) steps: BTreeMap<String, Vec<Step>>,
+    /// Of one unit of work.
+    pub(super) unit: Duration,
+    /// Who fetches pages, and from which port.
+    pub(super) downloaders: Vec<String>,
+    pub(super) site: u16,
+    pub(super) crashes: Vec<Crash>,
+    pub(super) marks: PathBuf,
+    /// A folder with an empty file for each crash that has happened, named by its place among them.
+    pub(super) spent: PathBuf,
+}
+
+/// The death of whoever plays a role, at a place in its work. It comes once, however often that is done.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Crash {
+    pub(super) role: String,
+    /// Counted from 0.
+    pub(super) step: usize,
+    /// Since the beginning of that step.
+    pub(super) after: Duration,
+}
+
+#[derive(Deserialize)]
+struct Start {
+    role: String,
+    #[serde(default)]
+    position: usize,
+}
+
+#[derive(Deserialize)]
+struct Heard {
+    payload: Option<String>,
+}
+
+/// What comes of any work.
+pub(super) fn page() -> String {
+    "x".repeat(PAYLOAD)
+}
+
+/// Each message of a workload has a label of its own.
+fn stamped(mut page: String, label: &str) -> String {
+    page.replace_range(..label.len().min(page.len()), label);
+    page
+}
+
+/// Plays the role that the first line of the input names.
+pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
+    let plan: Plan = serde_json::from_slice(&std::fs::read(plan)?)?;
+    let mut marks = File::options().append(true).open(&plan.marks)?;
+    let mut input = io::stdin().lock().lines();
+    let start: Start = serde_json::from_str(&input.next().context("no start line")??)?;
+    marks.write_all(b"s")?;
+    let steps = plan.steps.get(&start.role).context("no such role")?;
+    let mut output = io::stdout().lock();
+    for (number, step) in steps.iter().enumerate().skip(start.position) {
+        plan.crash_if_due(&start.role, number, &mut marks)?;
+        match step {
+            Step::Send(units, to, label) => {
+                let payload = stamped(plan.work(&start.role, *units)?, label);
+                writeln!(output, "{}", json!({"type": "send", "to": to, "label": label, "payload": payload}))?;
+                output.flush()?;
+                marks.write_all(b"m")?;
+            }
+            Step::Receive(from, label) => {
+                writeln!(output, "{}", json!({"type": "receive", "from": from}))?;
+                output.flush()?;
+                let Some(line) = input.next() else { return Ok(ExitCode::FAILURE) };
+                let heard: Heard = serde_json::from_str(&line?)?;
+                // It is told to stop if there is none.
+                let Some(payload) = heard.payload else { return Ok(ExitCode::FAILURE) };
+                marks.write_all(if payload == stamped(page(), label) { b"r" } else { b"w" })?;
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Plan {
+    /// Works for so many units; gives what is sent then.
+    fn work(&self, role: &str, units: u32) -> Result<String> {
+        let takes = self.unit * units;
+        if self.downloaders.iter().any(|downloader| downloader == role) {
+            let request = ureq::get(format!("http://127.0.0.1:{}/{}", self.site, takes.as_millis()));
+            return Ok(request.config().proxy(None).build().call()?.body_mut().read_to_string()?);
+        }
+        std::thread::sleep(takes);
+        Ok(page())
+    }
+
+    /// Dies in a step, unless it has done so before.
+    fn crash_if_due(&self, role: &str, step: usize, marks: &mut File) -> Result<()> {
+        for (number, crash) in self.crashes.iter().enumerate() {
+            let spent = self.spent.join(number.to_string());
+            if crash.role != role || crash.step != step || spent.exists() {
+                continue;
+            }
+            std::thread::sleep(crash.after);
+            File::create_new(spent)?;
+            marks.write_all(b"c")?;
+            raise(Signal::SIGKILL)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,309 @@
+//! What many runs say together: tables, every run as CSV, and a picture for each workload.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use clap::ValueEnum;
+use rekindle_client::terminal::output::columns;
+use serde::Serialize;
+
+use super::workload::{Kind, Workload};
+use super::{ALL_FOR_ONE, Outcome, Run, STRATEGIES, erlang};
+use crate::plot::{Chart, Line};
+
+/// Those whose gain is told.
+const PROTOCOL: &str = STRATEGIES[0].0;
+const START_OVER: &str = STRATEGIES[1].0;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    seed: u64,
+    length: u16,
+    rows: Vec<Row>,
+    undisturbed: Vec<Undisturbed>,
+    gains: Vec<Gain>,
+}
+
+/// Many runs of the same.
+#[derive(Clone, Debug, Serialize)]
+struct Row {
+    system: &'static str,
+    workload: Kind,
+    unit_ms: u64,
+    strategy: String,
+    crashes: usize,
+    runs: usize,
+    deadlocks: usize,
+    violations: usize,
+    /// Of those that were done; none if none was.
+    median_ms: Option<f64>,
+    /// Between the quarters.
+    spread_ms: Option<f64>,
+    restarted: f64,
+    redone: f64,
+    bytes_again: f64,
+}
+
+/// Where the time goes when nobody crashes. Medians.
+#[derive(Serialize)]
+struct Undisturbed {
+    workload: Kind,
+    unit_ms: u64,
+    /// The longest chain of work, without anything else.
+    work_ms: f64,
+    /// The same workers on plain pipes.
+    pipes_ms: Option<f64>,
+    session_ms: Option<f64>,
+    /// How much of a session passed until all of its roles ran.
+    launch_ms: Option<f64>,
+}
+
+/// How much less time than restarting all a run takes, as a share of that.
+#[derive(Serialize)]
+struct Gain {
+    workload: Kind,
+    unit_ms: u64,
+    crashes: usize,
+    protocol: Option<f64>,
+    workers_start_over: Option<f64>,
+    /// If crashes cost nothing, and neither did starting and stopping anything.
+    at_most: Option<f64>,
+}
+
+impl Report {
+    pub(super) fn new(seed: u64, length: u16, runs: &[Run], pipes_ms: &BTreeMap<(Kind, u64), Vec<f64>>) -> Self {
+        let rows = rows(runs);
+        let settings: BTreeSet<(Kind, u64)> = rows.iter().map(|row| (row.workload, row.unit_ms)).collect();
+        let undisturbed = |&(workload, unit_ms): &(Kind, u64)| {
+            let of = |value: fn(&Run) -> Option<f64>| {
+                let meant = |run: &&Run| (run.workload, run.unit_ms, run.crashes) == (workload, unit_ms, 0);
+                let ours = runs.iter().filter(meant).filter(|run| run.strategy == PROTOCOL);
+                quantile(ours.filter_map(value).collect(), 0.5)
+            };
+            Undisturbed {
+                workload,
+                unit_ms,
+                work_ms: work_ms(workload, length, unit_ms),
+                pipes_ms: pipes_ms.get(&(workload, unit_ms)).and_then(|times| quantile(times.clone(), 0.5)),
+                session_ms: of(|run| Some(run.ms)),
+                launch_ms: of(|run| run.launch_ms),
+            }
+        };
+        let undisturbed: Vec<_> = settings.iter().map(undisturbed).filter(|it| it.session_ms.is_some()).collect();
+        let gains = settings.iter().filter_map(|setting| gain(*setting, length, &rows)).collect();
+        Report { seed, length, rows, undisturbed, gains }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let ms = |time: Option<f64>| time.map_or_else(|| "-".to_owned(), |time| format!("{time:.0} ms"));
+        let percent =
+            |share: Option<f64>| share.map_or_else(|| "-".to_owned(), |share| format!("{:.0} %", share * 100.0));
+        let unit = |unit_ms: u64| format!("{unit_ms} ms");
+        let rows = self.rows.iter().map(|row| {
+            vec![
+                name(row.workload),
+                unit(row.unit_ms),
+                row.crashes.to_string(),
+                row.system.to_owned(),
+                row.strategy.clone(),
+                ms(row.median_ms),
+                ms(row.spread_ms),
+                format!("{} of {}", row.deadlocks, row.runs),
+                format!("{} of {}", row.violations, row.runs),
+                format!("{:.1}", row.restarted),
+                format!("{:.1}", row.redone),
+                format!("{:.1} kB", row.bytes_again / 1_000.0),
+            ]
+        });
+        let mut text = table(
+            "WORKLOAD|UNIT|CRASHES|SYSTEM|STRATEGY|MEDIAN|SPREAD|DEADLOCKS|VIOLATIONS|RESTARTED|REDONE|SENT AGAIN",
+            rows,
+        );
+        if !self.undisturbed.is_empty() {
+            text.push_str("\nWithout crashes: the longest chain of work alone, the same workers on plain pipes, and a session\n\n");
+            let rows = self.undisturbed.iter().map(|it| {
+                let times = [Some(it.work_ms), it.pipes_ms, it.session_ms, it.launch_ms].map(ms);
+                [name(it.workload), unit(it.unit_ms)].into_iter().chain(times).collect()
+            });
+            text.push_str(&table("WORKLOAD|UNIT|WORK ALONE|PLAIN PIPES|SESSION|OF IT UNTIL ALL RAN", rows));
+        }
+        if !self.gains.is_empty() {
+            text.push_str(
+                "\nLess time than all-for-one, and the most that could be if crashes and sessions cost nothing\n\n",
+            );
+            let rows = self.gains.iter().map(|it| {
+                let shares = [it.protocol, it.workers_start_over, it.at_most].map(percent);
+                [name(it.workload), unit(it.unit_ms), it.crashes.to_string()].into_iter().chain(shares).collect()
+            });
+            text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL|WORKERS START OVER|AT MOST", rows));
+        }
+        text
+    }
+
+    /// Every run as CSV, the tables as text, and a picture for each workload.
+    pub(super) fn write(&self, out: &Path, runs: &[Run]) -> Result<()> {
+        std::fs::create_dir_all(out).with_context(|| format!("cannot make the folder {}", out.display()))?;
+        let write = |name: &str, text: &str| {
+            let path = out.join(name);
+            std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
+        };
+        write("strategies.csv", &csv(runs))?;
+        write("strategies.txt", &self.text())?;
+        let kinds: BTreeSet<Kind> = self.rows.iter().map(|row| row.workload).collect();
+        for kind in kinds {
+            write(&format!("{}.svg", name(kind)), &self.plot(kind))?;
+        }
+        Ok(())
+    }
+
+    /// Time against the number of crashes; or, if there were several units of work, against these.
+    fn plot(&self, kind: Kind) -> String {
+        let rows: Vec<&Row> = self.rows.iter().filter(|row| row.workload == kind).collect();
+        let units: BTreeSet<u64> = rows.iter().map(|row| row.unit_ms).collect();
+        if units.len() > 1 { self.over_units(kind) } else { over_crashes(kind, self.length, &rows) }
+    }
+
+    /// What is left of the time that all-for-one takes, at the highest number of crashes.
+    fn over_units(&self, kind: Kind) -> String {
+        let line = |label: &str, is_dashed: bool, share: fn(&Gain) -> Option<f64>| {
+            let gains = self.gains.iter().filter(|gain| gain.workload == kind);
+            let point = |gain: &Gain| Some((as_figure(gain.unit_ms), 100.0 * (1.0 - share(gain)?)));
+            Line { label: label.to_owned(), is_dashed, points: gains.filter_map(point).collect() }
+        };
+        let lines = vec![
+            line(PROTOCOL, false, |gain| gain.protocol),
+            line(START_OVER, false, |gain| gain.workers_start_over),
+            line(ALL_FOR_ONE, false, |_| Some(0.0)),
+            line("work alone", true, |gain| gain.at_most),
+        ];
+        let title = format!("{}: time as a share of all-for-one's", name(kind));
+        chart(&title, "milliseconds of one unit of work", "%", lines)
+    }
+}
+
+/// A line for each strategy, and one for the work alone.
+fn over_crashes(kind: Kind, length: u16, rows: &[&Row]) -> String {
+    let mut lines: BTreeMap<(&str, Option<usize>), Line> = BTreeMap::new();
+    for row in rows {
+        let Some(median) = row.median_ms else { continue };
+        let is_dashed = row.system != "rekindle";
+        let of = if is_dashed { format!("{}: ", row.system) } else { String::new() };
+        let new = || Line { label: of + &row.strategy, is_dashed, points: Vec::new() };
+        let line = lines.entry((row.system, place(&row.strategy))).or_insert_with(new);
+        line.points.push((as_figure(row.crashes as u64), median));
+    }
+    let mut lines: Vec<Line> = lines.into_values().collect();
+    let ends = rows.first().into_iter().chain(rows.last());
+    let points = ends.map(|row| (as_figure(row.crashes as u64), work_ms(kind, length, row.unit_ms))).collect();
+    lines.push(Line { label: "work alone".to_owned(), is_dashed: true, points });
+    chart(&name(kind), "crashes", "ms", lines)
+}
+
+fn chart(title: &str, across: &str, unit: &str, lines: Vec<Line>) -> String {
+    let mut ticks: Vec<f64> = lines.iter().flat_map(|line| &line.points).map(|(across, _)| *across).collect();
+    ticks.sort_by(f64::total_cmp);
+    ticks.dedup();
+    Chart { title, across, unit, ticks, lines }.to_svg()
+}
+
+fn rows(runs: &[Run]) -> Vec<Row> {
+    let mut groups: BTreeMap<(Kind, u64, usize, Option<usize>), Vec<&Run>> = BTreeMap::new();
+    for run in runs {
+        groups.entry((run.workload, run.unit_ms, run.crashes, place(&run.strategy))).or_default().push(run);
+    }
+    let row = |group: Vec<&Run>| {
+        let first = group[0];
+        let ended = |outcome: Outcome| group.iter().filter(move |run| run.outcome == outcome);
+        let at = |part| quantile(ended(Outcome::Done).map(|run| run.ms).collect(), part);
+        let mean =
+            |of: fn(&Run) -> u64| as_figure(group.iter().map(|run| of(run)).sum()) / as_figure(group.len() as u64);
+        Row {
+            system: first.system,
+            workload: first.workload,
+            unit_ms: first.unit_ms,
+            strategy: first.strategy.clone(),
+            crashes: first.crashes,
+            runs: group.len(),
+            deadlocks: ended(Outcome::Deadlock).count(),
+            violations: ended(Outcome::Violation).count(),
+            median_ms: at(0.5),
+            spread_ms: at(0.75).zip(at(0.25)).map(|(high, low)| high - low),
+            restarted: mean(|run| run.restarted),
+            redone: mean(|run| run.redone),
+            bytes_again: mean(|run| run.bytes_again),
+        }
+    };
+    groups.into_values().map(row).collect()
+}
+
+/// At the highest number of crashes; `None` if there were none, or if nothing came to its end that could be compared.
+fn gain((workload, unit_ms): (Kind, u64), length: u16, rows: &[Row]) -> Option<Gain> {
+    let rows = || rows.iter().filter(|row| (row.workload, row.unit_ms) == (workload, unit_ms));
+    let crashes = rows().map(|row| row.crashes).max().filter(|crashes| *crashes > 0)?;
+    let median = |strategy: &str| {
+        rows().find(|row| row.crashes == crashes && row.strategy == strategy).and_then(|row| row.median_ms)
+    };
+    let all = median(ALL_FOR_ONE)?;
+    let less = |time: f64| 1.0 - time / all;
+    Some(Gain {
+        workload,
+        unit_ms,
+        crashes,
+        protocol: median(PROTOCOL).map(less),
+        workers_start_over: median(START_OVER).map(less),
+        at_most: Some(less(work_ms(workload, length, unit_ms))),
+    })
+}
+
+/// Of the longest chain of work.
+fn work_ms(workload: Kind, length: u16, unit_ms: u64) -> f64 {
+    as_figure(unit_ms * u64::from(Workload::new(workload).repeated(length).units()))
+}
+
+/// The place of a strategy in tables and pictures.
+fn place(strategy: &str) -> Option<usize> {
+    STRATEGIES.iter().map(|(name, ..)| *name).chain(erlang::STRATEGIES).position(|name| name == strategy)
+}
+
+/// By the nearest rank.
+fn quantile(mut values: Vec<f64>, part: f64) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let last = as_figure(values.len().checked_sub(1)? as u64);
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a place in the list")]
+    let place = (last * part).round() as usize;
+    values.get(place).copied()
+}
+
+#[expect(clippy::cast_precision_loss, reason = "counts of what happened in a run")]
+fn as_figure(count: u64) -> f64 {
+    count as f64
+}
+
+fn table(heading: &str, rows: impl Iterator<Item = Vec<String>>) -> String {
+    let heading = heading.split('|').map(str::to_owned).collect();
+    columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
+}
+
+fn name(kind: Kind) -> String {
+    kind.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
+fn csv(runs: &[Run]) -> String {
+    let mut csv =
+        "system,workload,unit_ms,strategy,crashes,hit,run,outcome,ms,launch_ms,restarted,redone,bytes_again\n"
+            .to_owned();
+    for it in runs {
+        let Run { system, unit_ms, crashes, hit, run, ms, restarted, redone, bytes_again, .. } = it;
+        let (kind, strategy) = (name(it.workload), it.strategy.replace(',', ";"));
+        let outcome = it.outcome.word();
+        let launch = it.launch_ms.map(|ms| format!("{ms:.1}")).unwrap_or_default();
+        let _ = writeln!(
+            csv,
+            "{system},{kind},{unit_ms},{strategy},{crashes},{hit},{run},{outcome},{ms:.1},{launch},{restarted},{redone},\
+             {bytes_again}"
+        );
+    }
+    csv
+}

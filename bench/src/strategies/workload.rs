@@ -1,0 +1,176 @@
+//! The workloads of `bench strategies`: after those of "Let It Recover" (Neykova and Yoshida, CC 2017).
+//!
+//! Each is a list of interactions, one after the other as far as they share a role. Before it sends, a role works for a number
+//! of units.
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+/// Which one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Kind {
+    /// Four pairs that download pages over HTTP and parse them, and one who starts them and hears of them at the end
+    Crawler,
+    /// Six roles that pass a token around
+    Ring,
+    /// One who gives work to six, who give what they find to another one, who tells the first
+    MapReduce,
+    /// A client that asks two servers in turn, and two roles that have nothing to do with them
+    Calculator,
+}
+
+pub(super) struct Workload {
+    pub(super) roles: Vec<String>,
+    /// Those whose work is to fetch a page.
+    pub(super) downloaders: Vec<String>,
+    interactions: Vec<Interaction>,
+}
+
+#[derive(Clone, Copy)]
+struct Interaction {
+    from: usize,
+    to: usize,
+    /// Of the sender, before it.
+    work: u32,
+}
+
+/// One step of a role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Step {
+    /// After so many units of work, this label to a peer.
+    Send(u32, String, String),
+    /// This label from a peer.
+    Receive(String, String),
+}
+
+impl Workload {
+    pub(super) fn new(kind: Kind) -> Self {
+        let (names, interactions): (&[&str], Vec<(usize, usize, u32)>) = match kind {
+            Kind::Crawler => {
+                let pairs = || (1..=8).step_by(2);
+                let begin = pairs().map(|one| (0, one, 0));
+                let rounds = (0..12).flat_map(|_| pairs().flat_map(|one| [(one, one + 1, 1), (one + 1, one, 1)]));
+                let end = pairs().flat_map(|one| [(one, 0, 1), (one + 1, 0, 1)]);
+                (&["M", "D1", "P1", "D2", "P2", "D3", "P3", "D4", "P4"], begin.chain(rounds).chain(end).collect())
+            }
+            Kind::Ring => {
+                (&["R1", "R2", "R3", "R4", "R5", "R6"], (0..30).map(|step| (step % 6, (step + 1) % 6, 1)).collect())
+            }
+            Kind::MapReduce => {
+                let round = |_| {
+                    let map = (1..=6).map(|worker| (0, worker, 0));
+                    let reduce = (1..=6).map(|worker| (worker, 7, 7));
+                    map.chain(reduce).chain([(7, 0, 1)])
+                };
+                (&["M", "W1", "W2", "W3", "W4", "W5", "W6", "R"], (0..3).flat_map(round).collect())
+            }
+            Kind::Calculator => {
+                let round = |_| [(0, 1, 1), (1, 0, 2), (0, 2, 1), (2, 0, 2), (3, 4, 3), (4, 3, 3)];
+                (&["C", "Add", "Multiply", "Meter", "Log"], (0..5).flat_map(round).collect())
+            }
+        };
+        let interaction = |(from, to, work)| Interaction { from, to, work };
+        let downloaders = names.iter().filter(|name| kind == Kind::Crawler && name.starts_with('D'));
+        Workload {
+            roles: names.iter().map(|name| (*name).to_owned()).collect(),
+            downloaders: downloaders.map(|name| (*name).to_owned()).collect(),
+            interactions: interactions.into_iter().map(interaction).collect(),
+        }
+    }
+
+    /// The same so often, one time after the other.
+    pub(super) fn repeated(self, times: u16) -> Self {
+        Workload { interactions: self.interactions.repeat(times.into()), ..self }
+    }
+
+    /// As a module with the protocol `Work`.
+    pub(super) fn protocol(&self) -> String {
+        let roles = self.roles.iter().map(|role| format!("role {role}")).collect::<Vec<_>>().join(", ");
+        let lines = self.labelled().map(|(label, Interaction { from, to, .. })| {
+            format!("  {label}() from {} to {};\n", self.roles[*from], self.roles[*to])
+        });
+        format!("module work;\nglobal protocol Work({roles}) {{\n{}}}\n", lines.collect::<String>())
+    }
+
+    /// What each role does.
+    pub(super) fn steps(&self) -> BTreeMap<String, Vec<Step>> {
+        let mut steps: BTreeMap<String, Vec<Step>> = BTreeMap::new();
+        for (label, Interaction { from, to, work }) in self.labelled() {
+            let (from, to) = (&self.roles[*from], &self.roles[*to]);
+            steps.entry(from.clone()).or_default().push(Step::Send(*work, to.clone(), label.clone()));
+            steps.entry(to.clone()).or_default().push(Step::Receive(from.clone(), label));
+        }
+        steps
+    }
+
+    /// Events of all roles together.
+    pub(super) fn events(&self) -> u64 {
+        2 * self.interactions.len() as u64
+    }
+
+    /// Units of work on the longest way through it.
+    pub(super) fn units(&self) -> u32 {
+        let mut times = vec![0; self.roles.len()];
+        for Interaction { from, to, work } in &self.interactions {
+            times[*from] += work;
+            times[*to] = times[*to].max(times[*from]);
+        }
+        times.into_iter().max().unwrap_or(0)
+    }
+
+    /// The step in which a role is after so many units if nothing fails, and how long it has been in it; `None` if it is done.
+    pub(super) fn step_at(&self, role: usize, units: f64) -> Option<(usize, f64)> {
+        let mut times = vec![0; self.roles.len()];
+        let mut steps = 0;
+        for Interaction { from, to, work } in &self.interactions {
+            let begin = times[role];
+            times[*from] += work;
+            times[*to] = times[*to].max(times[*from]);
+            if role != *from && role != *to {
+                continue;
+            }
+            if f64::from(times[role]) > units {
+                return Some((steps, units - f64::from(begin)));
+            }
+            steps += 1;
+        }
+        None
+    }
+
+    fn labelled(&self) -> impl Iterator<Item = (String, &Interaction)> {
+        self.interactions.iter().enumerate().map(|(number, it)| (format!("m{number}"), it))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_workload_is_a_protocol() {
+        for kind in Kind::value_variants() {
+            let workload = Workload::new(*kind);
+            let text = workload.protocol();
+            let program = rekindle_protocol::load("work.scr", &[], &mut |_| Some(text.clone())).expect("it reads");
+            let image = program.compile(None).expect("it compiles");
+            assert_eq!(image.roles, workload.roles);
+            let steps = workload.steps();
+            assert_eq!(steps.values().map(Vec::len).sum::<usize>() as u64, workload.events());
+            assert!((20..40).contains(&workload.units()), "{kind:?} takes {} units", workload.units());
+        }
+    }
+
+    #[test]
+    fn every_role_is_in_some_step_until_it_is_done() {
+        let ring = Workload::new(Kind::Ring);
+        // R2 waits for the first token, works, and waits for the next.
+        assert_eq!(ring.step_at(1, 0.5), Some((0, 0.5)));
+        assert_eq!(ring.step_at(1, 1.25), Some((1, 0.25)));
+        assert_eq!(ring.step_at(1, 6.5), Some((2, 4.5)));
+        assert_eq!(ring.step_at(1, 26.0), None);
+        assert_eq!(ring.step_at(0, 29.5), Some((9, 4.5)));
+    }
+}

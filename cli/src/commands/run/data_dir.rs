@@ -1,0 +1,133 @@
+//! Where the data of a run is: in a folder that was named, or in a temporary one, which goes with the run.
+//!
+//! A run that is killed cannot remove its temporary folder, of some hundred megabytes: the next one does.
+//!
+//! Invariant: no folder is removed that somebody has named, or that a run uses.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rekindle_client::terminal::output::shell_word;
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_client::watch::Summary;
+use rekindle_files::Links;
+use rekindle_local::LOCK;
+use tempfile::TempDir;
+
+use crate::args::Run;
+
+/// How the names of temporary folders begin.
+const TEMPORARY: &str = "rekindle-";
+/// Is in every temporary folder, and in no other.
+const MARK: &str = "temporary";
+/// Whoever has made a folder has locked it after so long.
+const YOUNG: Duration = Duration::from_secs(30);
+
+/// Where nodes and supervisor keep their data.
+pub(super) enum DataFolder {
+    /// Removed at the end.
+    Temporary(TempDir),
+    Given(PathBuf),
+}
+
+impl DataFolder {
+    pub(super) fn new(given: Option<PathBuf>) -> Result<Self> {
+        let Some(folder) = given else {
+            remove_leftovers(&std::env::temp_dir());
+            let folder = tempfile::Builder::new().prefix(TEMPORARY).tempdir();
+            let folder = folder.context("cannot make a temporary folder; the variable TMPDIR says where")?;
+            rekindle_files::create_new(&folder.path().join(MARK))?;
+            return Ok(DataFolder::Temporary(folder));
+        };
+        rekindle_files::own_folder(&folder, &["addresses", "agent", "node-1"], Links::Followed)
+            .with_context(|| format!("cannot use the folder {}", folder.display()))?;
+        // It may be what a killed run has left. Whoever names it wants to keep it.
+        drop(fs::remove_file(folder.join(MARK)));
+        // Workers have another current folder.
+        Ok(DataFolder::Given(folder.canonicalize().with_context(|| format!("cannot find {}", folder.display()))?))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        match self {
+            DataFolder::Temporary(folder) => folder.path(),
+            DataFolder::Given(folder) => folder,
+        }
+    }
+
+    /// Of a session that did not end, whose data is kept here. It was run with these arguments.
+    pub(super) fn say_how_it_goes_on(&self, args: &Run, summary: &mut Summary) {
+        let hint = match self {
+            DataFolder::Given(folder) => {
+                let (file, folder) = (shell_word(&args.file), shell_word(folder));
+                let mut command = format!("rekindle run {file} --data-dir {folder} --session {}", summary.session());
+                let variables = args.env.iter().map(|(name, value)| ("env", PathBuf::from(format!("{name}={value}"))));
+                let blobs = args.blobs.iter().map(|url| ("blobs", PathBuf::from(url)));
+                // Who was interrupted may not have copied its large states.
+                let from = args.from.iter().filter(|_| !summary.is_paused()).map(|from| ("from", from.clone()));
+                for (flag, value) in variables.chain(blobs).chain(from) {
+                    command.push_str(&format!(" --{flag} {}", shell_word(&value)));
+                }
+                format!("to go on, run: {}", summary.go_on_with.insert(command))
+            }
+            DataFolder::Temporary(_) => {
+                "it cannot go on, its data was in a temporary folder; keep it with --data-dir".to_owned()
+            }
+        };
+        say(&format!("hint: {hint}"));
+    }
+}
+
+/// Removes what runs that were killed have left.
+fn remove_leftovers(folder: &Path) {
+    // What cannot be read or removed here is somebody else's business.
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().is_some_and(|name| name.starts_with(TEMPORARY)) {
+            drop(remove_leftover(&entry.path()));
+        }
+    }
+}
+
+fn remove_leftover(folder: &Path) -> std::io::Result<()> {
+    let mark = fs::symlink_metadata(folder.join(MARK))?;
+    let is_old = mark.modified()?.elapsed().is_ok_and(|age| age > YOUNG);
+    if !is_old || mark.uid() != fs::metadata("/proc/self")?.uid() {
+        return Ok(());
+    }
+    let lock = rekindle_files::open(&folder.join(LOCK), Links::Refused)?;
+    lock.try_lock()?;
+    fs::remove_dir_all(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn only_what_a_killed_run_has_left_is_removed() {
+        let place = tempfile::tempdir().expect("a folder");
+        let make = |name: &str, mark: Option<Duration>| {
+            let folder = place.path().join(name);
+            fs::create_dir(&folder).expect("a folder");
+            let lock = fs::File::create(folder.join(LOCK)).expect("a file");
+            if let Some(age) = mark {
+                let mark = fs::File::create(folder.join(MARK)).expect("a file");
+                mark.set_modified(SystemTime::now() - age).expect("ours");
+            }
+            lock
+        };
+        make("rekindle-left", Some(YOUNG * 2));
+        make("rekindle-young", Some(Duration::ZERO));
+        make("rekindle-named", None);
+        make("other", Some(YOUNG * 2));
+        let used = make("rekindle-used", Some(YOUNG * 2));
+        used.lock().expect("a lock");
+        remove_leftovers(place.path());
+        let left = ["rekindle-left", "rekindle-young", "rekindle-named", "other", "rekindle-used"];
+        assert_eq!(left.map(|name| place.path().join(name).exists()), [false, true, true, true, true]);
+    }
+}

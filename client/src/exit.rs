@@ -1,0 +1,216 @@
+//! Exit statuses: 0 done, 1 refused or invalid, 2 usage, 3 outcome unknown, 4 no leader reachable; a node has its own for
+//! what whoever starts it again should know (`docs/reference/cli.md`).
+
+use std::ffi::OsString;
+use std::fmt;
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use rekindle_proto::client::ClientError;
+use rekindle_protocol::diagnostics::Located;
+use rekindle_statemachine::printable;
+use serde::Serialize;
+
+use crate::protocols::Invalid;
+use crate::terminal::format::Format;
+use crate::terminal::output::{Output, Tone};
+use crate::terminal::stderr_log::say_error;
+
+/// Characters of an error that are shown.
+const LONGEST: usize = 20_000;
+/// Exit status of wrong usage.
+const USAGE: u8 = 2;
+
+/// A mistake on the command line that clap cannot see: exit status 2.
+#[derive(Debug)]
+struct Usage(String);
+
+impl fmt::Display for Usage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for Usage {}
+
+/// Whoever watched a session went away before it ended: exit status 3.
+#[derive(Debug)]
+struct Unwatched {
+    session: String,
+}
+
+impl fmt::Display for Unwatched {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let session = &self.session;
+        write!(
+            f,
+            "the reader of standard output went away before session `{session}` ended: how it ends is not known here\n\
+             hint: the session goes on; `rekindle session show {session}` says how it stands"
+        )
+    }
+}
+
+impl std::error::Error for Unwatched {}
+
+/// The error for a watched session whose watcher is gone.
+pub(crate) fn unwatched(session: &str) -> anyhow::Error {
+    anyhow::Error::new(Unwatched { session: session.to_owned() })
+}
+
+/// An error with exit status 2.
+pub fn usage(message: impl Into<String>) -> anyhow::Error {
+    anyhow::Error::new(Usage(message.into()))
+}
+
+/// An error as people and programs are told it.
+#[derive(Debug, Serialize)]
+pub struct Failure {
+    /// What went wrong, with its causes.
+    error: String,
+    /// What to do next.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    hints: Vec<String>,
+    /// Code of the cluster's refusal, if it is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+    /// What is wrong with a protocol.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    errors: Vec<Located>,
+    exit_status: u8,
+}
+
+impl Failure {
+    pub fn new(error: &anyhow::Error) -> Self {
+        let refusal = error.chain().find_map(|cause| cause.downcast_ref::<ClientError>());
+        let reason = match refusal {
+            Some(ClientError::Refused { reason, .. }) => Some(reason.clone()),
+            Some(_) | None => None,
+        };
+        let exit_status = status(error);
+        if let Some(invalid) = error.downcast_ref::<Invalid>() {
+            let (error, errors) = ("the protocol is invalid".to_owned(), invalid.located());
+            return Failure { error, hints: Vec::new(), reason, errors, exit_status };
+        }
+        let (error, hints) = words(error);
+        Failure { error, hints, reason, errors: Vec::new(), exit_status }
+    }
+
+    fn text(&self) -> String {
+        let hints = self.hints.iter().map(|hint| format!("{HINT}{hint}"));
+        std::iter::once(self.error.clone()).chain(hints).collect()
+    }
+}
+
+/// What stands in front of a hint in a message.
+const HINT: &str = "\nhint: ";
+
+/// Tells an error and gives its exit status. People read it on standard error; programs that asked for JSON have it on standard
+/// output too, as their answer. `status` overrides the exit status that is derived from the error.
+pub fn report(error: &anyhow::Error, status: Option<u8>, output: &Output) -> ExitCode {
+    let mut failure = Failure::new(error);
+    failure.exit_status = status.unwrap_or(failure.exit_status);
+    if let Some(invalid) = error.downcast_ref::<Invalid>() {
+        say_error(invalid.render(output.colour_on_stderr()).trim_end());
+    } else {
+        // It may repeat what others named.
+        let text = printable::lines(&failure.text(), LONGEST);
+        say_error(&format!("{} {text}", output.paint_error(Tone::Bad, "error:")));
+    }
+    if output.format() == Format::Json
+        && let Err(error) = output.value(&failure, Failure::text)
+    {
+        say_error(&format!("{error:#}"));
+    }
+    ExitCode::from(failure.exit_status)
+}
+
+/// The error with its causes, each once, as some say their cause themselves; and the hints of all of them.
+fn words(error: &anyhow::Error) -> (String, Vec<String>) {
+    let (mut text, mut hints) = (String::new(), Vec::new());
+    for cause in error.chain().map(ToString::to_string) {
+        let mut parts = cause.split(HINT);
+        let said = parts.next().unwrap_or_default();
+        if text.is_empty() {
+            said.clone_into(&mut text);
+        } else if !text.contains(said) {
+            text = format!("{text}: {said}");
+        }
+        for hint in parts.map(str::to_owned) {
+            if !hints.contains(&hint) {
+                hints.push(hint);
+            }
+        }
+    }
+    (text, hints)
+}
+
+fn status(error: &anyhow::Error) -> u8 {
+    if error.is::<Usage>() {
+        return USAGE;
+    }
+    if error.is::<Unwatched>() {
+        return 3;
+    }
+    match error.chain().find_map(|cause| cause.downcast_ref::<ClientError>()) {
+        Some(ClientError::OutcomeUnknown { .. }) => 3,
+        Some(ClientError::NoLeader { .. }) => 4,
+        Some(ClientError::BadEndpoint { .. } | ClientError::NoEndpoint) => USAGE,
+        Some(_) | None => 1,
+    }
+}
+
+/// Prints what clap answers instead of a command: help, the version, wrong usage; gives the exit status.
+pub fn clap(answer: &clap::Error) -> ExitCode {
+    let printed = answer.print();
+    if answer.use_stderr() && wants_json(std::env::args_os().skip(1)) {
+        let said = answer.to_string();
+        let error = said.trim().trim_start_matches("error: ").to_owned();
+        let failure = Failure { error, hints: Vec::new(), reason: None, errors: Vec::new(), exit_status: USAGE };
+        // It is on standard error too, and the status says it.
+        let _ = serde_json::to_string(&failure).map(|line| writeln!(io::stdout(), "{line}"));
+    }
+    match (u8::try_from(answer.exit_code()), printed) {
+        // Who asked for help and has gone does not want the rest of it.
+        (Ok(0), Err(error)) if error.kind() != std::io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
+        (Ok(code), _) => ExitCode::from(code),
+        (Err(_), _) => ExitCode::FAILURE,
+    }
+}
+
+/// Whether a command line that is not understood asks for JSON.
+fn wants_json(arguments: impl Iterator<Item = OsString>) -> bool {
+    let words: Vec<String> = arguments.map(|word| word.to_string_lossy().into_owned()).collect();
+    let pair = |pair: &[String]| ["-o", "--output"].contains(&pair[0].as_str()) && pair[1] == "json";
+    words.iter().any(|word| ["-ojson", "-o=json", "--output=json"].contains(&word.as_str()))
+        || words.windows(2).any(pair)
+        || std::env::var("REKINDLE_OUTPUT").is_ok_and(|format| format == "json")
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::Context;
+    use rekindle_node::StartError;
+
+    use super::*;
+
+    #[test]
+    fn a_cause_is_said_once() {
+        let source = std::io::Error::other("it is a link");
+        let refused = StartError::DataDir { path: "/data".into(), source };
+        let (said, _) = words(&anyhow::Error::new(refused).context("the node does not start"));
+        assert_eq!(said.matches("it is a link").count(), 1, "{said}");
+        assert!(said.starts_with("the node does not start: "), "{said}");
+        let endpoint = ClientError::BadEndpoint { endpoint: "here".to_owned() };
+        assert_eq!(status(&anyhow::Error::new(endpoint)), USAGE);
+        let plain = Err::<(), _>(std::io::Error::other("why")).context("what").expect_err("an error");
+        assert_eq!(words(&plain).0, "what: why");
+    }
+
+    #[test]
+    fn hints_come_last_whoever_gives_them() {
+        let cause = anyhow::anyhow!("the port is taken\nhint: by whom?").context("cannot listen\nhint: take another");
+        let failure = Failure::new(&cause.context("no node"));
+        assert_eq!(failure.text(), "no node: cannot listen: the port is taken\nhint: take another\nhint: by whom?");
+        assert_eq!((failure.exit_status, failure.hints.len()), (1, 2));
+    }
+}

@@ -1,0 +1,21 @@
+//! The client side of Rekindle, shared by the CLI, the web server and the benchmarks.
+//!
+//! * [`deployment`], [`protocols`], [`parse`]: reading deployment files, protocol files and the values in them.
+//! * [`start`], [`snapshot`], [`external_role`]: starting a session, from the beginning or from a snapshot.
+//! * [`watch`], [`logs`], [`outputs`]: following a session's events, worker logs and outputs.
+//! * [`views`]: the JSON representations of the cluster and its sessions.
+//! * [`terminal`], [`exit`], [`runtime`]: output, error reports and signal handling for command-line programs.
+
+pub mod deployment;
+pub mod exit;
+pub mod external_role;
+pub mod logs;
+pub mod outputs;
+pub mod parse;
+pub mod protocols;
+pub mod runtime;
+pub mod snapshot;
+pub mod start;
+pub mod terminal;
+pub mod views;
+pub mod watch;

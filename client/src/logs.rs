@@ -1,0 +1,278 @@
+//! What the workers of a session said, from the agents that keep it.
+//!
+//! Invariants
+//! * nothing is held but one answer for each process: a log of any length is read piece by piece;
+//! * an agent that does not answer holds up the others for a moment only, and is named;
+//! * whoever follows a session hears every process that is started later, wherever that is.
+
+mod merge;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use rekindle_proto::client::Client;
+use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::v1;
+use tokio::time::{Instant, sleep};
+
+pub use self::merge::Words;
+use self::merge::{Merge, Process};
+use crate::exit;
+
+/// How long an agent may take to answer after all: it comes back within that time when the leader changes.
+const CHANCE: Duration = Duration::from_secs(3);
+/// Between two questions to an agent that did not answer.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Between two looks at a session that is followed.
+const PACE: Duration = Duration::from_millis(300);
+/// How long workers of a session that is over may still say something.
+const LAST_WORDS: Duration = Duration::from_secs(10);
+/// Processes that are asked for at once.
+const PLACES: usize = 64;
+
+/// Which words of a session are wanted.
+#[derive(Clone, Debug, Default)]
+pub struct Wanted {
+    /// All roles if none is named.
+    pub roles: Vec<String>,
+    /// Of the process before the newest one of each role.
+    pub previous: bool,
+    /// Only so many lines of each process that has been started.
+    pub tail: Option<u64>,
+}
+
+/// Until when a session is followed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// Until it ends.
+    Ended,
+    /// Or until it waits for an operator.
+    Paused,
+}
+
+/// Words of one process.
+#[derive(Debug)]
+pub struct Said {
+    pub role: String,
+    pub incarnation: u64,
+    /// Who keeps them.
+    pub agent: String,
+    pub words: Words,
+}
+
+/// Reads logs.
+pub struct Reader {
+    client: Client,
+    session: String,
+    wanted: Wanted,
+    /// The session as it was last seen.
+    seen: v1::ListLogsReply,
+    /// Of each role, the newest process when the reader was opened.
+    newest: BTreeMap<u32, u64>,
+    merge: Merge,
+    /// Agents that did not answer last.
+    silent: BTreeSet<String>,
+}
+
+impl Reader {
+    /// Finds the processes whose words are wanted.
+    pub async fn open(client: Client, session: &str, wanted: Wanted) -> Result<Self> {
+        let mut reader = Reader {
+            client,
+            session: session.to_owned(),
+            wanted,
+            seen: v1::ListLogsReply::default(),
+            newest: BTreeMap::new(),
+            merge: Merge::default(),
+            silent: BTreeSet::new(),
+        };
+        let deadline = Instant::now() + CHANCE;
+        loop {
+            reader.seen = reader.list(true).await?;
+            if reader.seen.agents.iter().all(|agent| !agent.silent) || Instant::now() > deadline {
+                break;
+            }
+            sleep(PAUSE).await;
+        }
+        reader.check_roles()?;
+        reader.choose()?;
+        Ok(reader)
+    }
+
+    /// Which session of the name it is.
+    pub fn generation(&self) -> u64 {
+        self.seen.generation
+    }
+
+    /// The next words by time; `None` if there are none for now.
+    pub async fn next(&mut self) -> Result<Option<Said>> {
+        loop {
+            let wanted = self.merge.wanted();
+            if wanted.is_empty() {
+                break;
+            }
+            for (agent, places) in wanted {
+                self.read(agent, places).await?;
+            }
+        }
+        let said = self.merge.pop().map(|((role, incarnation), agent, words)| {
+            let role = self.name(role).to_owned();
+            Said { role, incarnation, agent, words }
+        });
+        Ok(said)
+    }
+
+    /// Tells all words, and those that come, as they come. `tell` says whether anybody still listens.
+    pub async fn follow(&mut self, until: Until, mut tell: impl FnMut(&Said) -> Result<bool>) -> Result<()> {
+        let (mut told, mut over_since) = (BTreeSet::new(), None);
+        loop {
+            while let Some(said) = self.next().await? {
+                if !tell(&said)? {
+                    return Ok(());
+                }
+            }
+            let unheard: BTreeSet<String> = self.unheard().collect();
+            unheard.difference(&told).for_each(|what| crate::terminal::stderr_log::say(&format!("warning: {what}")));
+            told = unheard;
+            if self.is_over(until)? {
+                let since = *over_since.get_or_insert_with(Instant::now);
+                if self.merge.is_complete() || since.elapsed() > LAST_WORDS {
+                    return Ok(());
+                }
+            }
+            sleep(PACE).await;
+            self.look().await?;
+        }
+    }
+
+    /// Whose words are missing because an agent does not answer, each as a sentence.
+    pub fn unheard(&self) -> impl Iterator<Item = String> {
+        self.silent.iter().filter_map(|agent| {
+            let hosted = |(number, role): &(u32, &v1::LoggedRole)| {
+                role.agent == *agent && !self.merge.has_all_of((*number, role.incarnation))
+            };
+            let hosted = (0..).zip(&self.seen.roles).filter(hosted).map(|(number, _)| number);
+            let roles: BTreeSet<u32> = hosted.chain(self.merge.cut_by(agent)).collect();
+            let names = roles.iter().map(|role| self.name(*role)).filter(|name| self.wants(name));
+            let names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
+            let names = names.join(", ");
+            (!names.is_empty())
+                .then(|| format!("words of {names} are missing: local supervisor `{agent}` does not answer"))
+        })
+    }
+
+    fn name(&self, role: u32) -> &str {
+        let role = usize::try_from(role).ok().and_then(|role| self.seen.roles.get(role));
+        role.map_or("?", |role| &role.name)
+    }
+
+    fn wants(&self, role: &str) -> bool {
+        self.wanted.roles.is_empty() || self.wanted.roles.iter().any(|wanted| wanted == role)
+    }
+
+    fn check_roles(&self) -> Result<()> {
+        let known = |wanted: &&String| self.seen.roles.iter().any(|role| role.name == **wanted);
+        let Some(role) = self.wanted.roles.iter().find(|wanted| !known(wanted)) else { return Ok(()) };
+        let roles: Vec<_> = self.seen.roles.iter().map(|role| role.name.as_str()).collect();
+        let (session, roles) = (&self.session, roles.join(", "));
+        Err(exit::usage(format!("--role: session `{session}` has no role `{role}`\nhint: its roles are {roles}")))
+    }
+
+    async fn list(&mut self, everywhere: bool) -> Result<v1::ListLogsReply> {
+        let (session, generation) = (self.session.clone(), self.seen.generation);
+        let reply = self.client.list_logs(v1::ListLogsRequest { session, generation, everywhere }).await?;
+        for agent in &reply.agents {
+            if agent.silent {
+                self.silent.insert(agent.agent.clone());
+            } else {
+                self.silent.remove(&agent.agent);
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Begins with one process of each role.
+    fn choose(&mut self) -> Result<()> {
+        let mut found = 0;
+        for (number, role) in (0..).zip(&self.seen.roles) {
+            let mut processes: Vec<_> = processes(&self.seen).filter(|(_, log)| log.role == number).collect();
+            processes.sort_by_key(|(_, log)| log.incarnation);
+            // Where its host does not answer, the newest process that is known is not the newest one.
+            let newest =
+                processes.pop_if(|(_, log)| log.incarnation == role.incarnation || !self.silent.contains(&role.agent));
+            let before = if self.silent.contains(&role.agent) { role.incarnation.saturating_sub(1) } else { 0 };
+            self.newest.insert(number, newest.map_or(before, |(_, log)| log.incarnation));
+            let chosen = if self.wanted.previous { processes.pop() } else { newest };
+            let Some((agent, log)) = chosen.filter(|_| self.wants(&role.name)) else { continue };
+            let from = self.wanted.tail.map_or(1, |tail| log.next.saturating_sub(tail).max(log.first));
+            self.merge.add((log.role, log.incarnation), agent, from);
+            found += 1;
+        }
+        if self.wanted.previous && found == 0 && self.silent.is_empty() {
+            let session = &self.session;
+            bail!(
+                "no process of session `{session}` is known that ran before the newest one of its role\n\
+                 hint: without --previous you see what the newest ones say"
+            );
+        }
+        Ok(())
+    }
+
+    /// Reads more of what one agent keeps.
+    async fn read(&mut self, agent: String, mut places: Vec<v1::LogPlace>) -> Result<()> {
+        // The others come in the next round.
+        places.truncate(PLACES);
+        let patience = if self.silent.contains(&agent) { Duration::ZERO } else { CHANCE };
+        let deadline = Instant::now() + patience;
+        let (session, generation) = (self.session.clone(), self.seen.generation);
+        let request = v1::ReadLogsRequest { session, generation, agent, from: places };
+        loop {
+            let answer = self.client.read_logs(request.clone()).await?;
+            // An agent that ends may answer with nothing.
+            if !answer.silent && !answer.processes.is_empty() {
+                self.silent.remove(&request.agent);
+                answer.processes.into_iter().for_each(|log| self.merge.take(log));
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                self.merge.pass_over(&request.agent);
+                self.silent.insert(request.agent);
+                return Ok(());
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Looks for what was said since, and for new processes.
+    async fn look(&mut self) -> Result<()> {
+        let mut seen = self.list(self.is_over(Until::Ended)?).await?;
+        if seen.roles != self.seen.roles {
+            // A role that moved may have been elsewhere in between.
+            seen = self.list(true).await?;
+        }
+        self.seen = seen;
+        for (agent, log) in processes(&self.seen) {
+            let newest = self.newest.get(&log.role).copied().unwrap_or_default();
+            if log.incarnation > newest && self.wants(self.name(log.role)) {
+                self.merge.add((log.role, log.incarnation), agent, 1);
+            }
+        }
+        let states = processes(&self.seen).map(|(_, log)| ((log.role, log.incarnation), (log.next, log.over)));
+        let states: BTreeMap<Process, _> = states.collect();
+        self.merge.look_again(&states);
+        Ok(())
+    }
+
+    fn is_over(&self, until: Until) -> Result<bool> {
+        Ok(match SessionPhase::from_wire(self.seen.phase)? {
+            SessionPhase::Completed | SessionPhase::Failed | SessionPhase::Cancelled => true,
+            SessionPhase::Paused => until == Until::Paused,
+            SessionPhase::Starting | SessionPhase::Running | SessionPhase::Recovering => false,
+        })
+    }
+}
+
+fn processes(seen: &v1::ListLogsReply) -> impl Iterator<Item = (&str, &v1::ProcessLog)> {
+    seen.agents.iter().flat_map(|agent| agent.processes.iter().map(|log| (agent.agent.as_str(), log)))
+}

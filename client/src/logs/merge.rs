@@ -1,0 +1,185 @@
+//! The logs of several processes as one, by time.
+//!
+//! Invariants
+//! * a line is told only when it is known what every process said next, so none comes before an earlier one; clocks of
+//!   different hosts differ, and lines of one process keep their order whatever its clock does;
+//! * of each process no more than one answer of its agent is held;
+//! * lines that are not kept are counted and told in their place.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rekindle_proto::v1;
+
+/// A process: number of its role, incarnation.
+pub(super) type Process = (u32, u64);
+
+/// What a process said.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Words {
+    /// One line.
+    Line(v1::LogLine),
+    /// So many lines that are not kept.
+    Missing(u64),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Merge {
+    logs: BTreeMap<Process, Log>,
+}
+
+#[derive(Debug)]
+struct Log {
+    /// Who keeps it.
+    agent: String,
+    /// Number of the line that is wanted next.
+    next: u64,
+    /// Read and not told, each with its time.
+    ready: VecDeque<(u64, Words)>,
+    /// There was no more when somebody looked last.
+    drained: bool,
+    /// Its agent did not answer when it was asked last.
+    cut: bool,
+    /// It says nothing more.
+    over: bool,
+}
+
+impl Merge {
+    /// Adds a process, from this line on, unless it is there.
+    pub(super) fn add(&mut self, process: Process, agent: &str, from: u64) {
+        let (agent, ready) = (agent.to_owned(), VecDeque::new());
+        self.logs.entry(process).or_insert(Log { agent, next: from, ready, drained: false, cut: false, over: false });
+    }
+
+    /// By agent, from where on lines have to be read before the next one can be told.
+    pub(super) fn wanted(&self) -> BTreeMap<String, Vec<v1::LogPlace>> {
+        let mut wanted: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for ((role, incarnation), log) in self.logs.iter().filter(|(_, log)| log.ready.is_empty() && !log.drained) {
+            let place = v1::LogPlace { role: *role, incarnation: *incarnation, line: log.next };
+            wanted.entry(log.agent.clone()).or_default().push(place);
+        }
+        wanted
+    }
+
+    /// Takes in what was read of a process.
+    pub(super) fn take(&mut self, read: v1::ProcessLog) {
+        let Some(log) = self.logs.get_mut(&(read.role, read.incarnation)) else { return };
+        let mut at = 0;
+        let ends = read.lines.is_empty();
+        let wanted = log.next;
+        for line in read.lines.into_iter().filter(|line| line.number >= wanted) {
+            at = line.at_ms;
+            if line.number > log.next {
+                log.ready.push_back((at, Words::Missing(line.number - log.next)));
+            }
+            log.next = line.number + 1;
+            log.ready.push_back((at, Words::Line(line)));
+        }
+        if ends && read.next > log.next {
+            log.ready.push_back((at, Words::Missing(read.next - log.next)));
+            log.next = read.next;
+        }
+        // An agent that says what was asked for already would be asked for ever.
+        log.drained = log.next >= read.next || log.ready.is_empty();
+        (log.cut, log.over) = (false, read.over);
+    }
+
+    /// An agent does not answer: nothing more of it for now.
+    pub(super) fn pass_over(&mut self, agent: &str) {
+        for log in self.logs.values_mut().filter(|log| log.agent == agent && !log.drained) {
+            (log.drained, log.cut) = (true, true);
+        }
+    }
+
+    /// Somebody looked which processes there are. Those that may have said more are read again: also those whose agent was not
+    /// asked.
+    pub(super) fn look_again(&mut self, seen: &BTreeMap<Process, (u64, bool)>) {
+        for (process, log) in &mut self.logs {
+            match seen.get(process) {
+                Some((next, over)) => (log.drained, log.over) = (*next <= log.next, *over),
+                None => log.drained = log.over,
+            }
+        }
+    }
+
+    /// The earliest words that are not told yet.
+    pub(super) fn pop(&mut self) -> Option<(Process, String, Words)> {
+        let ready = self.logs.iter().filter_map(|(process, log)| Some((log.ready.front()?.0, *process)));
+        let (_, process) = ready.min()?;
+        let log = self.logs.get_mut(&process)?;
+        let (_, words) = log.ready.pop_front()?;
+        Some((process, log.agent.clone(), words))
+    }
+
+    /// Whether every process has said all that it ever will, and all of it was read.
+    pub(super) fn is_complete(&self) -> bool {
+        self.logs.values().all(Log::is_complete)
+    }
+
+    /// The same of one process.
+    pub(super) fn has_all_of(&self, process: Process) -> bool {
+        self.logs.get(&process).is_some_and(Log::is_complete)
+    }
+
+    /// Roles of which an agent did not give all that there may be.
+    pub(super) fn cut_by(&self, agent: &str) -> impl Iterator<Item = u32> {
+        self.logs.iter().filter(move |(_, log)| log.agent == agent && log.cut).map(|((role, _), _)| *role)
+    }
+}
+
+impl Log {
+    fn is_complete(&self) -> bool {
+        self.over && self.drained && !self.cut
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(number: u64, at_ms: u64) -> v1::LogLine {
+        v1::LogLine { number, at_ms, text: String::new() }
+    }
+
+    fn read(role: u32, next: u64, lines: &[v1::LogLine]) -> v1::ProcessLog {
+        v1::ProcessLog { role, incarnation: 1, first: 1, next, over: true, lines: lines.to_vec() }
+    }
+
+    /// Role and number of each line, `-n` for n that are missing.
+    fn told(merge: &mut Merge) -> Vec<(u32, i64)> {
+        let number = |words| match words {
+            Words::Line(line) => i64::try_from(line.number).expect("small"),
+            Words::Missing(count) => -i64::try_from(count).expect("small"),
+        };
+        std::iter::from_fn(|| merge.pop().map(|((role, _), _, words)| (role, number(words)))).collect()
+    }
+
+    #[test]
+    fn lines_come_by_time_and_missing_ones_are_counted_in_their_place() {
+        let mut merge = Merge::default();
+        merge.add((0, 1), "east", 1);
+        merge.add((1, 1), "west", 3);
+        assert_eq!(merge.wanted().len(), 2);
+        merge.take(read(0, 6, &[line(1, 10), line(4, 30)]));
+        merge.take(read(1, 4, &[line(3, 20)]));
+        assert!(merge.wanted().is_empty() && !merge.is_complete());
+        assert_eq!(told(&mut merge), [(0, 1), (1, 3), (0, -2), (0, 4)]);
+        // The last line is not kept.
+        assert_eq!(merge.wanted()["east"], [v1::LogPlace { role: 0, incarnation: 1, line: 5 }]);
+        merge.take(read(0, 6, &[]));
+        assert_eq!(told(&mut merge), [(0, -1)]);
+        assert!(merge.wanted().is_empty() && merge.is_complete());
+    }
+
+    #[test]
+    fn who_does_not_answer_holds_nothing_up_and_is_asked_again() {
+        let mut merge = Merge::default();
+        merge.add((0, 1), "east", 1);
+        merge.pass_over("east");
+        assert!(merge.wanted().is_empty() && !merge.is_complete());
+        merge.look_again(&BTreeMap::from([((0, 1), (2, true))]));
+        assert_eq!(merge.wanted().len(), 1);
+        merge.take(read(0, 2, &[line(1, 10)]));
+        merge.look_again(&BTreeMap::new());
+        assert!(merge.is_complete());
+    }
+}

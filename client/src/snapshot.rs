@@ -1,0 +1,202 @@
+//! A session on its stable line, as a file that people can read. States that are too large for the log lie beside it.
+
+mod states;
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use rekindle_agent::BlobStore;
+use rekindle_files::Links;
+use rekindle_proto::client::Client;
+use rekindle_proto::v1;
+use rekindle_statemachine::saved::BlobName;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
+
+use self::states::{Large, States};
+
+/// The format of a file that has all states in it.
+const WHOLE: u32 = 1;
+/// That of one with states beside it. A release that knows nothing of those must not begin without them.
+const WITH_LARGE_STATES: u32 = 2;
+/// Most of a file's size: a checkpoint of 64 KiB for each of the most roles that a protocol can have, and some more.
+const BYTES: u64 = 128 << 20;
+
+#[derive(Serialize, Deserialize)]
+struct File {
+    /// Version of this format.
+    rekindle_snapshot: u32,
+    session: String,
+    generation: u64,
+    protocol: String,
+    roles: BTreeMap<String, Role>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Role {
+    position: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    state: Option<u32>,
+    border: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    sent: BTreeMap<String, u64>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    received: BTreeMap<String, u64>,
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    checkpoint: Option<Box<RawValue>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    large_checkpoint: Option<Large>,
+}
+
+/// `null` is a state like any other.
+fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    Deserialize::deserialize(value).map(Some)
+}
+
+/// Writes a snapshot. `blobs` is the store of the session's local supervisors, for who has large states. One that was there stays whole
+/// until this one is.
+pub async fn write(saved: &v1::SavedSession, path: &Path, blobs: Option<&str>) -> Result<()> {
+    let (file, states) = (File::new(saved)?, States::beside(path));
+    if let Some(store) = file.store(blobs)? {
+        states.take_out(&store, saved).await?;
+    }
+    let text = serde_json::to_string_pretty(&file)?;
+    rekindle_files::replace(path, text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))?;
+    states.keep_only(file.large().map(|(_, large)| large))
+}
+
+/// What [`write`] wrote, for a session to begin with.
+pub struct Snapshot {
+    file: File,
+    states: States,
+}
+
+impl Snapshot {
+    /// Reads it, and checks that its large states are whole.
+    pub fn read(path: &Path) -> Result<Self> {
+        let text = rekindle_files::read_text(path, BYTES, Links::Followed);
+        let text = text.with_context(|| format!("cannot read the snapshot {}", path.display()))?;
+        let file: File =
+            serde_json::from_str(&text).with_context(|| format!("{} is no snapshot of a session", path.display()))?;
+        let found = file.rekindle_snapshot;
+        ensure!(
+            (WHOLE..=WITH_LARGE_STATES).contains(&found),
+            "{} has format {found}, this release reads {WHOLE} to {WITH_LARGE_STATES}",
+            path.display()
+        );
+        let states = States::beside(path);
+        for (role, large) in file.large() {
+            states.check(large).with_context(|| format!("the state of role `{role}` in {}", path.display()))?;
+        }
+        Ok(Snapshot { file, states })
+    }
+
+    /// Starts a session there. `blobs` is the store of its local supervisors. Who was interrupted does the same again.
+    pub async fn start(
+        &self,
+        client: &Client,
+        request: v1::StartSessionRequest,
+        blobs: Option<&str>,
+    ) -> Result<v1::StartSessionReply> {
+        let store = self.file.store(blobs)?;
+        let id = match &store {
+            Some(store) => store.id().await?.0,
+            None => 0,
+        };
+        let (session, from) = (request.session.clone(), self.file.beginning(id)?);
+        let started = client.start_session(v1::StartSessionRequest { from: Some(from.clone()), ..request }).await?;
+        if let Some(store) = store {
+            self.states.put_in(&store, &from, &client.get_saved_session(&session).await?).await?;
+        }
+        Ok(started)
+    }
+}
+
+impl File {
+    fn new(saved: &v1::SavedSession) -> Result<Self> {
+        let role = |role: &v1::SavedRole| {
+            let counts = |counts: &HashMap<String, u64>| counts.clone().into_iter().collect();
+            let checkpoint = role.checkpoint.clone().map(RawValue::from_string).transpose();
+            let known = Role {
+                position: role.position,
+                state: role.state,
+                border: role.border,
+                sent: counts(&role.sent),
+                received: counts(&role.received),
+                checkpoint: checkpoint.with_context(|| format!("what role {} saved is no JSON", role.role))?,
+                large_checkpoint: role.blob.as_ref().map(Large::of).transpose()?,
+            };
+            Ok((role.role.clone(), known))
+        };
+        Ok(File {
+            rekindle_snapshot: if saved.roles.iter().any(|role| role.blob.is_some()) {
+                WITH_LARGE_STATES
+            } else {
+                WHOLE
+            },
+            session: saved.session.clone(),
+            generation: saved.generation,
+            protocol: saved.protocol_id.clone(),
+            roles: saved.roles.iter().map(role).collect::<Result<_>>()?,
+        })
+    }
+
+    /// The roles that have large states.
+    fn large(&self) -> impl Iterator<Item = (&str, &Large)> {
+        self.roles.iter().filter_map(|(name, role)| Some((name.as_str(), role.large_checkpoint.as_ref()?)))
+    }
+
+    /// The store, if any role needs one.
+    fn store(&self, url: Option<&str>) -> Result<Option<BlobStore>> {
+        let Some((role, large)) = self.large().next() else { return Ok(None) };
+        let url = url.with_context(|| {
+            format!(
+                "the state of role `{role}`, {} bytes, is one for a blob store\n\
+                 hint: --blobs names that of the local supervisors, as it is reached from here",
+                large.bytes
+            )
+        })?;
+        Ok(Some(BlobStore::open(url)?))
+    }
+
+    /// What a session begins with whose large states will be in the store of this id.
+    fn beginning(&self, store: u64) -> Result<v1::SavedSession> {
+        let role = |(name, role): (&String, &Role)| {
+            let blob = role.large_checkpoint.as_ref();
+            Ok(v1::SavedRole {
+                role: name.clone(),
+                position: role.position,
+                state: role.state,
+                border: role.border,
+                sent: role.sent.clone().into_iter().collect(),
+                received: role.received.clone().into_iter().collect(),
+                checkpoint: role.checkpoint.as_ref().map(|json| json.get().to_owned()),
+                blob: blob.map(|large| large.as_blob(store, BlobName::of_beginning(role.position))).transpose()?,
+            })
+        };
+        Ok(v1::SavedSession {
+            session: self.session.clone(),
+            generation: self.generation,
+            protocol_id: self.protocol.clone(),
+            roles: self.roles.iter().map(role).collect::<Result<_>>()?,
+            cluster: Vec::new(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_state_is_read_back_as_it_was_saved() {
+        for checkpoint in [None, Some("null"), Some("{\"count\":1}")] {
+            let checkpoint = checkpoint.map(str::to_owned);
+            let role = v1::SavedRole { role: "A".to_owned(), position: 2, checkpoint, ..Default::default() };
+            let saved = v1::SavedSession { roles: vec![role], ..Default::default() };
+            let text = serde_json::to_string(&File::new(&saved).expect("JSON")).expect("text");
+            assert_eq!(serde_json::from_str::<File>(&text).expect("a file").beginning(0).expect("whole"), saved);
+        }
+    }
+}

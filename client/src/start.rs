@@ -1,0 +1,314 @@
+//! From a deployment file to a started session.
+
+use std::num::NonZeroU32;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use rekindle_proto::client::{Client, ClientError};
+use rekindle_proto::convert::cause;
+use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::convert::request::BACKOFF;
+use rekindle_proto::status::{NAME_TAKEN, SESSION_EXISTS};
+use rekindle_proto::v1;
+use rekindle_protocol::image::{Image, Machine};
+use rekindle_protocol::program::Program;
+use rekindle_protocol::recovery::endless::{Hold, anchors};
+use rekindle_protocol::recovery::policy::Mode;
+use rekindle_statemachine::limits::history_of;
+use rekindle_statemachine::spec::{Placement, RoleSpec, Secret, SessionSpec, Strategy};
+use serde::Serialize;
+
+use crate::deployment::DeploymentFile;
+use crate::external_role;
+use crate::protocols;
+use crate::snapshot::Snapshot;
+use crate::terminal::output::{Output, Tone};
+use crate::terminal::stderr_log::say;
+
+/// A deployment, read and checked.
+pub struct Prepared {
+    /// The protocol as it will run.
+    pub image: Image,
+    program: Program,
+    include: Vec<PathBuf>,
+    name: Option<String>,
+    spec: SessionSpec,
+    /// Where it begins, if that is not the start.
+    from: Option<Snapshot>,
+    /// The store of the local supervisors, for the large states of that.
+    pub blobs: Option<String>,
+}
+
+/// Reads a deployment file and its protocol, and checks one against the other.
+///
+/// `environment` is what the command line adds to that of every worker, and goes before the file.
+pub fn prepare(file: &Path, environment: &[(String, String)]) -> Result<Prepared> {
+    let deployment = DeploymentFile::read(file)?;
+    let folder = folder_of(file)?;
+    let include: Vec<_> = deployment.include.iter().map(|path| folder.join(path)).collect();
+    let (program, image) = deployment.protocol(&folder)?;
+    let mut spec = deployment.spec(&image, &folder).with_context(|| format!("in {}", file.display()))?;
+    for (id, role) in image.role_ids().zip(&mut spec.roles) {
+        role.environment.extend(environment.iter().cloned());
+        external_role::prepare(&image, id, role)?;
+    }
+    let prepared = Prepared { image, program, include, name: deployment.name, spec, from: None, blobs: None };
+    prepared.check_rollback().with_context(|| format!("in {}", file.display()))?;
+    Ok(prepared)
+}
+
+/// The absolute folder of a file. Links on the way to it stay: what they lead to when a worker is started is what counts, so
+/// that a `current` release can be another one by then.
+fn folder_of(file: &Path) -> Result<PathBuf> {
+    let is_link = file.symlink_metadata().is_ok_and(|found| found.is_symlink());
+    let whole = if is_link { file.canonicalize() } else { std::path::absolute(file) };
+    let whole = whole.with_context(|| format!("cannot find {}", file.display()))?;
+    whole.parent().map(Path::to_owned).with_context(|| format!("{} has no folder", file.display()))
+}
+
+/// An id that no other session has.
+pub fn random_session() -> String {
+    format!("s-{:08x}", rand::random::<u32>())
+}
+
+impl DeploymentFile {
+    /// Reads the protocol that the file names.
+    pub fn protocol(&self, folder: &Path) -> Result<(Program, Image)> {
+        let main = folder.join(&self.protocol);
+        let include: Vec<_> = self.include.iter().map(|path| folder.join(path)).collect();
+        let program = protocols::read(&main, &include)?.map_err(protocols::invalid)?;
+        let image = program.compile(self.name.as_deref()).map_err(protocols::invalid)?;
+        Ok((program, image))
+    }
+}
+
+impl Prepared {
+    /// What the user should know before it runs.
+    pub fn warnings(&self) -> Vec<Warning> {
+        if self.spec.strategy != Strategy::Protocol {
+            // Whoever does not follow the protocol has no line to forget by.
+            let endless = self.image.machines.iter().any(Machine::has_loop);
+            return endless.then(|| Warning::forgets_nothing(&self.image)).into_iter().collect();
+        }
+        warnings(&self.image, &self.policy())
+    }
+
+    /// The mode of each role, and whether it is fresh at borders.
+    fn policy(&self) -> Vec<(Mode, bool)> {
+        self.spec.roles.iter().map(|role| (role.mode, role.fresh_at_borders)).collect()
+    }
+
+    /// Refuses a bound on how far roles go back where some can only begin anew.
+    fn check_rollback(&self) -> Result<()> {
+        let anchors = anchors(&self.image, &self.policy()).into_iter().filter(|anchor| anchor.hold != Hold::NoBorder);
+        let anew: Vec<String> = anchors.map(|anchor| self.image.role_name(anchor.role).to_owned()).collect();
+        if self.spec.max_rollback.is_some() && !anew.is_empty() {
+            bail!(
+                "`max_rollback` cannot be kept to: {} can only begin anew, and whoever talks to them would wait for ever\n\
+                 hint: let workers save their state at borders, with `recovery = \"checkpoint\"`",
+                cause::roles(&anew)
+            );
+        }
+        Ok(())
+    }
+
+    /// Why the cluster would refuse the protocol, if it would.
+    pub fn check(&self) -> Result<()> {
+        rekindle_statemachine::protocols::check(&self.image).context("this protocol cannot be run")?;
+        Ok(())
+    }
+
+    /// As `run` starts it: every role may run on any agent, whatever the file says, for there is just one; and what
+    /// workers leave in the temporary folder goes to `temporary`.
+    pub fn on_this_machine(&mut self, temporary: &Path) -> Result<()> {
+        let temporary = temporary.to_str().context("the path of the data folder is not UTF-8")?;
+        self.spec.placement = Placement::default();
+        for role in &mut self.spec.roles {
+            role.agent = None;
+            role.environment.entry("TMPDIR".to_owned()).or_insert_with(|| temporary.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Changes how roles are run, each by its name.
+    pub fn change_roles(&mut self, mut change: impl FnMut(&str, &mut RoleSpec)) {
+        self.image.roles.iter().zip(&mut self.spec.roles).for_each(|(name, role)| change(name, role));
+    }
+
+    /// Where another session of the protocol stood.
+    pub fn begin(&mut self, from: Snapshot) {
+        self.from = Some(from);
+    }
+
+    /// Allows for at least so many restarts.
+    pub fn allow_restarts(&mut self, restarts: u32) {
+        self.spec.budget.max_restarts = self.spec.budget.max_restarts.max(restarts);
+    }
+
+    /// Registers the protocol and starts the session, unless it runs already as it is to be.
+    pub async fn start(&self, client: &Client, session: &str) -> Result<v1::StartSessionReply> {
+        let protocol_id =
+            client.register_protocol(registration(&self.program, &self.include, self.name.as_deref())).await?;
+        let request = v1::StartSessionRequest {
+            session: session.to_owned(),
+            protocol_id,
+            spec: Some(wire_spec(&self.spec, &self.image)),
+            ..Default::default()
+        };
+        match &self.from {
+            Some(snapshot) => Box::pin(snapshot.start(client, request, self.blobs.as_deref())).await,
+            None => Ok(client.start_session(request).await?),
+        }
+    }
+}
+
+/// What whoever deploys a protocol should know before it runs. `policy` gives the mode of each role, and whether it is fresh at
+/// borders.
+pub fn warnings(image: &Image, policy: &[(Mode, bool)]) -> Vec<Warning> {
+    let anchors = anchors(image, policy);
+    let of = |hold: Hold| -> Vec<String> {
+        let roles = anchors.iter().filter(|anchor| anchor.hold == hold);
+        roles.map(|anchor| image.role_name(anchor.role).to_owned()).collect()
+    };
+    let by_hold = Hold::ALL.into_iter().map(|hold| (hold, of(hold))).filter(|(_, roles)| !roles.is_empty());
+    by_hold.map(|(hold, roles)| Warning::keeps(image, hold, roles)).collect()
+}
+
+/// What lets a session forget.
+const AT_BORDERS: &str = "Let roles save their state at borders, with `recovery = \"checkpoint\"`, or give those that have none \
+                          there `fresh_at_borders = true`";
+
+/// What becomes of a session that forgets nothing.
+fn waits_for_ever(image: &Image) -> String {
+    let most = image.role_ids().map(|role| history_of(image, role)).min().unwrap_or_default();
+    format!("the protocol has a loop: past {most} events of a role its worker would wait for ever")
+}
+
+/// Something about a deployment that its user should know before it runs.
+#[derive(Clone, Debug, Serialize)]
+pub struct Warning {
+    /// Whom it is about.
+    roles: Vec<String>,
+    pub message: String,
+    /// What to do about it.
+    pub hint: String,
+}
+
+impl Warning {
+    /// The past of the session is kept because of these roles, all for the same reason.
+    fn keeps(image: &Image, hold: Hold, roles: Vec<String>) -> Self {
+        let (can, cure) = match hold {
+            Hold::StartsOver => ("can only start over", AT_BORDERS),
+            Hold::RunsAgain => ("can only run again from the start, unless checkpoints are saved", AT_BORDERS),
+            Hold::NoBorder => (
+                "can go round in a `par`, or without hearing where a round ends, and so pass no border at which the others save their \
+                 states too",
+                "Let the loop stand outside of the `par` and end alike in all branches, or give roles that know nothing from round to round \
+                 `recovery = \"stateless\"`",
+            ),
+        };
+        let named = cause::roles(&roles);
+        let message = format!("everything since the start of this session is kept, because {named} {can}");
+        Warning { roles, message, hint: format!("{}. {cure}", waits_for_ever(image)) }
+    }
+
+    /// The past of the session is kept whatever its roles do.
+    fn forgets_nothing(image: &Image) -> Self {
+        let message = "everything since the start of this session is kept, because who is restarted does not follow from its \
+                       protocol";
+        let hint = format!("{}. Leave the top-level `recovery` out", waits_for_ever(image));
+        Warning { roles: Vec::new(), message: message.to_owned(), hint }
+    }
+
+    /// For a terminal, on standard error.
+    pub fn text(&self, output: &Output) -> String {
+        format!("{} {}\nhint: {}", output.paint_error(Tone::Change, "warning:"), self.message, self.hint)
+    }
+}
+
+/// Whether a session is refused because one of that name has ended and is remembered.
+pub fn is_name_taken(error: &anyhow::Error) -> bool {
+    is_refused(error, NAME_TAKEN)
+}
+
+/// Whether a session is refused because one of that name, started from other files, has not ended.
+pub fn is_name_in_use(error: &anyhow::Error) -> bool {
+    is_refused(error, SESSION_EXISTS)
+}
+
+fn is_refused(error: &anyhow::Error, because: &str) -> bool {
+    let refusal = error.chain().find_map(|cause| cause.downcast_ref::<ClientError>());
+    matches!(refusal, Some(ClientError::Refused { reason, .. }) if reason == because)
+}
+
+/// When a session takes over another deployment than it was started with.
+pub const TAKES_OVER: &str = "a paused session takes over by itself how its workers are run: `command`, `env`, limits and the \
+                                     like";
+
+/// Says that nothing was started.
+pub fn say_that_it_runs(session: &str) {
+    say(&format!("session {session} runs already, with this deployment: nothing was started"));
+}
+
+/// A protocol as it is sent to the cluster: the sources of all its modules.
+pub fn registration(program: &Program, include: &[PathBuf], protocol: Option<&str>) -> v1::RegisterProtocolRequest {
+    let sources: Vec<_> =
+        program.sources().iter().map(|file| v1::Source { path: file.path.clone(), text: file.text.clone() }).collect();
+    v1::RegisterProtocolRequest {
+        main: sources.first().map(|main| main.path.clone()).unwrap_or_default(),
+        sources,
+        protocol: protocol.unwrap_or_default().to_owned(),
+        include: include.iter().map(|folder| folder.to_string_lossy().into_owned()).collect(),
+        ..Default::default()
+    }
+}
+
+fn wire_spec(spec: &SessionSpec, image: &Image) -> v1::SessionSpec {
+    let labels = &spec.placement.labels;
+    let roles = image.role_ids().zip(&image.roles).zip(&spec.roles).map(|((id, name), role)| v1::RoleSpec {
+        role: name.clone(),
+        mode: role.mode.to_wire(),
+        command: role.command.clone(),
+        environment: role.environment.clone().into_iter().collect(),
+        agent: role.agent.as_ref().map(|agent| agent.0.clone()).unwrap_or_default(),
+        stall_timeout_ms: role.stall_timeout_ms.unwrap_or(0),
+        fresh_at_borders: role.fresh_at_borders,
+        grace_ms: role.process.grace_ms,
+        must_exit_with_0: role.process.must_exit_with_0,
+        silent_log: !role.process.alive_by_log,
+        secrets: role.process.secrets.iter().map(|(name, secret)| (name.clone(), wire_secret(secret))).collect(),
+        memory_bytes: role.process.limits.memory_bytes.unwrap_or(0),
+        open_files: role.process.limits.open_files.unwrap_or(0),
+        cpu_thousandths: role.process.limits.cpu_thousandths.unwrap_or(0),
+        processes: role.process.limits.processes.unwrap_or(0),
+        version: role.process.version.clone(),
+        label: labels.get(&id).map(|wanted| wanted.label.clone()).unwrap_or_default(),
+        label_preferred: labels.get(&id).is_some_and(|wanted| !wanted.required),
+    });
+    let backoff = spec.budget.backoff.unwrap_or(BACKOFF);
+    v1::SessionSpec {
+        retention: spec.retention.to_wire(),
+        roles: roles.collect(),
+        max_restarts: spec.budget.max_restarts,
+        window_ms: spec.budget.window_ms,
+        checkpoint_every: spec.checkpoint_every,
+        folder: spec.folder.clone(),
+        widen: spec.budget.widen,
+        backoff_first_ms: backoff.first_ms,
+        backoff_most_ms: backoff.most_ms,
+        lost_after_ms: spec.lost_after_ms,
+        line_bytes: spec.sizes.line_bytes,
+        checkpoint_bytes: spec.sizes.checkpoint_bytes,
+        strategy: spec.strategy.to_wire(),
+        spread: spec.placement.spread.clone().unwrap_or_default(),
+        max_rollback: spec.max_rollback.map_or(0, NonZeroU32::get),
+    }
+}
+
+fn wire_secret(secret: &Secret) -> v1::Secret {
+    let from = match secret {
+        Secret::File(file) => v1::secret::From::File(file.clone()),
+        Secret::Variable(variable) => v1::secret::From::Variable(variable.clone()),
+    };
+    v1::Secret { from: Some(from) }
+}

@@ -1,0 +1,7 @@
+//! Standard output and standard error: formats, colour, non-blocking writes and the live session table.
+
+pub mod format;
+pub mod live;
+pub mod output;
+pub mod queue;
+pub mod stderr_log;

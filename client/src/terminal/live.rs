@@ -1,0 +1,199 @@
+//! A session as a table at the foot of a terminal, drawn anew in place, with what happens scrolling above it.
+//!
+//! The terminal stays as it was: no other screen, no hidden cursor, no mode to be taken back. Whatever ends this process, the
+//! last table stands there as text.
+
+mod table;
+
+use std::io::{self, IsTerminal, Write};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rekindle_proto::client::Client;
+use rekindle_proto::v1;
+use terminal_size::{Height, Width, terminal_size_of};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinHandle;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use crate::terminal::output::Output;
+use crate::terminal::queue::{Dropped, Queue};
+use crate::terminal::stderr_log;
+use table::Size;
+
+/// Between two looks at the session.
+const PACE: Duration = Duration::from_secs(1);
+
+/// Whether there is a terminal to draw on, and nobody wants plain lines.
+pub fn is_wanted(plain: bool, output: &Output) -> bool {
+    let able = std::env::var_os("TERM").is_some_and(|kind| !kind.is_empty() && kind != "dumb");
+    !plain && able && output.is_text() && io::stdout().is_terminal()
+}
+
+/// The lines of the newest table; none where there is nothing to show.
+type Lines = Arc<Mutex<Vec<String>>>;
+
+pub struct Live {
+    lines: Lines,
+    /// What is written to the terminal, above the table.
+    above: Queue,
+    keeper: Option<JoinHandle<()>>,
+}
+
+impl Live {
+    /// Starts the thread that writes to the terminal.
+    pub fn start(dropped: Dropped) -> io::Result<Self> {
+        let lines = Lines::default();
+        let screen = Screen { target: io::stdout(), lines: Arc::clone(&lines), text: Vec::new(), drawn: Vec::new() };
+        let above = Queue::start("terminal", screen, dropped)?;
+        if io::stderr().is_terminal() {
+            stderr_log::pass_to(Some(above.clone()));
+        }
+        Ok(Live { lines, above, keeper: None })
+    }
+
+    /// Where lines go that stay.
+    pub fn above(&self) -> &Queue {
+        &self.above
+    }
+
+    /// Shows this session from now on.
+    pub fn show(&mut self, client: Client, session: &str, output: &Output) {
+        let shown = Shown {
+            session: session.to_owned(),
+            lines: Arc::clone(&self.lines),
+            above: self.above.clone(),
+            colour: output.colour(),
+        };
+        self.keeper = Some(tokio::spawn(shown.keep(client)));
+    }
+
+    /// Others may write to the terminal again. The last table stays there if it is to `stay`.
+    pub async fn end(&mut self, stay: bool) {
+        if let Some(keeper) = self.keeper.take() {
+            keeper.abort();
+            // It may be about to draw.
+            drop(keeper.await);
+        }
+        if !stay {
+            lock(&self.lines).clear();
+            self.above.insist(Vec::new());
+        }
+        // A terminal that was stopped is not waited for.
+        drop(timeout(PACE, self.above.flushed()).await);
+        stderr_log::pass_to(None);
+    }
+}
+
+struct Shown {
+    session: String,
+    lines: Lines,
+    above: Queue,
+    colour: bool,
+}
+
+impl Shown {
+    /// Looks at the session again and again. Whoever started this ends it.
+    async fn keep(self, client: Client) {
+        let mut look = interval(PACE);
+        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // Without it, another size is seen a moment later.
+        let mut resized = signal(SignalKind::window_change()).ok();
+        let mut last = v1::Session::default();
+        loop {
+            tokio::select! {
+                _ = look.tick() => {
+                    // A cluster that does not answer now is asked again; what was seen last stands.
+                    if let Ok(session) = client.get_session(&self.session, false).await {
+                        last = session;
+                    }
+                }
+                Some(()) = async { resized.as_mut()?.recv().await } => {}
+            }
+            *lock(&self.lines) = table::lines(&last, size(), self.colour);
+            self.above.offer(Vec::new());
+        }
+    }
+}
+
+fn size() -> Size {
+    let (Width(width), Height(height)) = terminal_size_of(io::stdout()).unwrap_or((Width(80), Height(24)));
+    Size { width: width.into(), height: height.into() }
+}
+
+fn lock(lines: &Lines) -> MutexGuard<'_, Vec<String>> {
+    lines.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The terminal. A text that is written and flushed comes above the table.
+struct Screen<W> {
+    target: W,
+    lines: Lines,
+    /// Written, and not flushed.
+    text: Vec<u8>,
+    /// The table as it stands there.
+    drawn: Vec<String>,
+}
+
+impl<W: Write> Write for Screen<W> {
+    fn write(&mut self, text: &[u8]) -> io::Result<usize> {
+        self.text.extend_from_slice(text);
+        Ok(text.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let lines = lock(&self.lines).clone();
+        if self.text.is_empty() && lines == self.drawn {
+            return Ok(());
+        }
+        let frame = frame(&self.drawn, &self.text, &lines, size().width);
+        self.text.clear();
+        self.drawn = lines;
+        // At once, so that no half of it is seen.
+        self.target.write_all(&frame)?;
+        self.target.flush()
+    }
+}
+
+/// What takes the old table away, then the text, then the new table. A terminal that has become narrower may have broken lines.
+fn frame(old: &[String], text: &[u8], new: &[String], width: usize) -> Vec<u8> {
+    let rows: usize = old.iter().map(|line| table::width(line).div_ceil(width.max(1)).max(1)).sum();
+    let mut frame = Vec::new();
+    if rows > 0 {
+        frame.extend(format!("\x1b[{rows}F\x1b[J").into_bytes());
+    }
+    frame.extend_from_slice(text);
+    for line in new {
+        frame.extend(line.as_bytes());
+        frame.push(b'\n');
+    }
+    frame
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_table_is_drawn_over_the_last_one_below_what_is_said() {
+        let lines = Lines::default();
+        let mut screen = Screen { target: Vec::new(), lines: Arc::clone(&lines), text: Vec::new(), drawn: Vec::new() };
+        let mut next = |table: &[&str], text: &str| {
+            *lock(&lines) = table.iter().map(|line| (*line).to_owned()).collect();
+            screen.write_all(text.as_bytes()).expect("written");
+            screen.flush().expect("written");
+            String::from_utf8(std::mem::take(&mut screen.target)).expect("text")
+        };
+        assert_eq!(next(&[], "one\n"), "one\n");
+        assert_eq!(next(&["a", "b"], ""), "a\nb\n");
+        assert_eq!(next(&["a", "b"], ""), "", "nothing is new");
+        assert_eq!(next(&["a", "b"], "two\n"), "\x1b[2F\x1b[Jtwo\na\nb\n");
+        assert_eq!(next(&[], "end\n"), "\x1b[2F\x1b[Jend\n");
+    }
+
+    #[test]
+    fn lines_that_a_narrower_terminal_has_broken_are_taken_away_whole() {
+        let old = ["x".repeat(25), "\x1b[31my\x1b[0m".to_owned(), String::new()];
+        assert_eq!(frame(&old, b"", &[], 10), b"\x1b[5F\x1b[J");
+    }
+}

@@ -1,0 +1,227 @@
+//! Data on standard output, as text or JSON, and colour that can be switched off.
+
+use std::io::{self, IsTerminal, Write};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use anstyle::{AnsiColor, Style};
+use rekindle_statemachine::printable;
+use serde::Serialize;
+
+use crate::terminal::format::{Colour, Format, LogFormat};
+
+/// Where a command's answer goes.
+pub struct Output {
+    format: Format,
+    colour: bool,
+    colour_on_stderr: bool,
+    /// Nobody reads standard output any more.
+    closed: AtomicBool,
+    /// What is printed, if it is not for standard output.
+    kept: Option<Mutex<String>>,
+}
+
+/// What a piece of text is, which decides how it looks.
+#[derive(Clone, Copy)]
+pub enum Tone {
+    /// A failure.
+    Bad,
+    /// Success.
+    Good,
+    /// A restart, a change.
+    Change,
+    /// Of less interest.
+    Dim,
+    /// A name to find.
+    Strong,
+}
+
+impl Tone {
+    fn style(self) -> Style {
+        match self {
+            Tone::Bad => AnsiColor::Red.on_default().bold(),
+            Tone::Good => AnsiColor::Green.on_default(),
+            Tone::Change => AnsiColor::Yellow.on_default(),
+            Tone::Dim => Style::new().dimmed(),
+            Tone::Strong => Style::new().bold(),
+        }
+    }
+}
+
+fn wanted(colour: Colour, terminal: bool) -> bool {
+    let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    match colour {
+        Colour::Always => true,
+        Colour::Never => false,
+        Colour::Auto => terminal && !refused,
+    }
+}
+
+/// Whether the log may use colour.
+pub fn colour_on_stderr(colour: Colour) -> bool {
+    wanted(colour, io::stderr().is_terminal())
+}
+
+impl Output {
+    /// As the flags say.
+    pub fn new(format: Format, colour: Colour, log_format: LogFormat) -> Self {
+        Output {
+            format,
+            colour: wanted(colour, io::stdout().is_terminal()),
+            colour_on_stderr: log_format == LogFormat::Text && colour_on_stderr(colour),
+            closed: AtomicBool::new(false),
+            kept: None,
+        }
+    }
+
+    /// JSON that is kept in memory.
+    pub fn kept() -> Self {
+        let (closed, kept) = (AtomicBool::new(false), Some(Mutex::default()));
+        Output { format: Format::Json, colour: false, colour_on_stderr: false, closed, kept }
+    }
+
+    /// What was [kept](Output::kept).
+    pub fn into_kept(self) -> String {
+        self.kept.unwrap_or_default().into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The format that was asked for; one that the command has.
+    pub fn format(&self) -> Format {
+        self.format
+    }
+
+    /// Whether people are to read it.
+    pub fn is_text(&self) -> bool {
+        self.format == Format::Text
+    }
+
+    /// Whether text on standard output may be coloured.
+    pub fn colour(&self) -> bool {
+        self.colour
+    }
+
+    /// Whether text on standard error may be coloured.
+    pub fn colour_on_stderr(&self) -> bool {
+        self.colour_on_stderr
+    }
+
+    /// `text` in a tone, if colour is on.
+    pub fn paint(&self, tone: Tone, text: impl std::fmt::Display) -> String {
+        paint(self.colour, tone, text)
+    }
+
+    /// The same, for standard error.
+    pub fn paint_error(&self, tone: Tone, text: impl std::fmt::Display) -> String {
+        paint(self.colour_on_stderr, tone, text)
+    }
+
+    /// One line of text.
+    ///
+    /// A reader that went away (`rekindle … | head`) wants no more of it; the work goes on, and the exit status is that
+    /// of the work. Any other failure is an error: what is printed is not whole then.
+    pub fn line(&self, text: impl std::fmt::Display) -> io::Result<()> {
+        if let Some(kept) = &self.kept {
+            kept.lock().unwrap_or_else(PoisonError::into_inner).push_str(&format!("{text}\n"));
+            return Ok(());
+        }
+        if self.is_closed() {
+            return Ok(());
+        }
+        let mut stdout = io::stdout().lock();
+        match writeln!(stdout, "{text}").and_then(|()| stdout.flush()) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                self.closed.store(true, Ordering::Relaxed);
+                Ok(())
+            }
+            outcome => outcome.map_err(|error| not_whole(&error)),
+        }
+    }
+
+    /// Whether the reader of standard output was found gone.
+    pub fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Relaxed)
+    }
+
+    /// One value: as a JSON object on one line, or as the text that `text` makes of it.
+    pub fn value<T: Serialize>(&self, value: &T, text: impl FnOnce(&T) -> String) -> anyhow::Result<()> {
+        Ok(self.line(self.render(value, text)?)?)
+    }
+
+    /// What [`Output::value`] prints, without a line break at its end.
+    pub fn render<T: Serialize>(&self, value: &T, text: impl FnOnce(&T) -> String) -> serde_json::Result<String> {
+        if self.is_text() {
+            let text = text(value);
+            Ok(text.trim_end_matches('\n').to_owned())
+        } else {
+            serde_json::to_string(value)
+        }
+    }
+}
+
+/// The error for output that could not be written.
+pub fn not_whole(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot write to standard output, what it got is not whole: {error}"))
+}
+
+/// `text` in a tone, if there is to be colour.
+pub fn paint(colour: bool, tone: Tone, text: impl std::fmt::Display) -> String {
+    if colour {
+        let style = tone.style();
+        format!("{style}{text}{style:#}")
+    } else {
+        text.to_string()
+    }
+}
+
+/// Characters of a name or sentence of others that are shown: more than the cluster takes for one.
+const LONGEST: usize = 5_000;
+
+/// A name or sentence of others, on one line and fit for a terminal.
+pub fn shown(text: &str) -> String {
+    printable::excerpt(text, LONGEST)
+}
+
+/// As a shell reads it back.
+pub fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+=@%,:".contains(&byte)) {
+        return text.into_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Rows in columns, the first row being the headings. Cells may be anybody's words, so they are not painted before.
+pub fn columns(rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| shown(cell)).collect()).collect();
+    let mut widths = Vec::new();
+    for row in &rows {
+        widths.resize(widths.len().max(row.len()), 0);
+        for (width, cell) in widths.iter_mut().zip(row) {
+            *width = (*width).max(cell.chars().count());
+        }
+    }
+    let mut text = String::new();
+    for row in &rows {
+        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}")).collect();
+        text.push_str(cells.join("  ").trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_others_cannot_write_to_the_terminal() {
+        let row = |name: &str| vec![name.to_owned(), "end".to_owned()];
+        let text =
+            columns(&[row("NAME"), row("\u{1b}[2J\u{1b}]0;x\u{7}"), row("a\nleader"), row(&"x".repeat(1 << 20))]);
+        assert_eq!(text.lines().count(), 4, "a name is no line");
+        assert!(text.chars().all(|char| char == '\n' || !char.is_control()), "{text:?}");
+        assert!(text.contains(r"\u{1b}[2J") && text.contains(r"a\nleader"), "{text}");
+        assert!(text.len() < 5 * LONGEST, "{} bytes", text.len());
+    }
+}

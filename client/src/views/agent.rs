@@ -1,0 +1,32 @@
+//! An agent, as listed.
+
+use rekindle_proto::convert::closed::{Closed, NoValue};
+use rekindle_proto::v1;
+use rekindle_statemachine::command::Duty;
+use serde::Serialize;
+
+/// A local supervisor in a list.
+#[derive(Serialize)]
+pub struct Row {
+    pub agent: String,
+    pub address: String,
+    /// Whether it was heard of within its lease.
+    pub live: bool,
+    pub roles: u32,
+    pub duty: &'static str,
+    pub labels: Vec<String>,
+    /// How many roles it is given at most.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<u32>,
+}
+
+impl TryFrom<v1::Agent> for Row {
+    type Error = NoValue;
+
+    fn try_from(agent: v1::Agent) -> Result<Self, NoValue> {
+        let duty = Duty::from_wire(agent.duty)?.word();
+        let v1::Agent { id, address, live, roles, labels, capacity, .. } = agent;
+        let capacity = Some(capacity).filter(|capacity| *capacity > 0);
+        Ok(Row { agent: id, address, live, roles, duty, labels, capacity })
+    }
+}

@@ -1,0 +1,153 @@
+//! The status of the cluster and of each node.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use rekindle_proto::client::Client;
+use rekindle_proto::convert::closed::{Closed, NoValue, NodeRole};
+use rekindle_proto::v1;
+use rekindle_statemachine::access::Right;
+use serde::Serialize;
+
+use super::agent;
+
+/// The cluster and its local supervisors.
+#[derive(Serialize)]
+pub struct Status {
+    pub node_id: u64,
+    pub leader_id: Option<u64>,
+    pub term: u64,
+    pub last_log_index: u64,
+    pub applied_index: u64,
+    pub snapshot_index: u64,
+    pub nodes: Vec<Node>,
+    pub agents: Vec<agent::Row>,
+    pub version: String,
+    pub cluster: String,
+    /// What who asks may do; a node of an earlier release does not say.
+    pub right: Option<&'static str>,
+    /// How the names of the sessions begin with which they may do it.
+    pub sessions: String,
+    /// The feature level in force.
+    pub level: u32,
+    /// Why it is not a higher one; by the leader.
+    pub level_waits_for: Vec<String>,
+}
+
+#[derive(Serialize)]
+pub struct Node {
+    pub id: u64,
+    pub endpoint: String,
+    /// By the node that answered; `unreachable` also if it does not answer this command.
+    pub role: &'static str,
+    /// By the leader.
+    pub matched_index: Option<u64>,
+    /// Whether it answers this command.
+    pub reachable: bool,
+    /// How long ago the leader heard from it.
+    pub heard_ms_ago: Option<u64>,
+    /// What it says of itself.
+    pub itself: Option<Itself>,
+    /// Why it says nothing.
+    pub error: Option<String>,
+}
+
+/// A node by its own account.
+#[derive(Serialize)]
+pub struct Itself {
+    pub role: &'static str,
+    pub leader_id: Option<u64>,
+    pub term: u64,
+    pub last_log_index: u64,
+    pub applied_index: u64,
+    pub snapshot_index: u64,
+    pub up_ms: u64,
+    pub version: String,
+    /// The highest feature level that it speaks.
+    pub highest_level: u32,
+}
+
+impl TryFrom<v1::Status> for Itself {
+    type Error = NoValue;
+
+    fn try_from(status: v1::Status) -> Result<Self, NoValue> {
+        Ok(Itself {
+            role: NodeRole::from_wire(status.role)?.word(),
+            leader_id: known(status.leader_id),
+            term: status.term,
+            last_log_index: status.last_log_index,
+            applied_index: status.applied_index,
+            snapshot_index: status.snapshot_index,
+            up_ms: status.up_ms,
+            version: status.version,
+            highest_level: known_level(status.highest_level),
+        })
+    }
+}
+
+fn known(leader: u64) -> Option<u64> {
+    (leader > 0).then_some(leader)
+}
+
+/// What the cluster believes of a node, and what it says of itself.
+fn node(node: v1::Node, says: Option<Result<v1::Status, String>>) -> Result<Node, NoValue> {
+    let says = says.unwrap_or_else(|| Err("it was not asked".to_owned()));
+    let says = says.and_then(|status| {
+        if status.node_id == node.id {
+            return Itself::try_from(status).map_err(|error| error.to_string());
+        }
+        Err(format!("node {} of cluster `{}` answers there", status.node_id, status.cluster))
+    });
+    let believed = NodeRole::from_wire(node.role)?;
+    Ok(Node {
+        id: node.id,
+        endpoint: node.endpoint,
+        role: if says.is_ok() { believed } else { NodeRole::Unreachable }.word(),
+        matched_index: node.matched_index,
+        reachable: says.is_ok(),
+        heard_ms_ago: node.heard_ms_ago,
+        error: says.as_ref().err().cloned(),
+        itself: says.ok(),
+    })
+}
+
+impl Status {
+    /// Asks the cluster, and each of its nodes.
+    pub async fn look(client: &Client, stale: bool) -> Result<Self> {
+        let status = client.get_status(v1::GetStatusRequest { stale, ..Default::default() }).await?;
+        // A node with an empty folder knows no nodes, not even itself.
+        let says = match client.towards(status.nodes.iter().map(|node| &node.endpoint)) {
+            Ok(nodes) => nodes.statuses(false).await.into_iter().collect(),
+            Err(_) => BTreeMap::new(),
+        };
+        Ok(Status::new(status, says)?)
+    }
+
+    fn new(status: v1::Status, mut says: BTreeMap<String, Result<v1::Status, String>>) -> Result<Self, NoValue> {
+        let nodes = status.nodes.into_iter().map(|known| {
+            let said = says.remove(&known.endpoint);
+            node(known, said)
+        });
+        Ok(Status {
+            node_id: status.node_id,
+            leader_id: known(status.leader_id),
+            term: status.term,
+            last_log_index: status.last_log_index,
+            applied_index: status.applied_index,
+            snapshot_index: status.snapshot_index,
+            nodes: nodes.collect::<Result<_, _>>()?,
+            agents: status.agents.into_iter().map(agent::Row::try_from).collect::<Result<_, _>>()?,
+            version: status.version,
+            cluster: status.cluster,
+            right: Right::from_wire(status.right).ok().map(Closed::word),
+            sessions: status.sessions,
+            level: known_level(status.level),
+            level_waits_for: status.level_waits_for,
+        })
+    }
+}
+
+/// A release that knew only one says none.
+pub fn known_level(level: u32) -> u32 {
+    level.max(1)
+}

@@ -1,0 +1,226 @@
+//! A whole installation on this machine: nodes as child processes, the local supervisor in this process.
+
+mod nodes;
+pub mod secret;
+pub mod workers;
+
+use std::fmt;
+use std::fs::{File, TryLockError};
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail};
+use rekindle_agent::{Agent, AgentConfig, CrashAt, LocalEvent, LogSink, RunningAgent};
+use rekindle_net::secret::ClusterSecret;
+use rekindle_proto::client::{Client, ClientError};
+use rekindle_statemachine::ids::{AgentId, NodeId};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+pub use self::nodes::LocalNodes;
+
+/// Locked as long as an installation runs.
+pub const LOCK: &str = "lock";
+
+/// What to start, and which faults to inject.
+pub struct SiteConfig {
+    /// Data of nodes and supervisor go below this folder.
+    pub folder: PathBuf,
+    /// Where large checkpoints go; below the folder if nothing is said.
+    pub blobs: Option<String>,
+    /// Log filter of the nodes.
+    pub log: String,
+    /// Where the words of workers go.
+    pub words: LogSink,
+    /// Which workers to kill, and when.
+    pub crashes: Vec<CrashAt>,
+    /// Kill the leader in the moment of the first crash.
+    pub kill_leader: bool,
+}
+
+impl SiteConfig {
+    /// Data below `folder`, a log filter for the nodes, and no faults.
+    pub fn new(folder: PathBuf, log: &str) -> Self {
+        SiteConfig {
+            folder,
+            blobs: None,
+            log: log.to_owned(),
+            words: workers::log(),
+            crashes: Vec::new(),
+            kill_leader: false,
+        }
+    }
+}
+
+/// The running installation.
+pub struct LocalSite {
+    endpoints: Vec<String>,
+    secret: ClusterSecret,
+    agent: RunningAgent,
+    blobs: String,
+    faults: FaultInjector,
+    /// Whether the local supervisor holds its lease.
+    attached: watch::Receiver<bool>,
+    /// Held as long as this runs.
+    _lock: File,
+}
+
+/// A fault that was injected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// A worker was killed after so many events.
+    Worker { role: String, events: u64 },
+    /// A node was killed that led.
+    Leader(NodeId),
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Fault::Worker { role, events } => {
+                write!(f, "injected: worker of {role} killed at {events} events (SIGKILL)")
+            }
+            Fault::Leader(node) => write!(f, "injected: node {node}, the leader, killed (SIGKILL)"),
+        }
+    }
+}
+
+impl LocalSite {
+    /// Starts everything; nodes elect a leader and the supervisor finds it by themselves. Injected faults are told to
+    /// `told`.
+    pub async fn start(config: SiteConfig, told: mpsc::UnboundedSender<Fault>) -> Result<Self> {
+        std::fs::create_dir_all(&config.folder)
+            .with_context(|| format!("cannot make the folder {}", config.folder.display()))?;
+        let lock = lock(&config.folder)?;
+        let secret_file = config.folder.join("secret");
+        let secret = secret::of_folder(&secret_file)?;
+        let nodes = LocalNodes::start(&config.folder, &secret_file, &config.log)?;
+        let endpoints = nodes.endpoints().to_vec();
+        let listener = TcpListener::bind("127.0.0.1:0").context("cannot bind a port on 127.0.0.1")?;
+        let address = listener.local_addr()?.to_string();
+        let mut agent = AgentConfig::new(AgentId("local".to_owned()), endpoints.clone(), workers::keeper());
+        agent.secret = Some(secret.clone());
+        let data = config.folder.canonicalize().context("cannot find the data folder")?.join("agent");
+        let blobs = config.blobs.unwrap_or_else(|| format!("file://{}", data.join("blobs").display()));
+        agent.blobs = Some(blobs.clone());
+        agent.data_dir = Some(data);
+        agent.faults = config.crashes;
+        agent.log = config.words;
+        let (events, inbox) = mpsc::unbounded_channel();
+        let (attach, attached) = watch::channel(false);
+        agent.hook = Arc::new(move |event: &LocalEvent| {
+            if matches!(event, LocalEvent::LeaderChanged { .. }) {
+                attach.send_replace(true);
+            }
+            // Nobody listens any more when everything is being stopped.
+            let _ = events.send(event.clone());
+        });
+        let agent = match Agent::start(agent, listener, address).await {
+            Ok(agent) => agent,
+            Err(error) => {
+                nodes.stop().await;
+                return Err(error).context("cannot start the local supervisor");
+            }
+        };
+        let faults = FaultInjector::start(nodes, inbox, config.kill_leader, told);
+        Ok(LocalSite { endpoints, secret, agent, blobs, faults, attached, _lock: lock })
+    }
+
+    /// Completes when the local supervisor can be given roles. The one of an earlier run may be known still.
+    pub async fn attached(&self) {
+        // An error means that it has ended, which whoever waits for the session hears.
+        let _ = self.attached.clone().wait_for(|attached| *attached).await;
+    }
+
+    /// host:port of every node.
+    pub fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    /// The blob store of the local supervisor.
+    pub fn blobs(&self) -> &str {
+        &self.blobs
+    }
+
+    /// Speaks to the nodes, and may do everything.
+    pub fn client(&self) -> Result<Client, ClientError> {
+        Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)))
+    }
+
+    /// Kills workers and nodes, and waits until they are gone.
+    pub async fn stop(self) {
+        self.stop_or_kill(std::future::pending()).await;
+    }
+
+    /// The same, but once `hurry` completes, workers get no more time to end.
+    pub async fn stop_or_kill(self, hurry: impl Future<Output = ()>) {
+        self.agent.shutdown_or_kill(hurry).await;
+        self.faults.stop().await;
+    }
+}
+
+/// One run at a time has a folder: two would each write down where their nodes are.
+fn lock(folder: &Path) -> Result<File> {
+    let path = folder.join(LOCK);
+    let file = rekindle_files::open_own(&path, File::options().write(true))
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => {
+            bail!(
+                "another run uses the folder {}\nhint: wait for its end, or take another --data-dir",
+                folder.display()
+            )
+        }
+        Err(TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
+    }
+}
+
+/// Kills the leader as the first worker crashes, if asked to; keeps the nodes until the end.
+struct FaultInjector {
+    task: JoinHandle<()>,
+    stop: tokio::sync::oneshot::Sender<()>,
+}
+
+impl FaultInjector {
+    fn start(
+        nodes: LocalNodes,
+        mut events: mpsc::UnboundedReceiver<LocalEvent>,
+        kill_leader: bool,
+        told: mpsc::UnboundedSender<Fault>,
+    ) -> Self {
+        let (stop, mut stopped) = tokio::sync::oneshot::channel();
+        let task = tokio::spawn(async move {
+            let mut armed = kill_leader;
+            loop {
+                tokio::select! {
+                    _ = &mut stopped => break,
+                    Some(event) = events.recv() => inject(event, &nodes, &mut armed, &told).await,
+                }
+            }
+            nodes.stop().await;
+        });
+        FaultInjector { task, stop }
+    }
+
+    async fn stop(self) {
+        // The task ends by itself only if it panicked, and a panic ends the process.
+        let _ = self.stop.send(());
+        let _ = self.task.await;
+    }
+}
+
+async fn inject(event: LocalEvent, nodes: &LocalNodes, armed: &mut bool, told: &mpsc::UnboundedSender<Fault>) {
+    let LocalEvent::WorkerCrashedByFault { role, events, leader, .. } = event else { return };
+    let killed = match leader.filter(|_| *armed) {
+        Some(leader) => nodes.kill(leader).await.then_some(leader),
+        None => None,
+    };
+    // Nobody listens any more when the session has ended.
+    let _ = told.send(Fault::Worker { role, events });
+    if let Some(leader) = killed {
+        *armed = false;
+        let _ = told.send(Fault::Leader(leader));
+    }
+}

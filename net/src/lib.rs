@@ -1,0 +1,15 @@
+//! Networking that nodes, agents and clients share.
+//!
+//! * [`transport`]: connections, plain or over TLS.
+//! * [`secret`]: the cluster secret and client tokens.
+//! * [`server`]: limits on connections and on partly received requests.
+//! * [`relaying`]: request metadata for calls that a node forwards to the leader.
+//! * [`backoff`]: delays between retries.
+//! * [`log_throttle`]: rate-limited logging of rejected requests.
+
+pub mod backoff;
+pub mod log_throttle;
+pub mod relaying;
+pub mod secret;
+pub mod server;
+pub mod transport;

@@ -1,0 +1,377 @@
+//! The secret of a cluster, by which nodes and local supervisors know each other, and the tokens of clients.
+//!
+//! Invariants
+//! * every call between nodes, and between nodes and local supervisors, carries the secret; a client shows that, or a token;
+//! * both are compared in constant time, and never shown: not in a log, not in an error, not by `Debug`.
+
+mod file;
+mod token;
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, io};
+
+use rand::RngCore;
+use subtle::ConstantTimeEq;
+use tonic::codegen::http::HeaderMap;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
+
+pub use self::file::read as read_private;
+pub use self::token::Token;
+use crate::log_throttle::Complaints;
+use crate::relaying::{origin, pass_on};
+
+const BYTES: usize = 32;
+/// As text: two hexadecimal digits for each byte.
+const DIGITS: usize = 2 * BYTES;
+const SECRET: &str = "rekindle-secret";
+const TOKEN: &str = "authorization";
+/// In front of a token.
+const BEARER: &[u8] = b"Bearer ";
+
+/// Variables of the environment that say where secrets are. Workers get none of them.
+pub mod variables {
+    /// Of the file with the secret of the cluster.
+    pub const SECRET_FILE: &str = "REKINDLE_SECRET_FILE";
+    /// Of the file with a token.
+    pub const TOKEN_FILE: &str = "REKINDLE_TOKEN_FILE";
+    /// Of the folder with certificates.
+    pub const TLS_DIR: &str = "REKINDLE_TLS_DIR";
+    /// Of the file with the certificates of authorities.
+    pub const TLS_CA: &str = "REKINDLE_TLS_CA";
+    /// Of the file with our own one.
+    pub const TLS_CERT: &str = "REKINDLE_TLS_CERT";
+    /// Of the file with the key to that.
+    pub const TLS_KEY: &str = "REKINDLE_TLS_KEY";
+    /// All of them.
+    pub const ALL: [&str; 6] = [SECRET_FILE, TOKEN_FILE, TLS_DIR, TLS_CA, TLS_CERT, TLS_KEY];
+}
+
+/// A secret. Cheap to clone.
+#[derive(Clone)]
+pub struct ClusterSecret(Arc<[u8; DIGITS]>);
+
+impl fmt::Debug for ClusterSecret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ClusterSecret(not shown)")
+    }
+}
+
+/// Why there is no secret.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    /// Others can read or write it.
+    #[error("{} may be read by others (mode {mode:03o})\nhint: chmod 600 {}", .path.display(), .path.display())]
+    Exposed {
+        /// The file.
+        path: PathBuf,
+        /// Its permissions.
+        mode: u32,
+    },
+    /// It is something else.
+    #[error("{} holds no {expected}", .path.display())]
+    Malformed {
+        /// The file.
+        path: PathBuf,
+        /// What it should hold, and how to make it.
+        expected: &'static str,
+    },
+    /// Whoever wants another one removes it.
+    #[error("{} exists already; it is left as it is", .path.display())]
+    Exists {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The file cannot be used.
+    #[error("cannot use the secret in {}: {source}", .path.display())]
+    Io {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        source: io::Error,
+    },
+}
+
+impl ClusterSecret {
+    /// A new one, from the random numbers of the system.
+    pub fn generate() -> Self {
+        let mut bytes = [0; BYTES];
+        rand::rng().fill_bytes(&mut bytes);
+        let mut text = [0; DIGITS];
+        for (digits, byte) in text.chunks_exact_mut(2).zip(bytes) {
+            digits[0] = digit(byte >> 4);
+            digits[1] = digit(byte & 0xf);
+        }
+        ClusterSecret(Arc::new(text))
+    }
+
+    /// The secret in a file that only its owner can read.
+    pub fn read(path: &Path) -> Result<Self, SecretError> {
+        let malformed = || SecretError::Malformed {
+            path: path.to_owned(),
+            expected: "secret of a cluster: make one with `rekindle cluster secret FILE`",
+        };
+        digits(&file::read(path, malformed)?).ok_or_else(malformed)
+    }
+
+    /// Writes it to a new file that only its owner can read.
+    pub fn write(&self, path: &Path) -> Result<(), SecretError> {
+        file::write(path, self.digits())
+    }
+
+    fn is(&self, presented: &[u8]) -> bool {
+        same(self.0.as_slice(), presented)
+    }
+
+    /// The digits, for whoever keeps it elsewhere.
+    pub fn digits(&self) -> &[u8] {
+        self.0.as_slice()
+    }
+}
+
+fn digits(text: &[u8]) -> Option<ClusterSecret> {
+    let text: [u8; DIGITS] = text.try_into().ok()?;
+    text.iter().all(u8::is_ascii_hexdigit).then(|| ClusterSecret(Arc::new(text)))
+}
+
+/// Whether two secrets are the same, in a time that does not tell where they differ.
+pub fn same(one: &[u8], other: &[u8]) -> bool {
+    one.ct_eq(other).into()
+}
+
+fn digit(value: u8) -> u8 {
+    b"0123456789abcdef"[usize::from(value)]
+}
+
+/// Whether one may listen at an address: where others than this machine's users can come from, a secret is needed.
+pub fn check_exposure(address: SocketAddr, secret: Option<&ClusterSecret>, insecure: bool) -> Result<(), String> {
+    if address.ip().is_loopback() || secret.is_some() || insecure {
+        return Ok(());
+    }
+    Err(format!(
+        "{address} can be reached from other machines, and whoever reaches it could command this cluster\n\
+         hint: give every node and local supervisor the same --secret-file (`rekindle cluster secret FILE` makes one), \
+         or listen on a loopback address; --insecure takes the risk"
+    ))
+}
+
+/// Writes the secret, or a token, on every call.
+#[derive(Clone, Debug, Default)]
+pub struct Credential {
+    /// What is written, and under which name.
+    shown: Option<(&'static str, MetadataValue<Ascii>)>,
+    /// Where somebody is for whom the calls are made.
+    from: Option<SocketAddr>,
+}
+
+impl Credential {
+    /// Without a secret, calls go as they are.
+    pub fn new(secret: Option<&ClusterSecret>) -> Self {
+        secret.map_or_else(Credential::default, |secret| Credential::written(SECRET, secret.digits()))
+    }
+
+    /// Of who may do what the token says.
+    pub fn bearer(token: &Token) -> Self {
+        Credential::written(TOKEN, &[BEARER, &token.text()].concat())
+    }
+
+    /// What somebody showed with an HTTP request; `None` if it is nothing that could be a token.
+    pub fn presented(value: &[u8]) -> Option<Self> {
+        Token::parse(value.strip_prefix(BEARER)?).map(|token| Credential::bearer(&token))
+    }
+
+    /// The same, for somebody who asks from there.
+    #[must_use]
+    pub fn on_behalf_of(self, from: SocketAddr) -> Self {
+        Credential { from: Some(from), ..self }
+    }
+
+    /// Digits, and names that a token was made for, are always a value of metadata.
+    fn written(under: &'static str, text: &[u8]) -> Self {
+        let shown = MetadataValue::try_from(text).ok().map(|mut value| {
+            value.set_sensitive(true);
+            (under, value)
+        });
+        Credential { shown, from: None }
+    }
+
+    /// Writes it on one call.
+    pub fn sign<T>(&self, request: &mut Request<T>) {
+        if let Some((under, value)) = &self.shown {
+            request.metadata_mut().insert(*under, value.clone());
+        }
+        if let Some(from) = self.from {
+            pass_on(request, from);
+        }
+    }
+}
+
+impl Interceptor for Credential {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        self.sign(&mut request);
+        Ok(request)
+    }
+}
+
+/// What a call shows of who makes it.
+#[derive(Clone, Debug)]
+pub enum Shown {
+    /// The cluster has no secret: nobody has to show anything.
+    NoNeed,
+    /// The secret of the cluster.
+    Secret,
+    /// A token, which may be good for something.
+    Token(Token),
+    /// Nothing that is worth anything; what, in words.
+    Nothing(&'static str),
+}
+
+/// Lets only calls with the secret pass. Clones share how often they complain.
+#[derive(Clone, Debug)]
+pub struct Guard {
+    secret: Option<ClusterSecret>,
+    complaints: Complaints,
+}
+
+impl Guard {
+    /// Without a secret, every call passes.
+    pub fn new(secret: Option<ClusterSecret>) -> Self {
+        Guard { secret, complaints: Complaints::default() }
+    }
+
+    /// What a call shows.
+    pub fn look<T>(&self, request: &Request<T>) -> Shown {
+        self.look_at(request.metadata().as_ref())
+    }
+
+    /// What a call with these headers shows.
+    pub fn look_at(&self, headers: &HeaderMap) -> Shown {
+        let Some(secret) = &self.secret else { return Shown::NoNeed };
+        if let Some(presented) = headers.get(SECRET) {
+            let known = secret.is(presented.as_bytes());
+            return if known { Shown::Secret } else { Shown::Nothing("the secret of another cluster") };
+        }
+        match headers.get(TOKEN) {
+            Some(shown) => shown
+                .as_bytes()
+                .strip_prefix(BEARER)
+                .and_then(Token::parse)
+                .map_or_else(|| Shown::Nothing("something that is no token"), Shown::Token),
+            None => Shown::Nothing("no secret"),
+        }
+    }
+
+    /// Whether a call with these headers carries the secret, if there is one.
+    pub fn knows(&self, headers: &HeaderMap) -> bool {
+        matches!(self.look_at(headers), Shown::NoNeed | Shown::Secret)
+    }
+
+    /// Whether a call carries the secret.
+    pub fn check<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        let problem = match self.look(request) {
+            Shown::NoNeed | Shown::Secret => return Ok(()),
+            Shown::Token(_) => "a token, which is for clients,",
+            Shown::Nothing(shown) => shown,
+        };
+        self.complain(&origin(request), problem);
+        Err(Status::unauthenticated(format!(
+            "the call carries {problem}, and this cluster has one: start every node and local supervisor of the cluster with \
+             the same --secret-file"
+        )))
+    }
+
+    /// Says in the log that a call is refused, now and then.
+    pub fn complain(&self, from: &str, problem: &'static str) {
+        if self.complaints.is_due(problem) {
+            tracing::warn!(from, "a call is refused: it carries {problem}");
+        }
+    }
+}
+
+impl Interceptor for Guard {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        self.check(&request)?;
+        Ok(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    fn carried(guard: &Guard, secret: Option<&ClusterSecret>) -> Result<(), Status> {
+        guard.check(&Credential::new(secret).call(Request::new(()))?)
+    }
+
+    #[test]
+    fn only_the_secret_itself_passes() {
+        let (own, other) = (ClusterSecret::generate(), ClusterSecret::generate());
+        let guard = Guard::new(Some(own.clone()));
+        carried(&guard, Some(&own)).expect("the secret");
+        let error = carried(&guard, Some(&other)).expect_err("another");
+        assert_eq!(error.code(), tonic::Code::Unauthenticated);
+        assert!(error.message().contains("the secret of another cluster"), "{error}");
+        assert!(carried(&guard, None).expect_err("none").message().contains("no secret"));
+        carried(&Guard::new(None), Some(&own)).expect("nobody asks for it");
+    }
+
+    #[test]
+    fn a_secret_is_not_shown() {
+        let secret = ClusterSecret::generate();
+        let text = String::from_utf8(secret.0.to_vec()).expect("digits");
+        let credential = Credential::new(Some(&secret));
+        let request = credential.clone().call(Request::new(())).expect("a request");
+        let error = carried(&Guard::new(Some(secret.clone())), None).expect_err("refused");
+        let shown = format!("{secret:?} {credential:?} {:?} {error:?} {error}", request.metadata());
+        assert!(!shown.contains(&text), "{shown}");
+    }
+
+    #[test]
+    fn a_file_that_others_can_read_is_refused() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("secret");
+        let secret = ClusterSecret::generate();
+        secret.write(&path).expect("written");
+        assert_eq!(fs::metadata(&path).expect("a file").permissions().mode() & 0o777, 0o600);
+        assert!(ClusterSecret::read(&path).expect("read back").is(secret.0.as_slice()));
+        assert!(matches!(secret.write(&path), Err(SecretError::Exists { .. })));
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("changed");
+        let error = ClusterSecret::read(&path).expect_err("its group can read it").to_string();
+        assert!(error.contains("mode 640") && error.contains("chmod 600"), "{error}");
+    }
+
+    #[test]
+    fn what_is_no_secret_is_refused_by_name() {
+        let folder = tempfile::tempdir().expect("a folder");
+        for (name, content) in [("empty", ""), ("short", "abcd\n"), ("words", &"z".repeat(DIGITS))] {
+            let path = folder.path().join(name);
+            fs::write(&path, content).expect("written");
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("changed");
+            let error = ClusterSecret::read(&path).expect_err(name);
+            assert!(matches!(error, SecretError::Malformed { .. }), "{error}");
+        }
+        for device in ["/dev/zero", "/"] {
+            let error = ClusterSecret::read(Path::new(device)).expect_err(device);
+            assert!(matches!(error, SecretError::Malformed { .. }), "{error}");
+        }
+    }
+
+    #[test]
+    fn other_machines_need_the_secret() {
+        let secret = ClusterSecret::generate();
+        let (here, anywhere) = ("127.0.0.1:1", "0.0.0.0:1");
+        let check = |address: &str, secret, insecure| check_exposure(address.parse().expect("one"), secret, insecure);
+        check(here, None, false).expect("loopback");
+        check("[::1]:1", None, false).expect("loopback");
+        check(anywhere, Some(&secret), false).expect("with the secret");
+        check(anywhere, None, true).expect("asked for");
+        assert!(check(anywhere, None, false).expect_err("exposed").contains("--secret-file"));
+        check("[::]:1", None, false).expect_err("exposed");
+    }
+}

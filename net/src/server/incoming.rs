@@ -1,0 +1,338 @@
+//! Connections as they come in.
+//!
+//! Invariants
+//! * there are never more than a limit: what comes beyond it is closed at once, or has another one closed that has shown
+//!   no right to be here (`places`);
+//! * one that has not sent the preface of HTTP/2 in time is closed;
+//! * all of them end when the server is stopped, whatever is under way on them;
+//! * while the system has no room for another one, it is asked again later and later;
+//! * the log has one line for when that begins and one for when it is over, however often a place comes free in between.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use futures::{Stream, stream};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{self, Handle};
+use tokio::time::{Sleep, sleep};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tonic::transport::server::{Connected, TcpConnectInfo};
+
+use super::slots::{Place, Places, Standing};
+use crate::backoff::Backoff;
+use crate::log_throttle::Complaints;
+
+/// `PRI * HTTP/2.0`, and so on.
+const PREFACE: usize = 24;
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Trouble is over when there was none for so long.
+const CALM: Duration = Duration::from_secs(5);
+
+/// What connections are bounded by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bounds {
+    /// At once.
+    pub connections: usize,
+    /// Within which a connection has to begin to speak HTTP/2.
+    pub handshake: Duration,
+}
+
+impl Default for Bounds {
+    fn default() -> Self {
+        Bounds { connections: 8_192, handshake: Duration::from_secs(5) }
+    }
+}
+
+/// Connections that come in at a listener, without end. All of them are cut when `stop` is cancelled.
+///
+/// A server whose future is dropped leaves its connections, and with them its services, to the runtime for as long as the
+/// other side wants them.
+pub fn incoming(
+    listener: TcpListener,
+    bounds: Bounds,
+    stop: CancellationToken,
+) -> impl Stream<Item = io::Result<Connection>> + Send + 'static {
+    let acceptor = Acceptor {
+        listener,
+        bounds,
+        stop,
+        places: Places::new(bounds.connections),
+        complaints: Complaints::default(),
+        backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
+        trouble: None,
+    };
+    stream::unfold(acceptor, |mut acceptor| async {
+        let connection = acceptor.next().await;
+        Some((Ok(connection), acceptor))
+    })
+}
+
+struct Acceptor {
+    listener: TcpListener,
+    bounds: Bounds,
+    stop: CancellationToken,
+    places: Arc<Places>,
+    complaints: Complaints,
+    backoff: Backoff,
+    /// What kept a connection from coming in, and when it did so last, unless that is over. It has been said.
+    trouble: Option<(Trouble, Instant)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trouble {
+    /// The limit is reached.
+    Full,
+    /// The system refuses another one.
+    System,
+}
+
+impl Acceptor {
+    async fn next(&mut self) -> Connection {
+        loop {
+            match self.listener.accept().await {
+                Ok((stream, _)) => {
+                    let cut = self.stop.child_token();
+                    if let Some((place, made_room)) = self.places.take(cut.clone()) {
+                        self.goes_on();
+                        if made_room && self.complaints.is_due("connection") {
+                            tracing::warn!(
+                                "every place is taken: connections over which nobody showed a right make room"
+                            );
+                        }
+                        return Connection::new(stream, place, self.bounds.handshake, cut);
+                    }
+                    drop(stream);
+                    let most = self.bounds.connections;
+                    self.wait(Trouble::Full, format!("{most} are open")).await;
+                }
+                // It ended before it was taken, which says nothing about others.
+                Err(error)
+                    if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {}
+                Err(error) => self.wait(Trouble::System, error.to_string()).await,
+            }
+        }
+    }
+
+    async fn wait(&mut self, trouble: Trouble, why: String) {
+        let known = self.trouble.replace((trouble, Instant::now()));
+        if known.is_none_or(|(known, _)| known != trouble) {
+            tracing::warn!(reason = why, "no more connections can be taken for now");
+        }
+        // A full house turns people away at once; a system without descriptors is left alone for longer and longer.
+        let pause = if trouble == Trouble::Full { FIRST_PAUSE } else { self.backoff.next_wait() };
+        sleep(pause).await;
+    }
+
+    fn goes_on(&mut self) {
+        self.backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        if self.trouble.take_if(|(_, last)| last.elapsed() >= CALM).is_some() {
+            tracing::info!("connections are taken again");
+        }
+    }
+}
+
+/// One connection. Its place is free again when it is gone.
+pub struct Connection {
+    stream: TcpStream,
+    /// Whose threads wait for it.
+    home: runtime::Id,
+    greeting: Option<Greeting>,
+    cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    place: Place,
+}
+
+/// Where a call comes from, and over what connection.
+#[derive(Clone)]
+pub struct Arrival {
+    /// For people.
+    pub(super) tcp: TcpConnectInfo,
+    pub(super) standing: Standing,
+}
+
+/// What a connection owes before anything else.
+struct Greeting {
+    left: usize,
+    deadline: Pin<Box<Sleep>>,
+}
+
+impl Connection {
+    fn new(stream: TcpStream, place: Place, handshake: Duration, cut: CancellationToken) -> Self {
+        // Fails only if the connection is broken, which reading will say.
+        let _ = stream.set_nodelay(true);
+        let greeting = Greeting { left: PREFACE, deadline: Box::pin(sleep(handshake)) };
+        Connection {
+            stream,
+            home: Handle::current().id(),
+            greeting: Some(greeting),
+            cut: Box::pin(cut.cancelled_owned()),
+            place,
+        }
+    }
+
+    /// The threads that read it wait for it from now on: otherwise each packet would wake those that accepted it, too.
+    fn move_here(&mut self, cx: &Context<'_>) {
+        let here = Handle::current().id();
+        // Without a descriptor to spare it works where it is.
+        if std::mem::replace(&mut self.home, here) != here
+            && let Ok(moved) =
+                self.stream.as_fd().try_clone_to_owned().and_then(|copy| TcpStream::from_std(copy.into()))
+        {
+            self.stream = moved;
+            // It may have waited for room to write.
+            cx.waker().wake_by_ref();
+        }
+    }
+}
+
+impl Connected for Connection {
+    type ConnectInfo = Arrival;
+
+    fn connect_info(&self) -> Arrival {
+        Arrival { tcp: self.stream.connect_info(), standing: self.place.standing() }
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.move_here(cx);
+        let before = buffer.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        if read.is_pending() && self.cut.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the server cuts the connection",
+            )));
+        }
+        let Some(greeting) = &mut self.greeting else { return read };
+        match read {
+            Poll::Ready(Ok(())) => {
+                greeting.left = greeting.left.saturating_sub(buffer.filled().len() - before);
+                if greeting.left == 0 {
+                    self.greeting = None;
+                }
+                Poll::Ready(Ok(()))
+            }
+            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+            Poll::Pending => greeting.deadline.as_mut().poll(cx).map(|()| {
+                Err(io::Error::new(io::ErrorKind::TimedOut, "the connection did not begin to speak HTTP/2 in time"))
+            }),
+        }
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, data)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, data)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::super::slots::Guest;
+    use super::*;
+
+    async fn listen(
+        bounds: Bounds,
+    ) -> (std::net::SocketAddr, Pin<Box<dyn Stream<Item = io::Result<Connection>> + Send>>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("its address");
+        (address, incoming(listener, bounds, CancellationToken::new()).boxed())
+    }
+
+    async fn next(incoming: &mut (impl Stream<Item = io::Result<Connection>> + Unpin)) -> Connection {
+        incoming.next().await.expect("without end").expect("a connection")
+    }
+
+    #[tokio::test]
+    async fn whoever_comes_beyond_the_limit_is_closed_and_a_place_comes_free() {
+        let (address, mut incoming) = listen(Bounds { connections: 1, ..Bounds::default() }).await;
+        let _first = TcpStream::connect(address).await.expect("connected");
+        let inside = next(&mut incoming).await;
+        assert!(inside.connect_info().standing.stays(Guest::Client));
+        let mut second = TcpStream::connect(address).await.expect("connected");
+        let turned_away = async { second.read(&mut [0; 8]).await.unwrap_or(0) };
+        tokio::select! {
+            _ = next(&mut incoming) => panic!("there was no place"),
+            read = turned_away => assert_eq!(read, 0),
+        }
+        drop(inside);
+        let _third = TcpStream::connect(address).await.expect("connected");
+        next(&mut incoming).await;
+    }
+
+    #[tokio::test]
+    async fn who_shows_nothing_makes_room_for_others() {
+        let (address, mut incoming) = listen(Bounds { connections: 1, ..Bounds::default() }).await;
+        let _patient = TcpStream::connect(address).await.expect("connected");
+        let mut patient = next(&mut incoming).await;
+        let _second = TcpStream::connect(address).await.expect("connected");
+        let _inside = next(&mut incoming).await;
+        let cut = patient.read_u8().await.expect_err("it made room");
+        assert_eq!(cut.kind(), io::ErrorKind::ConnectionAborted);
+    }
+
+    #[tokio::test]
+    async fn a_connection_ends_with_its_server() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("its address");
+        let stop = CancellationToken::new();
+        let mut incoming = incoming(listener, Bounds::default(), stop.clone()).boxed();
+        let mut peer = TcpStream::connect(address).await.expect("connected");
+        let mut taken = next(&mut incoming).await;
+        peer.write_all(&[b'x'; PREFACE]).await.expect("sent");
+        taken.read_exact(&mut [0; PREFACE]).await.expect("the preface");
+        let (read, ()) = tokio::join!(taken.read_u8(), async { stop.cancel() });
+        assert_eq!(read.expect_err("it is cut").kind(), io::ErrorKind::ConnectionAborted);
+    }
+
+    #[tokio::test]
+    async fn a_connection_has_to_begin_to_speak() {
+        let (address, mut incoming) =
+            listen(Bounds { handshake: Duration::from_millis(50), ..Bounds::default() }).await;
+        for said in [&b""[..], b"PRI * HTT"] {
+            let mut silent = TcpStream::connect(address).await.expect("connected");
+            silent.write_all(said).await.expect("sent");
+            let mut taken = next(&mut incoming).await;
+            let mut heard = Vec::new();
+            let error = taken.read_to_end(&mut heard).await.expect_err("it says no more");
+            assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+            assert_eq!(heard, said);
+        }
+        let mut polite = TcpStream::connect(address).await.expect("connected");
+        polite.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
+        let mut taken = next(&mut incoming).await;
+        taken.read_exact(&mut [0; PREFACE]).await.expect("the preface");
+        tokio::time::sleep(Duration::from_millis(60)).await;
+        polite.write_all(b"x").await.expect("sent");
+        taken.read_exact(&mut [0; 1]).await.expect("it may be silent now");
+    }
+}

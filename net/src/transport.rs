@@ -1,0 +1,441 @@
+//! How connections are made: as they are, or over TLS with certificates on both sides.
+//!
+//! Invariants
+//! * over TLS, nobody is heard whose certificate has expired, or is of another authority;
+//! * a handshake has a time within which it ends;
+//! * who is refused is told why, and the log of the other side says it, too;
+//! * files that change count for connections that begin after that; files that cannot be used change nothing.
+
+mod coalescing;
+mod errors;
+mod files;
+mod network;
+mod opened;
+
+use std::fmt;
+use std::io::{self, Read};
+use std::pin::Pin;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{Stream, StreamExt};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+use tonic::codegen::Service;
+use tonic::codegen::http::Uri;
+use tonic::transport::server::Connected;
+use tonic::transport::{Channel, Endpoint};
+
+pub use self::coalescing::Coalescing;
+pub use self::errors::is_refusal;
+use self::files::Loaded;
+pub use self::files::{TlsError, TlsFiles};
+use self::network::Through;
+pub use self::network::{Line, Network};
+pub use self::opened::Opened;
+use crate::log_throttle::Complaints;
+use crate::secret::Credential;
+
+/// How long the other side may take until both know each other.
+const HANDSHAKE: Duration = Duration::from_secs(5);
+/// Between two looks at the files.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// What every TLS connection begins with.
+const TLS: u8 = 0x16;
+/// Settings, and the end of a connection without TLS: HTTP/2, as far as it is needed to say so.
+const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+const GO_AWAY: u8 = 7;
+const INADEQUATE_SECURITY: u8 = 0xc;
+const TLS_ONLY: &[u8] = b"this port speaks TLS: start with --tls-dir, or with --tls-ca, --tls-cert and --tls-key";
+
+/// How others are reached, and how they come in. Clones share the certificates.
+#[derive(Clone, Default)]
+pub struct Transport(Kind);
+
+#[derive(Clone, Default)]
+enum Kind {
+    #[default]
+    Plain,
+    Tls(Arc<Tls>),
+    /// In a world of its own.
+    Other(Arc<dyn Network>),
+}
+
+/// How one comes to others, and what one shows there.
+#[derive(Clone, Debug, Default)]
+pub struct Approach {
+    /// Over which connections.
+    pub transport: Transport,
+    /// With each call.
+    pub credential: Credential,
+}
+
+struct Tls {
+    files: TlsFiles,
+    now: RwLock<Loaded>,
+    complaints: Complaints,
+}
+
+impl fmt::Debug for Transport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Kind::Plain => f.write_str("Plain"),
+            Kind::Tls(tls) => f.debug_tuple("Tls").field(&tls.files).finish(),
+            Kind::Other(_) => f.write_str("Other"),
+        }
+    }
+}
+
+impl Transport {
+    /// Over TLS.
+    pub fn tls(files: TlsFiles) -> Result<Self, TlsError> {
+        let now = RwLock::new(Loaded::read(&files)?);
+        Ok(Transport(Kind::Tls(Arc::new(Tls { files, now, complaints: Complaints::default() }))))
+    }
+
+    /// As they are, over another network than the system's.
+    pub fn over(network: Arc<dyn Network>) -> Self {
+        Transport(Kind::Other(network))
+    }
+
+    /// Whether there are certificates.
+    pub fn is_tls(&self) -> bool {
+        matches!(self.0, Kind::Tls(_))
+    }
+
+    /// A connection that stands.
+    pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
+        match &self.0 {
+            Kind::Plain => {
+                let (endpoint, plain) = Plain::to(endpoint);
+                endpoint.connect_with_connector(plain).await
+            }
+            Kind::Tls(tls) => endpoint.connect_with_connector(Dial { tls: Arc::clone(tls), tells: false }).await,
+            Kind::Other(network) => endpoint.connect_with_connector(Through(Arc::clone(network))).await,
+        }
+    }
+
+    /// A channel that connects when it is first used, and again whenever it must. The log says who refuses it.
+    pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
+        match &self.0 {
+            Kind::Plain => {
+                let (endpoint, plain) = Plain::to(endpoint);
+                endpoint.connect_with_connector_lazy(plain)
+            }
+            Kind::Tls(tls) => endpoint.connect_with_connector_lazy(Dial { tls: Arc::clone(tls), tells: true }),
+            Kind::Other(network) => endpoint.connect_with_connector_lazy(Through(Arc::clone(network))),
+        }
+    }
+
+    /// Lets somebody in who has connected; `None` for who is refused.
+    pub async fn accept<IO>(&self, io: IO) -> Option<Secured<IO>>
+    where
+        IO: AsyncRead + AsyncWrite + Connected + Unpin,
+    {
+        let Kind::Tls(tls) = &self.0 else { return Some(Secured::Plain(Coalescing::new(io))) };
+        let refused = match timeout(HANDSHAKE, tls.accept(io)).await {
+            Ok(Ok(stream)) => return Some(Secured::Tls(Box::new(Coalescing::new(stream)))),
+            Ok(Err(error)) => errors::why(&error),
+            Err(_) => Some("it does not say who it is"),
+        };
+        if let Some(reason) = refused
+            && tls.complaints.is_due(reason)
+        {
+            tracing::warn!(reason, "a connection is refused");
+        }
+        None
+    }
+
+    /// Those who are let in, of all who come; so many are looked at together.
+    pub fn secured<IO, E>(
+        self,
+        incoming: impl Stream<Item = Result<IO, E>> + Send + 'static,
+        together: usize,
+    ) -> impl Stream<Item = Result<Secured<IO>, E>> + Send + 'static
+    where
+        IO: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
+        E: Send + 'static,
+    {
+        let looked_at = incoming.map(move |io| {
+            let transport = self.clone();
+            async move {
+                match io {
+                    Ok(io) => transport.accept(io).await.map(Ok),
+                    Err(error) => Some(Err(error)),
+                }
+            }
+        });
+        looked_at.buffer_unordered(together).filter_map(std::future::ready)
+    }
+
+    /// Looks for new certificates, for as long as this is polled.
+    pub async fn follow_files(self) {
+        let Kind::Tls(tls) = self.0 else { return };
+        let mut told = None;
+        loop {
+            sleep(RELOAD_INTERVAL).await;
+            let here = Arc::clone(&tls);
+            // On a disk that hangs this takes as long as that.
+            let news = tokio::task::spawn_blocking(move || here.look()).await;
+            match news {
+                Ok(Ok(false)) => {}
+                Ok(Ok(true)) => {
+                    told = None;
+                    tracing::info!("there are new certificates: connections that begin now have them");
+                }
+                Ok(Err(error)) => {
+                    let error = error.to_string();
+                    if told.as_ref() != Some(&error) {
+                        tracing::warn!(error, "new certificates cannot be used: those that were there before are");
+                        told = Some(error);
+                    }
+                }
+                // The runtime ends, or the thread has panicked, which is told by its hook.
+                Err(_) => return,
+            }
+        }
+    }
+}
+
+impl Tls {
+    fn now(&self) -> Loaded {
+        self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Takes new files; says whether there were any.
+    fn look(&self) -> Result<bool, TlsError> {
+        if self.now().is_of(&self.files) {
+            return Ok(false);
+        }
+        let new = Loaded::read(&self.files)?;
+        *self.now.write().unwrap_or_else(PoisonError::into_inner) = new;
+        Ok(true)
+    }
+
+    async fn accept<IO>(&self, mut io: IO) -> io::Result<server::TlsStream<Opened<IO>>>
+    where
+        IO: AsyncRead + AsyncWrite + Unpin,
+    {
+        let first = io.read_u8().await?;
+        if first != TLS {
+            say_that_tls_is_spoken(&mut io).await?;
+            return Err(errors::no_tls());
+        }
+        TlsAcceptor::from(self.now().server).accept(Opened::new(vec![first].into(), io)).await
+    }
+
+    async fn dial(&self, uri: &Uri) -> io::Result<client::TlsStream<TcpStream>> {
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let stream = TcpStream::connect((host, uri.port_u16().unwrap_or_default())).await?;
+        stream.set_nodelay(true)?;
+        let mut stream = TlsConnector::from(self.now().client).connect(name, stream).await?;
+        await_admission(&mut stream).await?;
+        Ok(stream)
+    }
+}
+
+/// Waits until the other side has looked at our certificate: it sends a ticket then, and an alert otherwise.
+async fn await_admission(stream: &mut client::TlsStream<TcpStream>) -> io::Result<()> {
+    let (tcp, tls) = stream.get_mut();
+    while tls.tls13_tickets_received() == 0 && tls.wants_read() {
+        tcp.readable().await?;
+        match tls.read_tls(&mut Arrived(tcp)) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(_) => {
+                tls.process_new_packets().map_err(io::Error::other)?;
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// What has come already.
+struct Arrived<'a>(&'a TcpStream);
+
+impl Read for Arrived<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.try_read(buffer)
+    }
+}
+
+/// To somebody who begins to speak without it.
+async fn say_that_tls_is_spoken(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
+    let length = u8::try_from(8 + TLS_ONLY.len()).unwrap_or(u8::MAX);
+    let head = [0, 0, length, GO_AWAY, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, INADEQUATE_SECURITY];
+    io.write_all(&[&SETTINGS, &head[..], TLS_ONLY].concat()).await?;
+    io.shutdown().await?;
+    // What it has sent meanwhile is taken: otherwise the system would tell it that the connection is broken, and no more.
+    let mut rest = [0; 1024];
+    while io.read(&mut rest).await? > 0 {}
+    Ok(())
+}
+
+/// Connects as it is.
+struct Plain(HttpConnector);
+
+impl Plain {
+    /// It keeps the time itself, which it divides among the addresses of a name. The endpoint's own clock is put out of the way: what
+    /// it breaks off is no [`tonic::ConnectError`], by which callers know that nothing was sent.
+    fn to(endpoint: &Endpoint) -> (Endpoint, Self) {
+        let (mut connector, patience) = (HttpConnector::new(), endpoint.get_connect_timeout());
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(patience);
+        (endpoint.clone().connect_timeout(Duration::MAX), Plain(connector))
+    }
+}
+
+impl Service<Uri> for Plain {
+    type Response = TokioIo<Coalescing<TcpStream>>;
+    type Error = <HttpConnector as Service<Uri>>::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let stream = self.0.call(uri);
+        Box::pin(async move { Ok(TokioIo::new(Coalescing::new(stream.await?.into_inner()))) })
+    }
+}
+
+/// Connects over TLS.
+#[derive(Clone)]
+struct Dial {
+    tls: Arc<Tls>,
+    /// Nobody else says why a connection does not come about.
+    tells: bool,
+}
+
+impl Service<Uri> for Dial {
+    type Response = TokioIo<Coalescing<client::TlsStream<TcpStream>>>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let Dial { tls, tells } = self.clone();
+        Box::pin(async move {
+            let error = match tls.dial(&uri).await {
+                Ok(stream) => return Ok(TokioIo::new(Coalescing::new(stream))),
+                Err(error) => error,
+            };
+            let Some(reason) = errors::why(&error) else { return Err(error) };
+            if tells && tls.complaints.is_due(reason) {
+                let peer = uri.authority().map(ToString::to_string).unwrap_or_default();
+                tracing::warn!(peer, reason, "no connection comes about");
+            }
+            Err(errors::refusal(reason))
+        })
+    }
+}
+
+/// A connection that is let in.
+pub enum Secured<IO> {
+    /// As it is.
+    Plain(Coalescing<IO>),
+    /// With certificates on both sides.
+    Tls(Box<Coalescing<server::TlsStream<Opened<IO>>>>),
+}
+
+impl<IO: Connected> Connected for Secured<IO> {
+    type ConnectInfo = IO::ConnectInfo;
+
+    fn connect_info(&self) -> IO::ConnectInfo {
+        match self {
+            Secured::Plain(io) => io.get_ref().connect_info(),
+            Secured::Tls(stream) => stream.get_ref().get_ref().0.connect_info(),
+        }
+    }
+}
+
+macro_rules! either {
+    ($secured:expr, $io:ident => $call:expr) => {
+        match $secured.get_mut() {
+            Secured::Plain($io) => {
+                let $io = Pin::new($io);
+                $call
+            }
+            Secured::Tls($io) => {
+                let $io = Pin::new(&mut **$io);
+                $call
+            }
+        }
+    };
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<IO> {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        either!(self, io => io.poll_read(cx, buffer))
+    }
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<IO> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        either!(self, io => io.poll_write(cx, bytes))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        either!(self, io => io.poll_flush(cx))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        either!(self, io => io.poll_shutdown(cx))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        either!(self, io => io.poll_write_vectored(cx, bytes))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        match self {
+            Secured::Plain(io) => io.is_write_vectored(),
+            Secured::Tls(stream) => stream.is_write_vectored(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::error::Error;
+
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_does_not_come_about_in_time_is_known_to_have_carried_nothing() {
+        // Once its queue is full, a listener that accepts nobody is as silent as a host that is gone.
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let listener = socket.listen(0).expect("it listens");
+        let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().expect("its address")));
+        let endpoint = endpoint.expect("an endpoint").connect_timeout(Duration::from_millis(50));
+        let mut queued = Vec::new();
+        let error = loop {
+            match Transport::default().connect(&endpoint).await {
+                Ok(channel) => queued.push(channel),
+                Err(error) => break error,
+            }
+        };
+        let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+        assert!(causes.any(<dyn Error>::is::<tonic::ConnectError>), "{error:?}");
+    }
+}

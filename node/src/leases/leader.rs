@@ -1,0 +1,221 @@
+//! What a node does while it leads: keeps the leases of agents, and has the work done that they leave when they come or go.
+//!
+//! Orders need no work here: applying an entry hands them to the attached agents, and an agent that attaches gets all
+//! that stand. So whatever a leader leaves undone when it dies, the next one does.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join;
+use rekindle_net::backoff::Backoff;
+use rekindle_statemachine::agents::Owed;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::effect::Effect;
+use rekindle_statemachine::ids::RequestId;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::leases::expiry::Useless;
+use crate::leases::pending_acks::{Debt, Debts};
+use crate::leases::timer::Looks;
+use crate::leases::{Holder, Leases, millis};
+use crate::membership::feature_level::Levels;
+use crate::raft::consensus::{Consensus, Leadership};
+use crate::state::hub::Hub;
+use crate::state::replica::Replica;
+
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The leader's work.
+pub(crate) struct Leader {
+    pub(crate) consensus: Consensus,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) leases: Arc<Leases>,
+    pub(crate) levels: Arc<Levels>,
+    pub(crate) position_timeout: Duration,
+    pub(crate) restore_timeout: Duration,
+    /// For so long a leader keeps its agents after it has found that no majority confirms it: it may be none any more.
+    pub(crate) isolated_after: Duration,
+    pub(crate) hub: Arc<Hub>,
+}
+
+impl Leader {
+    /// Runs for as long as the node does.
+    pub(crate) async fn run(self) {
+        join(self.learn_ttl(), self.take_turns()).await;
+    }
+
+    /// Learns how long leases run, as soon as the log has it: also if this node never leads.
+    async fn learn_ttl(&self) {
+        let mut applied = self.replica.applied();
+        loop {
+            let known = self.replica.state().lease_ttl_ms();
+            self.leases.learn(known);
+            if known.is_some() || applied.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn take_turns(&self) {
+        let mut leadership = self.consensus.leadership();
+        loop {
+            let now = leadership.borrow_and_update().clone();
+            match now {
+                Leadership::Leading { term } => self.lead(term, &mut leadership).await,
+                Leadership::Following(_) | Leadership::Unknown => {
+                    if leadership.changed().await.is_err() {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Leads for one term.
+    async fn lead(&self, term: u64, leadership: &mut watch::Receiver<Leadership>) {
+        self.leases.clear();
+        self.levels.start_over();
+        let deposed = leadership.wait_for(|now| *now != Leadership::Leading { term });
+        tokio::select! {
+            biased;
+            () = self.serve() => {}
+            () = self.catch_up() => {}
+            _ = deposed => {}
+        }
+        self.leases.clear();
+    }
+
+    /// Until this node leads no more.
+    async fn serve(&self) {
+        // Until everything that earlier leaders committed is applied, who holds a lease is not known.
+        let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        while self.consensus.read_barrier().await.is_err() {
+            sleep(backoff.next_wait()).await;
+        }
+        // The first leader of a cluster says it.
+        let begins = self.replica.state().lease_ttl_ms().is_none();
+        self.settle_ttl().await;
+        join(self.keep_leases(), self.levels.keep(begins)).await;
+    }
+
+    async fn keep_leases(&self) {
+        let look = (self.leases.ttl() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        let (mut debts, mut looks, mut alone_since) = (Debts::new(), Looks::default(), None);
+        let mut useless = Useless::default();
+        loop {
+            let (agents, page) = {
+                let state = self.replica.state();
+                (state.view(), debts.look(&state))
+            };
+            let now = Instant::now();
+            let holders = || agents.agents().map(|agent| (agent.id.clone(), agent.instance)).collect();
+            let silent: HashSet<Holder> = looks.silent(&self.leases, now, holders).into_iter().collect();
+            // Entries would copy what it holds.
+            drop(agents);
+            // Not since the look before, which a busy machine may have made long ago.
+            if self.consensus.is_confirmed().await {
+                alone_since = None;
+            } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after {
+                self.hub.refuse_all();
+            }
+            let late = debts.take(page, now, |debt| self.patience(debt, silent.contains(&debt.holder)));
+            let (lost, late): (Vec<Debt>, Vec<Debt>) = late.into_iter().partition(|debt| silent.contains(&debt.holder));
+            let mut ended = useless.among(&silent, now, &self.replica);
+            ended.extend(silent.iter().filter(|holder| self.leases.is_revoked(holder)).cloned());
+            ended.extend(lost.into_iter().map(|debt| debt.holder));
+            ended.sort();
+            ended.dedup();
+            if !ended.is_empty() {
+                looks.start_over();
+            }
+            self.expire(ended).await;
+            self.do_without(late, now).await;
+            sleep(look).await;
+        }
+    }
+
+    /// Agrees with every later leader on how long a lease runs.
+    async fn settle_ttl(&self) {
+        let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        loop {
+            let known = self.replica.state().lease_ttl_ms();
+            self.leases.learn(known);
+            let ttl_ms = millis(self.leases.ttl());
+            if known.is_some() || self.consensus.propose(None, Command::SetLease { ttl_ms }).await.is_ok() {
+                return;
+            }
+            sleep(backoff.next_wait()).await;
+        }
+    }
+
+    /// Agents that live owe something for too long. What others can do is given to them, and nothing else is taken from anybody: who
+    /// only cannot be helped is waited for. Whoever does not even let go of what it has lost may not hear the cluster, and may
+    /// run it still: then its lease has to run out.
+    async fn do_without(&self, late: Vec<Debt>, now: Instant) {
+        let mut relieved = Vec::new();
+        for Debt { holder, session, generation, recovery, what, revision, .. } in late {
+            let agent = holder.0.clone();
+            if what == Owed::LettingGo {
+                if !self.leases.is_revoked(&holder) {
+                    tracing::warn!(%agent, %session, "an agent does not let go of a role that it has lost: its lease is not renewed");
+                    self.leases.revoke(holder.clone(), now);
+                    let (agent, instance) = holder;
+                    self.hub.deliver(vec![Effect::Dismiss { agent, instance, superseded_by: None }]);
+                }
+            } else if self.replica.state().can_be_relieved(&session, &agent) {
+                tracing::warn!(%agent, %session, %recovery, owes = ?what, "an agent answers too late: others get its roles");
+                relieved.push((None, Command::RelieveAgent { session, generation, agent, revision }));
+            }
+        }
+        self.submit(relieved).await;
+    }
+
+    /// How long something may be owed. Whoever is silent may be lost.
+    fn patience(&self, debt: &Debt, silent: bool) -> Duration {
+        match debt.what {
+            _ if silent => debt.lost_after,
+            Owed::Positions | Owed::LettingGo => self.position_timeout,
+            Owed::Acknowledgements => self.restore_timeout,
+        }
+    }
+
+    /// Goes on with what an agent that came or went left to do, an entry at a time, so that others come in between.
+    async fn catch_up(&self) {
+        let mut behind = self.replica.behind();
+        let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        // Fails when the node stops.
+        while behind.wait_for(|behind| *behind).await.is_ok() {
+            match self.consensus.propose(None, Command::CatchUp).await {
+                Ok(_) => backoff.reset(),
+                Err(_) => sleep(backoff.next_wait()).await,
+            }
+        }
+    }
+
+    async fn expire(&self, mut ended: Vec<Holder>) {
+        // It may take long until that is committed, and whoever comes back meanwhile is not to go on.
+        let now = Instant::now();
+        ended.retain(|holder| self.leases.close(holder, now));
+        if ended.is_empty() {
+            return;
+        }
+        tracing::info!(agents = ?ended, "leases are over");
+        let commands = ended.into_iter().map(|(agent, instance)| (None, Command::ExpireAgent { agent, instance }));
+        self.submit(commands.collect()).await;
+    }
+
+    async fn submit(&self, commands: Vec<(Option<RequestId>, Command)>) {
+        if commands.is_empty() {
+            return;
+        }
+        match self.consensus.submit(commands).await {
+            // What fails is still to be done at the next look, here or at the next leader.
+            Ok(answers) => answers.for_each(|_| std::future::ready(())).await,
+            Err(error) => tracing::debug!(%error, "what agents leave undone could not be said"),
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Leases of agents: when each of them was last heard from. In the leader's memory only; the end of a lease is an entry.
+//!
+//! Invariant: a lease ends here later than the agent believes. The agent counts from when it sent its renewal, this
+//! table from when it was confirmed; and a new leader counts from when it began to lead, which is after the last moment
+//! at which the old one could still confirm a renewal.
+//!
+//! Whoever leads, a lease runs as long: the first leader of a cluster says it, and the state has it.
+
+mod expiry;
+pub(crate) mod leader;
+mod pending_acks;
+mod timer;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rekindle_statemachine::ids::{AgentId, AgentInstance};
+use tokio::time::Instant;
+
+/// A run of an agent.
+pub(crate) type Holder = (AgentId, AgentInstance);
+
+/// The table.
+pub(crate) struct Leases {
+    ttl_ms: AtomicU64,
+    leases: Mutex<HashMap<Holder, Lease>>,
+}
+
+#[derive(Debug)]
+struct Lease {
+    end: Instant,
+    /// It is not renewed any more.
+    revoked: bool,
+}
+
+impl Lease {
+    fn new(end: Instant) -> Self {
+        Lease { end, revoked: false }
+    }
+}
+
+impl Leases {
+    pub(crate) fn new(ttl: Duration) -> Self {
+        Leases { ttl_ms: AtomicU64::new(millis(ttl)), leases: Mutex::default() }
+    }
+
+    /// The state says how long a lease runs, if a leader has said it. That never changes: what another node was started with does
+    /// not count, and that is said once.
+    pub(crate) fn learn(&self, ttl_ms: Option<u64>) {
+        if let Some(ttl_ms) = ttl_ms {
+            let own_ms = self.ttl_ms.swap(ttl_ms, Ordering::AcqRel);
+            if own_ms != ttl_ms {
+                tracing::warn!(
+                    "leases run for {ttl_ms} ms in this cluster, as it began: --lease-ttl {own_ms}ms of this node changes nothing"
+                );
+            }
+        }
+    }
+
+    /// How long a lease runs.
+    pub(crate) fn ttl(&self) -> Duration {
+        Duration::from_millis(self.ttl_ms.load(Ordering::Acquire))
+    }
+
+    /// Whether the holder has been silent for longer than its lease.
+    pub(crate) fn is_over(&self, holder: &Holder, now: Instant) -> bool {
+        self.leases().get(holder).is_some_and(|lease| lease.end <= now)
+    }
+
+    /// The lease runs from now on. Whether it does.
+    pub(crate) fn renew(&self, holder: Holder, now: Instant) -> bool {
+        let end = now + self.ttl();
+        let mut leases = self.leases();
+        let lease = leases.entry(holder).or_insert_with(|| Lease::new(end));
+        if !lease.revoked {
+            lease.end = end;
+        }
+        !lease.revoked
+    }
+
+    /// The lease is not renewed any more. It runs to its end: so long its holder may believe in it.
+    pub(crate) fn revoke(&self, holder: Holder, now: Instant) {
+        let end = now + self.ttl();
+        self.leases().entry(holder).or_insert_with(|| Lease::new(end)).revoked = true;
+    }
+
+    /// An entry is to end the lease: until it is committed, nobody renews it. `false` if its holder was heard from after all.
+    pub(crate) fn close(&self, holder: &Holder, now: Instant) -> bool {
+        let mut leases = self.leases();
+        let Some(lease) = leases.get_mut(holder).filter(|lease| lease.end <= now) else { return false };
+        lease.revoked = true;
+        true
+    }
+
+    /// Whether the lease is not renewed any more.
+    pub(crate) fn is_revoked(&self, holder: &Holder) -> bool {
+        self.leases().get(holder).is_some_and(|lease| lease.revoked)
+    }
+
+    /// Since each holder was last heard from.
+    pub(crate) fn ages(&self, now: Instant) -> Vec<(String, Duration)> {
+        let ttl = self.ttl();
+        let age = |lease: &Lease| (now + ttl).saturating_duration_since(lease.end);
+        self.leases().iter().map(|((agent, _), lease)| (agent.0.clone(), age(lease))).collect()
+    }
+
+    /// Forgets everything: this node begins to lead, or has ceased to.
+    pub(crate) fn clear(&self) {
+        self.leases().clear();
+    }
+
+    /// Holders that have been silent for longer than their lease. One that is not in the table yet gets a whole lease, one
+    /// that holds none is forgotten.
+    pub(crate) fn over(&self, holders: &[Holder], now: Instant) -> Vec<Holder> {
+        let mut leases = self.leases();
+        let known: HashSet<&Holder> = holders.iter().collect();
+        leases.retain(|holder, _| known.contains(holder));
+        let ttl = self.ttl();
+        let whole = || Lease::new(now + ttl);
+        holders
+            .iter()
+            .filter(|holder| leases.entry((*holder).clone()).or_insert_with(whole).end <= now)
+            .cloned()
+            .collect()
+    }
+
+    /// When the next lease ends that is not over.
+    pub(crate) fn next_end(&self, now: Instant) -> Option<Instant> {
+        self.leases().values().map(|lease| lease.end).filter(|end| *end > now).min()
+    }
+
+    fn leases(&self) -> MutexGuard<'_, HashMap<Holder, Lease>> {
+        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// In milliseconds.
+pub(crate) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn holder(name: &str) -> Holder {
+        (AgentId(name.into()), AgentInstance(1))
+    }
+
+    #[test]
+    fn a_lease_ends_a_whole_ttl_after_the_last_renewal() {
+        let ttl = Duration::from_secs(3);
+        let (leases, start) = (Leases::new(ttl), Instant::now());
+        let both = [holder("a"), holder("b")];
+        assert!(leases.over(&both, start).is_empty(), "whoever is new has a whole lease");
+        leases.renew(holder("a"), start + ttl / 2);
+        assert!(leases.over(&both, start + ttl - Duration::from_millis(1)).is_empty());
+        assert_eq!(leases.over(&both, start + ttl), [holder("b")]);
+        assert_eq!(leases.over(&both[1..], start + ttl), [holder("b")]);
+        assert!(leases.over(&both[..1], start + ttl * 2).is_empty(), "a was forgotten meanwhile, so it counts anew");
+    }
+
+    #[test]
+    fn a_lease_that_is_being_ended_does_not_begin_again() {
+        let ttl = Duration::from_secs(3);
+        let (leases, start) = (Leases::new(ttl), Instant::now());
+        assert!(leases.renew(holder("a"), start) && leases.renew(holder("b"), start));
+        let late = start + ttl;
+        assert!(leases.renew(holder("b"), late));
+        assert!(!leases.close(&holder("b"), late), "it was heard from");
+        assert!(!leases.close(&holder("c"), late), "nobody knows when its lease began");
+        assert!(leases.close(&holder("a"), late));
+        assert!(!leases.renew(holder("a"), late));
+        assert!(leases.is_over(&holder("a"), late));
+    }
+
+    #[test]
+    fn a_lease_that_is_revoked_runs_to_its_end() {
+        let ttl = Duration::from_secs(3);
+        let (leases, start) = (Leases::new(ttl), Instant::now());
+        assert!(leases.renew(holder("a"), start));
+        leases.revoke(holder("a"), start + ttl / 3);
+        assert!(!leases.renew(holder("a"), start + ttl / 2) && leases.is_revoked(&holder("a")));
+        assert!(leases.over(&[holder("a")], start + ttl - Duration::from_millis(1)).is_empty());
+        assert_eq!(leases.over(&[holder("a")], start + ttl), [holder("a")]);
+    }
+
+    #[test]
+    fn a_new_leader_gives_everybody_a_whole_lease() {
+        let ttl = Duration::from_secs(3);
+        let (leases, start) = (Leases::new(ttl), Instant::now());
+        leases.renew(holder("a"), start);
+        leases.clear();
+        assert!(leases.over(&[holder("a")], start + ttl).is_empty());
+        assert_eq!(leases.over(&[holder("a")], start + ttl * 2), [holder("a")]);
+    }
+}

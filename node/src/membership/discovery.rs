@@ -1,0 +1,170 @@
+//! What a node learns of its cluster from the other nodes, where its own log does not say it.
+//!
+//! A node that was away may not know the one that leads now, or its term, and refuses it. One that was removed hears from nobody any
+//! more, and the entry that says so may never reach it. So a node that hears no leader, is called by a stranger, or leads
+//! without a majority, asks those that it knows. And one that was started at another address than before says so.
+//!
+//! A folder that was put back from a copy cannot tell that it is old. The leader can, if it has led since: it has the word of
+//! this node for entries that are not there.
+//!
+//! One that does not speak the feature level of the cluster, because it is of an earlier release, learns it here too.
+//!
+//! Invariant: what others say counts only if it is newer than what is known here, and of the same cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rekindle_net::backoff::Backoff;
+use rekindle_statemachine::features::Level;
+use tokio::time::sleep;
+
+use crate::config::NodeConfig;
+use crate::error::Refusal;
+use crate::membership::participation::Participation;
+use crate::membership::peer_info::{Inquirer, Introduction};
+use crate::raft::consensus::{Consensus, Leadership};
+use crate::state::replica::{Nodes, Replica};
+
+/// A leader that is not heard for so long may be none for this node.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
+const FIRST_WAIT: Duration = Duration::from_millis(100);
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
+
+pub(crate) struct Belonging {
+    pub(crate) config: NodeConfig,
+    pub(crate) inquirer: Inquirer,
+    pub(crate) consensus: Consensus,
+    pub(crate) participation: Arc<Participation>,
+    pub(crate) replica: Arc<Replica>,
+}
+
+impl Belonging {
+    /// Runs for as long as the node is one of the cluster; returns why it is none any more.
+    pub(crate) async fn run(self) -> Refusal {
+        let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
+        let mut heard = self.consensus.heard_leaders();
+        // A folder changes only while no node runs on it, so it is looked at once.
+        let mut is_whole = false;
+        loop {
+            let strange = tokio::select! {
+                () = sleep(DISCOVERY_INTERVAL) => false,
+                () = self.consensus.stranger() => true,
+            };
+            let before = std::mem::replace(&mut heard, self.consensus.heard_leaders());
+            if self.replica.nodes().is_some_and(|nodes| self.is_out_of(&nodes)) {
+                return self.removed(None);
+            }
+            if !is_whole {
+                match self.is_whole().await {
+                    Some(Ok(())) => is_whole = true,
+                    Some(Err(refusal)) => return refusal,
+                    None => {}
+                }
+            }
+            if let Some(here) = self.moved() {
+                self.tell(&here).await;
+            } else if !strange && (before != heard || self.consensus.is_confirmed().await) {
+                backoff.reset();
+                continue;
+            }
+            if let Some(refusal) = self.ask().await {
+                return refusal;
+            }
+            sleep(backoff.next_wait()).await;
+        }
+    }
+
+    /// Whether everything is here that this node has acknowledged to the leader; `None` while that is not known.
+    async fn is_whole(&self) -> Option<Result<(), Refusal>> {
+        let leader = match &*self.consensus.leadership().borrow() {
+            Leadership::Leading { .. } => return Some(Ok(())),
+            Leadership::Following(leader) => leader.clone(),
+            Leadership::Unknown => return None,
+        };
+        let said = self.inquirer.ask(&leader.endpoint).await?;
+        if let Some(refusal) = self.is_elsewhere(std::slice::from_ref(&said)) {
+            return Some(Err(refusal));
+        }
+        // Under one leader a log loses nothing. What an earlier one was told may have been replaced since.
+        if said.term != Some(self.consensus.term()) || said.identity != self.participation.part().identity() {
+            return None;
+        }
+        let acknowledged = said.acknowledged.get(&self.config.id).copied().unwrap_or(0);
+        if acknowledged > self.consensus.progress().last_log {
+            // What came a moment ago may not be counted yet.
+            sleep(DISCOVERY_INTERVAL).await;
+        }
+        let end = self.consensus.progress().last_log;
+        if acknowledged <= end {
+            return Some(Ok(()));
+        }
+        let (id, folder) = (self.config.id, self.config.data_dir.clone());
+        let (node, endpoint) = (leader.id, leader.endpoint);
+        Some(Err(Refusal::Older { id, folder, end, acknowledged, node, endpoint }))
+    }
+
+    /// Whether the cluster is at a feature level that this node does not speak.
+    fn is_elsewhere(&self, said: &[Introduction]) -> Option<Refusal> {
+        let (own, highest) = (self.participation.part().identity(), self.config.highest_level);
+        let strange = |said: &&Introduction| {
+            said.identity == own && said.history && !(Level::LOWEST..=highest).contains(&said.level)
+        };
+        let said = said.iter().find(strange)?;
+        let endpoint = said.peers.get(&said.node).cloned().unwrap_or_default();
+        Some(Refusal::Level { id: self.config.id, highest, level: said.level, node: said.node, endpoint })
+    }
+
+    fn is_out_of(&self, nodes: &Nodes) -> bool {
+        self.config.id <= nodes.last && !nodes.endpoints.contains_key(&self.config.id)
+    }
+
+    fn removed(&self, by: Option<&Introduction>) -> Refusal {
+        Refusal::Removed { id: self.config.id, folder: self.config.data_dir.clone(), by: by.map(|said| said.node) }
+    }
+
+    /// Asks everybody who may know. Returns the reason if this node is none of the cluster any more.
+    async fn ask(&self) -> Option<Refusal> {
+        let own = self.participation.part().identity()?;
+        let known: BTreeSet<String> =
+            self.consensus.others().into_values().chain(self.config.join.iter().cloned()).collect();
+        let mut said = self.inquirer.ask_all(known.clone()).await;
+        // Those that others know and this node does not.
+        let news = said.iter().filter(|said| said.identity == Some(own)).flat_map(|said| said.peers.values().cloned());
+        let news = news.filter(|endpoint| !known.contains(endpoint) && endpoint != self.config.endpoint()).collect();
+        said.extend(self.inquirer.ask_all(news).await);
+        said.retain(|said| said.identity == Some(own));
+        if let Some(refusal) = self.is_elsewhere(&said) {
+            return Some(refusal);
+        }
+        self.consensus.hear_of_terms(&said.iter().filter_map(|said| Some((said.node, said.term?))).collect());
+        let newest = said.into_iter().max_by_key(|said| said.peers_at)?;
+        let at = newest.peers_at.filter(|at| self.replica.nodes().is_none_or(|nodes| nodes.at < *at))?;
+        self.consensus.hear_of_members(at, newest.peers.keys().copied());
+        // It may have moved before it had applied anything.
+        let here = self.config.endpoint();
+        if self.moved().is_none() && newest.peers.get(&self.config.id).is_some_and(|known| known != here) {
+            self.tell(here).await;
+        }
+        newest.has_removed(self.config.id).then(|| self.removed(Some(&newest)))
+    }
+
+    /// Where this node is, if the cluster believes it elsewhere.
+    fn moved(&self) -> Option<String> {
+        let here = self.config.endpoint();
+        let nodes = self.replica.nodes()?;
+        let known = nodes.endpoints.get(&self.config.id)?;
+        (known != here).then(|| here.to_owned())
+    }
+
+    async fn tell(&self, here: &str) {
+        let known = self.consensus.others().into_values().chain(self.config.join.iter().cloned());
+        let Ok(client) = self.config.client(known) else { return };
+        match client.move_node(self.config.id.0, here).await {
+            Ok(()) => tracing::info!(id = %self.config.id, here, "the cluster knows where this node is now"),
+            Err(error) => {
+                tracing::warn!(id = %self.config.id, here, %error, "the cluster believes this node elsewhere");
+            }
+        }
+    }
+}

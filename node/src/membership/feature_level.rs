@@ -1,0 +1,234 @@
+//! The feature level of the cluster: who speaks which, and when the leader raises the one in force.
+//!
+//! Nodes say what they speak when they introduce themselves, agents when they attach. Once all of them speak more than what is in
+//! force, and have done so for a while, the leader raises it: until then the release before can be run again. A cluster that has just
+//! begun has nothing to go back to, and is raised at once.
+//!
+//! Invariants
+//! * the level is raised only to what every node and every agent that holds a lease speaks, by its own word to this leader;
+//! * from the moment on at which that is decided, no agent gets a lease that speaks less.
+
+use std::collections::BTreeMap;
+use std::future;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use rekindle_net::backoff::Backoff;
+use rekindle_proto::status::RequestError;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::{AgentId, AgentInstance};
+use tokio::time::{Instant, sleep};
+
+use crate::config::NodeConfig;
+use crate::membership::peer_info::Inquirer;
+use crate::raft::consensus::{Consensus, Member};
+use crate::state::replica::Replica;
+
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Whoever has said what it speaks holds its lease by then, or says it again.
+const REGISTERS_WITHIN: Duration = Duration::from_secs(15);
+/// Of what the level waits for.
+const SAID_AT_ONCE: usize = 8;
+
+pub(crate) struct Levels {
+    highest: Level,
+    raise_after: Duration,
+    inquirer: Inquirer,
+    consensus: Consensus,
+    replica: Arc<Replica>,
+    agents: Mutex<Agents>,
+    waits_for: Mutex<Vec<String>>,
+}
+
+/// What agents have said to this leader.
+#[derive(Default)]
+struct Agents {
+    /// Whoever speaks less gets no lease, whatever is in force.
+    least: Level,
+    said: BTreeMap<AgentId, Said>,
+}
+
+struct Said {
+    instance: AgentInstance,
+    highest: Level,
+    at: Instant,
+}
+
+/// Somebody who has to speak a level before it is raised.
+struct Speaker {
+    who: String,
+    /// `None` if it has not said it.
+    highest: Option<Level>,
+}
+
+impl Levels {
+    pub(crate) fn new(config: &NodeConfig, inquirer: Inquirer, consensus: Consensus, replica: Arc<Replica>) -> Self {
+        let (highest, raise_after) = (config.highest_level, config.raise_after);
+        let (agents, waits_for) = (Mutex::default(), Mutex::default());
+        Levels { highest, raise_after, inquirer, consensus, replica, agents, waits_for }
+    }
+
+    /// The highest that this node speaks.
+    pub(crate) fn highest(&self) -> Level {
+        self.highest
+    }
+
+    /// That in force, as far as the log is applied here.
+    pub(crate) fn in_force(&self) -> Level {
+        self.replica.state().level()
+    }
+
+    /// Why it is not raised: by the leader only.
+    pub(crate) fn waits_for(&self) -> Vec<String> {
+        self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn tell(&self, waits_for: Vec<String>) {
+        *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = waits_for;
+    }
+
+    fn agents(&self) -> MutexGuard<'_, Agents> {
+        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// This node leads from now on. What a run of an agent has said before still holds.
+    pub(crate) fn start_over(&self) {
+        self.agents().least = Level::FIRST;
+        self.tell(Vec::new());
+    }
+
+    /// Takes note of what an agent speaks that asks for a lease, and refuses one that speaks too little.
+    pub(crate) fn let_in(&self, agent: &AgentId, instance: AgentInstance, highest: Level) -> Result<(), RequestError> {
+        let in_force = self.in_force();
+        let mut agents = self.agents();
+        let least = agents.least.max(in_force);
+        if highest < least {
+            let who = format!("local supervisor `{agent}`");
+            return Err(RequestError::Invalid { reason: "LEVEL", message: too_low(&who, highest, least) });
+        }
+        agents.said.insert(agent.clone(), Said { instance, highest, at: Instant::now() });
+        Ok(())
+    }
+
+    /// Raises the level when it can be, for as long as this node leads; at once in a cluster that `begins`.
+    pub(crate) async fn keep(&self, begins: bool) {
+        let calm = if begins { Duration::ZERO } else { self.raise_after };
+        let mut ready: Option<(Level, Instant)> = None;
+        let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+        while self.in_force() < self.highest {
+            match self.common().await {
+                Ok(to) => {
+                    let (_, since) =
+                        *ready.insert(ready.filter(|(known, _)| *known == to).unwrap_or((to, Instant::now())));
+                    let left = calm.saturating_sub(since.elapsed());
+                    if left.is_zero() {
+                        if let Err(error) = self.raise(to).await {
+                            tracing::debug!(%error, "the feature level is not raised yet");
+                        }
+                    } else {
+                        self.tell(vec![format!("all speak level {to}, which is in force in {} s", left.as_secs() + 1)]);
+                    }
+                }
+                Err(obstacles) => {
+                    ready = None;
+                    self.tell(obstacles);
+                }
+            }
+            sleep(backoff.next_wait()).await;
+        }
+        let held = (self.highest < Level::HIGHEST)
+            .then(|| format!("this node was told to speak no level above {}", self.highest));
+        self.tell(held.into_iter().collect());
+        future::pending::<()>().await;
+    }
+
+    /// Raises the level now, because somebody asks for it. Returns the one in force.
+    pub(crate) async fn raise_now(&self) -> Result<Level, RequestError> {
+        self.consensus.leading()?;
+        self.consensus.read_barrier().await?;
+        let in_force = self.in_force();
+        if in_force >= Level::HIGHEST {
+            return Ok(in_force);
+        }
+        let held = |obstacles: Vec<String>| {
+            let message = format!("the feature level stays at {in_force}: {}", obstacles.join("; "));
+            RequestError::Unfit { reason: "LEVEL_HELD", message }
+        };
+        let to = self.common().await.map_err(held)?;
+        self.raise(to).await?;
+        Ok(to)
+    }
+
+    async fn raise(&self, to: Level) -> Result<(), RequestError> {
+        {
+            let mut agents = self.agents();
+            // Some may have come since they were looked at.
+            if self.holders(&mut agents).iter().any(|speaker| speaker.highest.is_none_or(|highest| highest < to)) {
+                let what = "a local supervisor has come that speaks less".to_owned();
+                return Err(RequestError::Overloaded { what });
+            }
+            agents.least = to;
+        }
+        let raised = self.consensus.propose(None, Command::RaiseLevel { to }).await;
+        // Where the outcome is not known it may yet be raised.
+        if raised.as_ref().is_err_and(|error| !matches!(error, RequestError::OutcomeUnknown { .. })) {
+            self.agents().least = Level::FIRST;
+        }
+        raised?;
+        tracing::info!(level = %to, "the feature level is raised: releases that do not speak it cannot be run any more");
+        Ok(())
+    }
+
+    /// A level above that in force which all speak, or who does not.
+    async fn common(&self) -> Result<Level, Vec<String>> {
+        let in_force = self.in_force();
+        let members = self.consensus.progress().members;
+        let ask = async |member: &Member| {
+            if member.id == self.consensus.id() {
+                return Speaker { who: format!("node {}", member.id), highest: Some(self.highest) };
+            }
+            let said = self.inquirer.ask(&member.endpoint).await.filter(|said| said.node == member.id);
+            Speaker { who: format!("node {}", member.id), highest: said.map(|said| said.highest_level) }
+        };
+        let mut speakers = join_all(members.iter().map(ask)).await;
+        speakers.extend(self.holders(&mut self.agents()));
+        let low = speakers.iter().filter(|speaker| speaker.highest.is_none_or(|highest| highest <= in_force));
+        let obstacles: Vec<String> = low.take(SAID_AT_ONCE).map(ToString::to_string).collect();
+        let common = speakers.iter().filter_map(|speaker| speaker.highest).min();
+        common.filter(|_| obstacles.is_empty()).ok_or(obstacles)
+    }
+
+    /// The agents that hold a lease, or are about to.
+    fn holders(&self, agents: &mut Agents) -> Vec<Speaker> {
+        let state = self.replica.view();
+        let holders: BTreeMap<&AgentId, AgentInstance> =
+            state.agents().map(|agent| (&agent.id, agent.instance)).collect();
+        agents.said.retain(|id, said| holders.get(id) == Some(&said.instance) || said.at.elapsed() < REGISTERS_WITHIN);
+        let speaker = |id: &AgentId, highest| Speaker { who: format!("local supervisor `{id}`"), highest };
+        let known = holders.iter().map(|(id, instance)| {
+            let said = agents.said.get(*id).filter(|said| said.instance == *instance);
+            speaker(id, said.map(|said| said.highest))
+        });
+        let coming = agents.said.iter().filter(|(id, said)| holders.get(id) != Some(&said.instance));
+        known.chain(coming.map(|(id, said)| speaker(id, Some(said.highest)))).collect()
+    }
+}
+
+/// Why somebody has no part in the cluster.
+pub(crate) fn too_low(who: &str, highest: Level, in_force: Level) -> String {
+    format!(
+        "{who} speaks feature level {highest}, and the cluster is at {in_force}\nhint: start it with the release of the nodes"
+    )
+}
+
+impl std::fmt::Display for Speaker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.highest {
+            Some(highest) => write!(f, "{} speaks no level above {highest}", self.who),
+            None => write!(f, "{} does not say which levels it speaks", self.who),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! How a node becomes part of a cluster that runs.
+//!
+//! The cluster gives it a number, for which its folder is made, and then the identity of the cluster, with which it takes
+//! part. The leader sends it the log, and gives it a vote once it has kept up for a while.
+//!
+//! Invariants
+//! * an empty folder always gets a number that no node had before: what another folder promised does not count for it;
+//! * a folder that was given a number and nothing else has promised nothing, and goes on with that number.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rekindle_net::backoff::Backoff;
+use rekindle_net::secret::ClusterSecret;
+use rekindle_net::transport::Transport;
+use rekindle_proto::client::{Client, ClientError, normalise};
+use rekindle_proto::v1;
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::NodeId;
+use tokio::time::sleep;
+
+use crate::config::NodeConfig;
+use crate::error::{Refusal, StartError};
+use crate::membership::participation::{ClusterIdentity, Part, Participation};
+use crate::membership::peer_info::{Inquirer, Introduction};
+use crate::raft::consensus::Consensus;
+use crate::storage::data_dir;
+
+const FIRST_WAIT: Duration = Duration::from_millis(50);
+const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+/// The configuration of a node that joins a cluster, or has joined one, with the defaults for everything else.
+///
+/// Others reach the node at `endpoint`; `through` are any nodes of the cluster. They are asked only for a folder that is
+/// empty.
+pub async fn join(
+    data_dir: impl Into<PathBuf>,
+    endpoint: &str,
+    through: Vec<String>,
+    secret: Option<ClusterSecret>,
+    transport: Transport,
+) -> Result<NodeConfig, StartError> {
+    let (data_dir, refused) = (data_dir.into(), |source| StartError::Join { source });
+    let endpoint = normalise(endpoint).map_err(refused)?;
+    let (cluster, id) = if let Some(known) = data_dir::known(&data_dir)? {
+        known
+    } else {
+        let client = Client::connect(&through).map_err(refused)?.with_secret(secret.as_ref());
+        let client = client.with_transport(transport.clone());
+        let place = client
+            .join(v1::JoinRequest { endpoint: endpoint.clone(), node: 0, highest_level: Level::HIGHEST.0 })
+            .await
+            .map_err(refused)?;
+        (place.cluster, NodeId(place.node))
+    };
+    let config = NodeConfig::new(id, cluster, data_dir, BTreeMap::from([(id, endpoint)]));
+    Ok(NodeConfig { join: through, secret, transport, ..config })
+}
+
+/// Waits until a node that joins has its part in the cluster. One that has it looks whether it is in that cluster.
+pub(crate) async fn settle(
+    config: &NodeConfig,
+    inquirer: &Inquirer,
+    participation: &Participation,
+    consensus: &Consensus,
+) -> Result<(), Refusal> {
+    if let Some(own) = participation.part().identity() {
+        let said = inquirer.ask_all(config.join.iter().cloned().collect()).await;
+        return elsewhere(config, own, &said).map_or(Ok(()), Err);
+    }
+    let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
+    while participation.part() == Part::None {
+        match take_part(config, inquirer, participation, consensus).await {
+            Ok(()) => return Ok(()),
+            Err(ClientError::Refused { message, .. }) => {
+                return Err(Refusal::NoPlace { id: config.id, folder: config.data_dir.clone(), message });
+            }
+            Err(error) => {
+                tracing::warn!(id = %config.id, %error, "the cluster that this node is to join cannot be asked");
+            }
+        }
+        sleep(backoff.next_wait()).await;
+    }
+    Ok(())
+}
+
+/// Whether all who answer where the cluster should be are part of another one.
+fn elsewhere(config: &NodeConfig, own: ClusterIdentity, said: &[Introduction]) -> Option<Refusal> {
+    let stranger = said.first()?;
+    let other = |said: &Introduction| said.identity.is_some_and(|identity| identity != own);
+    let endpoint = stranger.peers.get(&stranger.node).cloned().unwrap_or_default();
+    let (id, folder, node) = (config.id, config.data_dir.clone(), stranger.node);
+    said.iter().all(other).then_some(Refusal::OtherCluster { id, folder, node, endpoint })
+}
+
+async fn take_part(
+    config: &NodeConfig,
+    inquirer: &Inquirer,
+    participation: &Participation,
+    consensus: &Consensus,
+) -> Result<(), ClientError> {
+    let client = config.client(&config.join)?;
+    let (endpoint, highest_level) = (config.endpoint().to_owned(), config.highest_level.0);
+    let request = v1::JoinRequest { endpoint, node: config.id.0, highest_level };
+    let place = client.join(request).await?;
+    let wrong = |message: String| ClientError::Refused { code: tonic::Code::DataLoss, reason: String::new(), message };
+    let identity = ClusterIdentity::from_wire(&place.identity).ok_or_else(|| {
+        wrong("the cluster has no identity: it was begun by an earlier release, and takes no new nodes".to_owned())
+    })?;
+    // Before anybody is answered: else the leader would be a stranger to this node at first.
+    for said in inquirer.ask_all(config.join.iter().cloned().collect()).await {
+        if let Some(at) = said.peers_at.filter(|_| said.identity == Some(identity)) {
+            consensus.hear_of_members(at, said.peers.into_keys());
+        }
+    }
+    participation.join(identity).await.map_err(|error| wrong(error.to_string()))
+}

@@ -1,0 +1,135 @@
+//! Letting another node lead: because its disk has room, or it may reach more nodes whose disks have; because this node ends,
+//! or because somebody asks for it.
+//!
+//! Without a node that is fit the leader goes on leading: one whose disk is full serves reads, and refuses every change
+//! with the reason.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use rekindle_proto::status::RequestError;
+use rekindle_statemachine::ids::NodeId;
+use tokio::time::{sleep, timeout};
+
+use crate::config::NodeConfig;
+use crate::membership::peer_info::Inquirer;
+use crate::raft::consensus::{Consensus, Leadership, Member};
+
+/// From one try to the next: an election is over by then.
+const AGAIN: Duration = Duration::from_secs(2);
+/// How long the other node may take to lead. A few milliseconds, if it is fit.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// An entry that is not committed from one look to the next is worth a question to the others.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whoever leads can let go with this.
+#[derive(Clone)]
+pub(crate) struct Handover {
+    pub(crate) config: NodeConfig,
+    pub(crate) inquirer: Inquirer,
+    pub(crate) consensus: Consensus,
+}
+
+impl Handover {
+    /// Runs for as long as the node does.
+    pub(crate) async fn when_unfit(self) {
+        loop {
+            self.consensus.refuses_work().await;
+            if self.consensus.leading().is_ok()
+                && let Some(to) = self.successor().await
+            {
+                tracing::warn!(id = %self.config.id, %to, "this node takes no work: another one is asked to lead");
+                if self.consensus.hand_over(to).await.is_err() {
+                    return;
+                }
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    /// Runs for as long as the node does. Nodes without room answer heartbeats and take no entries: a leader whose majority needs them
+    /// commits nothing, and keeps those who hear it from electing one that reaches others.
+    pub(crate) async fn when_stuck(self) {
+        loop {
+            let before = self.consensus.first_uncommitted();
+            sleep(POLL_INTERVAL).await;
+            let is_stuck = || before.is_some() && self.consensus.first_uncommitted() == before;
+            if !is_stuck() || self.consensus.leading().is_err() {
+                continue;
+            }
+            let voters = self.voters().await;
+            if let Some(to) = voters.successor().filter(|_| voters.may_do_better() && is_stuck()) {
+                tracing::warn!(id = %self.config.id, %to, "too few that this node reaches take entries: another one is asked to lead");
+                self.consensus.stand_back();
+                if self.consensus.hand_over(to).await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Before this node ends: nobody is to miss a leader.
+    pub(crate) async fn before_the_end(&self) {
+        if self.consensus.leading().is_ok()
+            && let Some(to) = self.successor().await
+            && let Err(error) = self.to(to).await
+        {
+            tracing::warn!(id = %self.config.id, %to, %error, "the leadership could not be handed over");
+        }
+    }
+
+    /// Lets another node lead; returns the one that does.
+    pub(crate) async fn to(&self, to: NodeId) -> Result<NodeId, RequestError> {
+        let mut leadership = self.consensus.leadership();
+        self.consensus.hand_over(to).await?;
+        let following = |now: &Leadership| matches!(now, Leadership::Following(_));
+        let now = timeout(TRANSFER_TIMEOUT, leadership.wait_for(following)).await;
+        let now = now.map(|now| now.map(|now| Leadership::clone(&now)));
+        match now {
+            Ok(Ok(Leadership::Following(leader))) => Ok(leader.id),
+            // It may yet: whoever asks again hears who leads.
+            _ => Err(RequestError::NotLeader { leader: None }),
+        }
+    }
+
+    /// The voter that takes work and has most of the log.
+    pub(crate) async fn successor(&self) -> Option<NodeId> {
+        self.voters().await.successor()
+    }
+
+    async fn voters(&self) -> Voters {
+        let members = self.consensus.progress().members;
+        let others = members.into_iter().filter(|member| member.voter && member.id != self.config.id);
+        let ask = async |member: Member| (self.inquirer.ask(&member.endpoint).await, member);
+        let mut voters = Voters::default();
+        for (said, member) in join_all(others.map(ask)).await {
+            match said.filter(|said| said.node == member.id && said.cluster == self.config.cluster) {
+                Some(said) if said.takes_work => voters.fit.push(member),
+                Some(_) => voters.unfit += 1,
+                None => voters.silent += 1,
+            }
+        }
+        voters
+    }
+}
+
+/// The other voters, by whether they say that they take work.
+#[derive(Default)]
+struct Voters {
+    fit: Vec<Member>,
+    unfit: usize,
+    silent: usize,
+}
+
+impl Voters {
+    fn successor(&self) -> Option<NodeId> {
+        self.fit.iter().max_by_key(|member| member.matched).map(|member| member.id)
+    }
+
+    /// Whether this node has its majority only with those that are unfit, and those that it does not hear would make one as well.
+    fn may_do_better(&self) -> bool {
+        let fit = self.fit.len() + 1;
+        let is_majority = |count: usize| 2 * count > fit + self.unfit + self.silent;
+        !is_majority(fit) && is_majority(fit + self.unfit) && is_majority(fit + self.silent)
+    }
+}

@@ -1,0 +1,120 @@
+//! What nodes say of themselves, asked by other nodes: before they take part in anything, and beside the consensus.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use rekindle_net::secret::Credential;
+use rekindle_proto::v1;
+use rekindle_proto::v1::identity_client::IdentityClient;
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::NodeId;
+use tokio::time::timeout;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::config::NodeConfig;
+use crate::membership::participation::ClusterIdentity;
+use crate::net::connector::Connector;
+
+/// What a node said of itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Introduction {
+    pub(crate) cluster: String,
+    pub(crate) node: NodeId,
+    pub(crate) identity: Option<ClusterIdentity>,
+    pub(crate) history: bool,
+    pub(crate) peers: BTreeMap<NodeId, String>,
+    /// The entry that names these peers; without one they are those that the node was started with.
+    pub(crate) peers_at: Option<u64>,
+    pub(crate) last_node: NodeId,
+    pub(crate) takes_work: bool,
+    /// Earlier releases do not say it.
+    pub(crate) term: Option<u64>,
+    /// Up to where nodes have the log by their own word, if it leads.
+    pub(crate) acknowledged: BTreeMap<NodeId, u64>,
+    /// The feature level in force, as far as it has applied the log.
+    pub(crate) level: Level,
+    /// The highest that it speaks.
+    pub(crate) highest_level: Level,
+    /// Empty if it did not say it.
+    pub(crate) release: String,
+}
+
+impl From<v1::Introduction> for Introduction {
+    fn from(wire: v1::Introduction) -> Self {
+        Introduction {
+            cluster: wire.cluster,
+            node: NodeId(wire.node),
+            identity: ClusterIdentity::from_wire(&wire.identity),
+            history: wire.history,
+            peers: peers_from_wire(wire.peers),
+            peers_at: wire.peers_at,
+            last_node: NodeId(wire.last_node),
+            takes_work: wire.takes_work,
+            term: wire.term,
+            acknowledged: wire.acknowledged.into_iter().map(|said| (NodeId(said.node), said.index)).collect(),
+            level: level_from_wire(wire.level),
+            highest_level: level_from_wire(wire.highest_level),
+            release: wire.release,
+        }
+    }
+}
+
+impl Introduction {
+    /// Whether the cluster had this node and has taken it out.
+    pub(crate) fn has_removed(&self, node: NodeId) -> bool {
+        self.peers_at.is_some() && node <= self.last_node && !self.peers.contains_key(&node)
+    }
+}
+
+/// A level as it is sent: whoever says none knows the first one.
+pub(crate) fn level_from_wire(level: u32) -> Level {
+    Level(level).max(Level::FIRST)
+}
+
+pub(crate) fn peers_from_wire(peers: Vec<v1::Peer>) -> BTreeMap<NodeId, String> {
+    peers.into_iter().map(|peer| (NodeId(peer.id), peer.endpoint)).collect()
+}
+
+pub(crate) fn peers_to_wire(peers: &BTreeMap<NodeId, String>) -> Vec<v1::Peer> {
+    peers.iter().map(|(id, endpoint)| v1::Peer { id: id.0, endpoint: endpoint.clone() }).collect()
+}
+
+/// A way to a node that does not need the consensus. An endpoint that cannot be parsed is one that does not answer.
+pub(crate) fn way(connector: &dyn Connector, endpoint: &str, patience: Duration) -> Option<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).ok()?;
+    Some(connector.connect(endpoint.connect_timeout(patience).tcp_nodelay(true)))
+}
+
+/// Who asks.
+#[derive(Clone)]
+pub(crate) struct Inquirer {
+    connector: Arc<dyn Connector>,
+    credential: Credential,
+    /// How long one node is given to say who it is.
+    patience: Duration,
+}
+
+impl Inquirer {
+    pub(crate) fn new(config: &NodeConfig, connector: Arc<dyn Connector>) -> Self {
+        let (credential, patience) = (Credential::new(config.secret.as_ref()), config.timings.reach());
+        Inquirer { connector, credential, patience }
+    }
+
+    /// What the node at an endpoint says, if it says anything in time.
+    pub(crate) async fn ask(&self, endpoint: &str) -> Option<Introduction> {
+        ask(way(self.connector.as_ref(), endpoint, self.patience)?, self.credential.clone(), self.patience).await
+    }
+
+    /// Asks all of them at once; returns what was said.
+    pub(crate) async fn ask_all(&self, endpoints: BTreeSet<String>) -> Vec<Introduction> {
+        join_all(endpoints.iter().map(|endpoint| self.ask(endpoint))).await.into_iter().flatten().collect()
+    }
+}
+
+pub(crate) async fn ask(channel: Channel, credential: Credential, patience: Duration) -> Option<Introduction> {
+    let mut node = IdentityClient::with_interceptor(channel, credential);
+    let answer = timeout(patience, node.introduce(v1::IntroduceRequest {})).await.ok()?.ok()?;
+    Some(Introduction::from(answer.into_inner()))
+}

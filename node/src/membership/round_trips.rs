@@ -1,0 +1,158 @@
+//! How far apart the nodes are, and whether their timings fit that.
+//!
+//! Measured with calls that do nothing, over connections of their own. Of several the fastest counts, and of two
+//! measurements in turn: a machine that is busy, or back after a pause, is not far away.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use rekindle_statemachine::ids::NodeId;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::transport::{Channel, Endpoint};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
+
+use crate::config::Timings;
+use crate::net::connector::Connector;
+use crate::raft::consensus::Consensus;
+
+/// Between two measurements of one node. Not a retry: what is not answered is measured at the next turn.
+const PERIOD: Duration = Duration::from_secs(10);
+/// Of one call; a node that takes longer is away, which others notice.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Calls of one measurement. The first opens the connection.
+const CALLS: usize = 4;
+
+/// Measures the way to each of the other nodes.
+pub(crate) struct RoundTrips {
+    pub(crate) consensus: Consensus,
+    pub(crate) timings: Timings,
+    pub(crate) connector: Arc<dyn Connector>,
+}
+
+/// The way to one node.
+struct Way {
+    endpoint: String,
+    channel: Channel,
+    before: Option<Duration>,
+    /// As far as is known.
+    takes: Option<Duration>,
+    told: bool,
+}
+
+impl RoundTrips {
+    /// Runs for as long as the node does. Warns once for each node that is too far away.
+    pub(crate) async fn run(self) {
+        let mut ways: BTreeMap<NodeId, Way> = BTreeMap::new();
+        loop {
+            let others = self.consensus.others();
+            // Whoever is gone, or lives elsewhere, is not called there any more.
+            ways.retain(|id, way| others.get(id) == Some(&way.endpoint));
+            for (id, endpoint) in others {
+                // One that cannot be parsed is reported by those who need it.
+                let Ok(parsed) = Endpoint::from_shared(format!("http://{endpoint}")) else { continue };
+                ways.entry(id).or_insert_with(|| {
+                    let channel = self.connector.connect(parsed.connect_timeout(REQUEST_TIMEOUT).tcp_nodelay(true));
+                    Way { endpoint, channel, before: None, takes: None, told: false }
+                });
+            }
+            let untold = ways.iter_mut().filter(|(_, way)| !way.told);
+            join_all(untold.map(|(id, way)| way.look(*id, &self.timings))).await;
+            if let Some(round_trip) = to_a_majority(ways.values().map(|way| way.takes).collect()) {
+                self.consensus.majority_is_away(round_trip);
+            }
+            sleep(PERIOD).await;
+        }
+    }
+}
+
+impl Way {
+    async fn look(&mut self, id: NodeId, timings: &Timings) {
+        let now = measure(&self.channel).await;
+        if let (Some(before), Some(now)) = (self.before, now)
+            && let Some(advice) = advice(now.min(before), timings)
+        {
+            tracing::warn!(node = %id, "{advice}");
+            self.told = true;
+        }
+        self.takes = [self.before, now].into_iter().flatten().min();
+        self.before = now;
+    }
+}
+
+/// The way to the farthest of those who make up a majority with this node. One that is not known is the farthest.
+fn to_a_majority(mut others: Vec<Option<Duration>>) -> Option<Duration> {
+    others.sort_by_key(|way| way.unwrap_or(Duration::MAX));
+    let needed = others.len().div_ceil(2);
+    *others.get(needed.checked_sub(1)?)?
+}
+
+/// The fastest of some calls; `None` if none was answered.
+async fn measure(channel: &Channel) -> Option<Duration> {
+    let mut fastest = None;
+    for _ in 0..CALLS {
+        let mut client = HealthClient::new(channel.clone());
+        let start = Instant::now();
+        // Any answer is one: what it says is not looked at.
+        let answered = timeout(REQUEST_TIMEOUT, client.check(HealthCheckRequest::default()))
+            .await
+            .is_ok_and(|answer| answer.is_ok());
+        if answered {
+            let took = start.elapsed();
+            fastest = Some(fastest.map_or(took, |fastest: Duration| fastest.min(took)));
+        }
+    }
+    fastest
+}
+
+/// What to change, if the timings do not fit nodes that are so far apart.
+fn advice(round_trip: Duration, timings: &Timings) -> Option<String> {
+    if round_trip * 2 <= timings.election_min {
+        return None;
+    }
+    // Round numbers above what fits.
+    let ten = Duration::from_millis(10);
+    let ms = |duration: Duration| duration.as_millis().div_ceil(ten.as_millis()) * ten.as_millis();
+    Some(format!(
+        "the way to this node and back takes {} ms, which is more than half of the shortest election timeout, {} ms: no leader may be \
+         found, or none may stay one; start every node with --heartbeat {}ms --election-timeout {}ms --lease-ttl {}ms, or more \
+         (docs/guides/networks.md)",
+        round_trip.as_millis(),
+        timings.election_min.as_millis(),
+        ms(round_trip),
+        ms(round_trip * 4),
+        ms(round_trip * 16).max(3000),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_majority_is_as_far_away_as_the_last_of_it() {
+        let ways = |ms: &[u64]| ms.iter().map(|ms| (*ms > 0).then(|| Duration::from_millis(*ms))).collect();
+        let away = |others: &[u64]| to_a_majority(ways(others)).map(|way| way.as_millis());
+        assert_eq!([away(&[]), away(&[9]), away(&[9, 2]), away(&[9, 0, 2, 5])], [None, Some(9), Some(2), Some(5)]);
+        assert_eq!(away(&[0, 0, 0, 5]), None, "nobody knows how far away a majority is");
+    }
+
+    #[test]
+    fn the_defaults_fit_a_round_trip_of_50_ms() {
+        let timings = Timings::default();
+        assert_eq!(advice(Duration::from_millis(50), &timings), None);
+        assert_eq!(advice(Duration::from_millis(60), &timings), None);
+    }
+
+    #[test]
+    fn what_does_not_fit_is_said_with_settings_that_do() {
+        let advice = advice(Duration::from_millis(143), &Timings::default()).expect("too far");
+        assert!(advice.contains("takes 143 ms"), "{advice}");
+        assert!(advice.contains("--heartbeat 150ms --election-timeout 580ms --lease-ttl 3000ms"), "{advice}");
+        let election_min = Duration::from_millis(580);
+        let timings = Timings { heartbeat: Duration::from_millis(150), election_min, ..Timings::default() };
+        assert_eq!(super::advice(Duration::from_millis(143), &timings), None, "what it says helps");
+    }
+}

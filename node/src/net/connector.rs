@@ -1,0 +1,16 @@
+//! How a node reaches another one.
+
+use rekindle_net::transport::Transport;
+use tonic::transport::{Channel, Endpoint};
+
+/// Opens channels to nodes.
+pub trait Connector: Send + Sync + 'static {
+    /// A channel that connects when it is first used, and again whenever it must.
+    fn connect(&self, endpoint: Endpoint) -> Channel;
+}
+
+impl Connector for Transport {
+    fn connect(&self, endpoint: Endpoint) -> Channel {
+        self.connect_lazy(&endpoint)
+    }
+}

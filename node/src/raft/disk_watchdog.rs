@@ -1,0 +1,38 @@
+//! A disk that hangs: a write is under way and does not end.
+//!
+//! It may come back, and disks that are shared hang together: if that ended nodes, it would end all of them in the same
+//! second. So a node waits, takes no work and does not lead meanwhile. Only one that has waited for so long that nobody can
+//! expect anything of the disk any more ends, so that whoever looks after processes notices.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::config::Timings;
+use crate::storage::writer::Writer;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Says when the disk begins to hang and when it goes on. Returns, with the reason, when there is no point in waiting.
+pub(crate) async fn watch(writer: Writer, timings: Timings, tell: watch::Sender<bool>) -> String {
+    let mut longest = Duration::ZERO;
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let stalled = writer.stalled_for();
+        if stalled > timings.disk_timeout {
+            return format!("the disk has not finished a write for {} s", stalled.as_secs());
+        }
+        let hangs = stalled > timings.disk_patience;
+        let changed = tell.send_if_modified(|known| std::mem::replace(known, hangs) != hangs);
+        match (changed, hangs) {
+            (true, true) => tracing::warn!(
+                for_ms = stalled.as_millis(),
+                "the disk does not finish a write: the node takes no work, and does not lead, until it does"
+            ),
+            (true, false) => tracing::warn!(after_ms = longest.as_millis(), "the disk writes again"),
+            (false, _) => {}
+        }
+        longest = if hangs { stalled } else { Duration::ZERO };
+    }
+}

@@ -1,0 +1,259 @@
+//! Receiving a snapshot of another node.
+//!
+//! Invariants
+//! * one at a time, within a time, of no more bytes than were announced;
+//! * its data goes to a file without a name, which is gone with this process whatever ends it; it is read into memory
+//!   only when it is whole;
+//! * what has arrived of one that broke off is kept until the next one comes, which may go on there;
+//! * only what is the announced snapshot, and decodes, comes out.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rekindle_proto::v1::SnapshotChunk;
+use rekindle_statemachine::StateMachine;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinError;
+use tokio::time::timeout;
+use tonic::{Status, Streaming};
+
+use super::SNAPSHOT_HEADER;
+use super::level_check::Spoken;
+use super::types::{LogId, SnapshotMeta, Vote};
+use crate::runtime::threads::{beside, freed_last};
+
+/// A greater snapshot than the state machine's limits allow.
+const LIMIT: u64 = 4 << 30;
+/// How long the next chunk may take.
+const NEXT_CHUNK: Duration = Duration::from_secs(5);
+
+/// What is said of a snapshot before its data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub(super) vote: Vote,
+    pub(super) meta: SnapshotMeta,
+    pub(super) bytes: u64,
+    /// BLAKE3 of the data.
+    pub(super) checksum: [u8; 32],
+}
+
+impl Header {
+    /// What a first chunk says.
+    pub(super) fn read(first: &SnapshotChunk) -> Result<Self, Status> {
+        SNAPSHOT_HEADER.decode(&first.header).map_err(|error| Status::invalid_argument(error.to_string()))
+    }
+
+    /// Of these data; reads all of them.
+    pub(super) fn of(vote: Vote, meta: SnapshotMeta, data: &[u8]) -> Self {
+        Header { vote, meta, bytes: data.len() as u64, checksum: *blake3::hash(data).as_bytes() }
+    }
+}
+
+/// The state of the snapshot that was received last, until it is installed: it was decoded to see whether it can be.
+#[derive(Clone, Default)]
+pub(super) struct Received(Arc<Mutex<Option<(LogId, StateMachine)>>>);
+
+impl Received {
+    fn put(&self, received: Option<(LogId, StateMachine)>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = received;
+    }
+
+    /// The state up to this entry, if it is there.
+    pub(super) fn take(&self, last: Option<&LogId>) -> Option<StateMachine> {
+        let received = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        received.filter(|(of, _)| Some(of) == last).map(|(_, state)| state)
+    }
+}
+
+/// Bytes a second at which a snapshot comes at least.
+const SLOWEST: u64 = 1 << 20;
+
+/// The beginning of a snapshot to which nothing was added for so long is given up.
+const ABANDONED: Duration = Duration::from_mins(5);
+
+/// How long a snapshot of this size may take, where one of no size may take `least`.
+pub(super) fn patience(least: Duration, bytes: u64) -> Duration {
+    least + Duration::from_secs(bytes / SLOWEST)
+}
+
+/// Where snapshots come in.
+pub(super) struct Reception {
+    folder: PathBuf,
+    patience: Duration,
+    turn: Arc<Semaphore>,
+    partial: Arc<Mutex<Option<Partial>>>,
+    received: Received,
+    spoken: Spoken,
+}
+
+/// The beginning of a snapshot.
+#[derive(Clone)]
+struct Partial {
+    checksum: [u8; 32],
+    file: Arc<File>,
+    bytes: u64,
+}
+
+/// A snapshot that may be installed. The next one is received when this is gone.
+pub(super) struct Arrived {
+    pub(super) data: Bytes,
+    received: Received,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl Drop for Arrived {
+    fn drop(&mut self) {
+        self.received.put(None);
+    }
+}
+
+impl Reception {
+    /// Data are gathered in a file below `folder`, all of them within `patience`.
+    pub(super) fn new(folder: PathBuf, patience: Duration, received: Received, spoken: Spoken) -> Self {
+        Reception { folder, patience, turn: Arc::new(Semaphore::new(1)), partial: Arc::default(), received, spoken }
+    }
+
+    /// What is said of the snapshot, and the data that came with it.
+    pub(super) async fn header(
+        &self,
+        chunks: &mut Streaming<SnapshotChunk>,
+    ) -> Result<(Header, SnapshotChunk), Status> {
+        let first = next(chunks).await?.ok_or_else(|| Status::invalid_argument("a snapshot without a first chunk"))?;
+        let header = Header::read(&first)?;
+        if header.bytes > LIMIT {
+            let bytes = header.bytes;
+            return Err(Status::failed_precondition(format!(
+                "refused: a snapshot of {bytes} bytes, {LIMIT} are allowed"
+            )));
+        }
+        Ok((header, first))
+    }
+
+    /// Bytes that have arrived of this snapshot.
+    pub(super) fn found(&self, header: &Header) -> u64 {
+        self.partial().as_ref().filter(|partial| partial.checksum == header.checksum).map_or(0, |partial| partial.bytes)
+    }
+
+    /// Gives up what has arrived of a snapshot.
+    pub(super) fn forget(&self) {
+        *self.partial() = None;
+    }
+
+    fn partial(&self) -> MutexGuard<'_, Option<Partial>> {
+        self.partial.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The rest, whole and checked.
+    pub(super) async fn receive(
+        &self,
+        header: &Header,
+        first: SnapshotChunk,
+        chunks: Streaming<SnapshotChunk>,
+    ) -> Result<Arrived, Status> {
+        let turn = Arc::clone(&self.turn)
+            .try_acquire_owned()
+            .map_err(|_| Status::resource_exhausted("another snapshot is being received; send this one again later"))?;
+        let gathered = timeout(patience(self.patience, header.bytes), self.gather(header, first, chunks)).await;
+        let file = gathered.map_err(|_| Status::deadline_exceeded("the snapshot did not arrive in time"))??;
+        let (announced, spoken) = (header.clone(), self.spoken);
+        let (data, state) = beside(move || check(&announced, &file, spoken)).await.map_err(|error| lost(&error))??;
+        self.received.put(header.meta.last_log_id.map(|last| (last, state)));
+        Ok(Arrived { data, received: self.received.clone(), _turn: turn })
+    }
+
+    async fn gather(
+        &self,
+        header: &Header,
+        first: SnapshotChunk,
+        mut chunks: Streaming<SnapshotChunk>,
+    ) -> Result<Arc<File>, Status> {
+        let mut partial = self.begin(header, first.offset).await?;
+        let mut chunk = Some(first.data);
+        while let Some(data) = chunk {
+            let (file, at) = (Arc::clone(&partial.file), partial.bytes);
+            partial.bytes += data.len() as u64;
+            let written = if partial.bytes > header.bytes {
+                Err(another())
+            } else {
+                let written = beside(move || file.write_all_at(&data, at)).await.map_err(|error| lost(&error))?;
+                written.map_err(|error| unkept(&error))
+            };
+            // Nothing stays of one that is refused, or for which there is no room.
+            *self.partial() = written.is_ok().then(|| partial.clone());
+            written?;
+            chunk = next(&mut chunks).await?.map(|chunk| chunk.data);
+        }
+        if partial.bytes < header.bytes {
+            return Err(another());
+        }
+        *self.partial() = None;
+        Ok(partial.file)
+    }
+
+    /// Where data go that begin at `offset`.
+    async fn begin(&self, header: &Header, offset: u64) -> Result<Partial, Status> {
+        let before = self.partial().take();
+        if offset > 0 {
+            let before = before.filter(|before| before.checksum == header.checksum && offset <= before.bytes);
+            let before = before.ok_or_else(|| Status::aborted("the beginning of the snapshot is not here any more"))?;
+            tracing::info!(offset, bytes = header.bytes, "a snapshot goes on where it broke off");
+            return Ok(Partial { bytes: offset, ..before });
+        }
+        let folder = self.folder.clone();
+        let file = beside(move || tempfile::tempfile_in(folder)).await.map_err(|error| lost(&error))?;
+        let file = Arc::new(file.map_err(|error| unkept(&error))?);
+        tokio::spawn(expire(Arc::downgrade(&self.partial), Arc::downgrade(&file)));
+        Ok(Partial { checksum: header.checksum, file, bytes: 0 })
+    }
+}
+
+/// Frees the room of a file whose rest never comes.
+async fn expire(partial: Weak<Mutex<Option<Partial>>>, file: Weak<File>) {
+    let mut seen = 0;
+    loop {
+        tokio::time::sleep(ABANDONED).await;
+        let (Some(partial), Some(file)) = (partial.upgrade(), file.upgrade()) else { return };
+        let is_abandoned = |partial: &mut Partial| {
+            Arc::ptr_eq(&partial.file, &file) && std::mem::replace(&mut seen, partial.bytes) == partial.bytes
+        };
+        partial.lock().unwrap_or_else(PoisonError::into_inner).take_if(is_abandoned);
+    }
+}
+
+async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotChunk>, Status> {
+    let next = timeout(NEXT_CHUNK, chunks.message()).await;
+    next.map_err(|_| Status::deadline_exceeded("the next chunk of the snapshot did not come in time"))?
+}
+
+/// Reads a whole file back and decodes it.
+fn check(header: &Header, mut file: &File, spoken: Spoken) -> Result<(Bytes, StateMachine), Status> {
+    let mut data = Vec::new();
+    file.read_to_end(&mut data).map_err(|error| unkept(&error))?;
+    if blake3::hash(&data) != header.checksum {
+        return Err(another());
+    }
+    let state = spoken.state(&data).map_err(|reason| {
+        Status::failed_precondition(format!(
+            "refused: the snapshot cannot be read ({reason}): run the same release on every node"
+        ))
+    })?;
+    Ok((freed_last(data), state))
+}
+
+fn lost(error: &JoinError) -> Status {
+    Status::internal(error.to_string())
+}
+
+fn another() -> Status {
+    Status::failed_precondition("refused: the data of the snapshot are not those that were announced")
+}
+
+fn unkept(error: &io::Error) -> Status {
+    Status::resource_exhausted(format!("the snapshot cannot be kept while it arrives: {error}"))
+}

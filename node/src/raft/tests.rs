@@ -1,0 +1,4 @@
+//! Tests of the stored formats and of the Raft storage.
+
+mod formats;
+mod storage_suite;

@@ -1,0 +1,68 @@
+//! openraft's own storage suite on the real disk, and what the log must survive besides.
+
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::NodeId;
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+use crate::config::Compaction;
+use crate::raft::compaction::Compactor;
+use crate::raft::level_check::Spoken;
+use crate::raft::log_store::LogStore;
+use crate::raft::snapshot_receiver::Received;
+use crate::raft::snapshots::Snapshots;
+use crate::raft::state_store::StateStore;
+use crate::raft::types::TypeConfig;
+use crate::runtime::clock::SystemClock;
+use crate::state::hub::Hub;
+use crate::state::replica::Replica;
+use crate::storage::data_dir;
+use crate::storage::free_space::{Limits, Space};
+use crate::storage::writer::{Writer, WriterMode, WriterThread};
+
+struct Builder(WriterMode, mpsc::Sender<WriterThread>);
+
+impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, LogStore, StateStore), StorageError<TypeConfig>> {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let (log, state, thread) = open(folder.path(), self.0);
+        self.1.send(thread).expect("somebody joins it");
+        Ok((folder, log, state))
+    }
+}
+
+fn open(folder: &Path, mode: WriterMode) -> (LogStore, StateStore, WriterThread) {
+    let disk = data_dir::open(folder, "suite", NodeId(1), Limits::of(1 << 40, None)).expect("an empty folder opens");
+    let (writer, thread) = Writer::start(Arc::clone(&disk), mode, watch::channel(Space::Enough).1).expect("a writer");
+    let log = LogStore::open(Arc::clone(&disk), writer.clone()).expect("an empty log");
+    let replica = Arc::new(Replica::new(Arc::new(Hub::default()), Arc::new(SystemClock::default())));
+    let (snapshots, spoken) = (Snapshots::new(disk, writer), Spoken(Level::HIGHEST));
+    let always = Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() };
+    let compactor = Compactor::new(always, Box::new(|_| true));
+    (log, StateStore::new(replica, snapshots, Received::default(), spoken, compactor), thread)
+}
+
+fn passes(mode: WriterMode) {
+    let (tell, threads) = mpsc::channel();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(Suite::test_all(Builder(mode, tell))).expect("the suite passes");
+    // Its tasks hold writers. Their threads close the databases, which the end of the process must not overtake.
+    drop(runtime);
+    threads.into_iter().for_each(WriterThread::join);
+}
+
+#[test]
+fn storage_suite_with_a_writer_thread() {
+    passes(WriterMode::Thread);
+}
+
+#[test]
+fn storage_suite_with_a_writer_task() {
+    passes(WriterMode::Task);
+}

@@ -1,0 +1,139 @@
+//! The threads that serve the consensus and nothing else: openraft's core, what it sends and receives, apply.
+//!
+//! They come before all others, where the system allows it.
+//!
+//! Invariant: nothing runs on them that takes longer the more a client asks for, except to apply an entry; and while a
+//! long entry is applied another thread takes over what else was to run on that one.
+
+use std::future::Future;
+use std::time::Duration;
+use std::{io, thread};
+
+use bytes::Bytes;
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
+use tokio::task::{JoinError, spawn_blocking};
+
+use super::simulation::is_simulated;
+use crate::runtime::priority::{self, come_first};
+
+/// The core, the state machine, connections.
+const THREADS: usize = 3;
+/// What is under way when the node is dropped gets this long to come to its next await.
+const END: Duration = Duration::from_secs(1);
+/// Entries of fewer bytes are applied in less time than it takes to hand a thread's other work over.
+const LONG_ENTRY: usize = 16 << 10;
+/// Bytes that are given back to the system at a time: meanwhile no thread of this process gets memory from it.
+const FREED_AT_ONCE: usize = 8 << 20;
+
+/// Where the consensus runs. Dropping it ends everything there.
+pub(crate) struct Threads(Where);
+
+enum Where {
+    Own(Option<Runtime>),
+    /// In the runtime of whoever starts the node: a simulation has one thread for everything.
+    Caller(Handle),
+}
+
+impl Threads {
+    pub(crate) fn own() -> io::Result<Self> {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(THREADS)
+            .thread_name("raft")
+            .on_thread_start(come_first)
+            .enable_all()
+            .build()?;
+        Ok(Threads(Where::Own(Some(runtime))))
+    }
+
+    /// Must be called in a runtime.
+    pub(crate) fn of_the_caller() -> Self {
+        Threads(Where::Caller(Handle::current()))
+    }
+
+    pub(crate) fn handle(&self) -> &Handle {
+        match &self.0 {
+            Where::Own(Some(runtime)) => runtime.handle(),
+            Where::Caller(handle) => handle,
+            // Invariant: taken out by `drop` only.
+            Where::Own(None) => unreachable!("the threads have ended"),
+        }
+    }
+
+    /// Runs a future there; what it spawns stays there.
+    pub(crate) async fn run<F>(&self, future: F) -> Result<F::Output, JoinError>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        self.handle().spawn(future).await
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Where::Own(runtime) = &mut self.0
+            && let Some(runtime) = runtime.take()
+        {
+            // A runtime must not be ended from inside of one, and the caller may be.
+            let ended = thread::Builder::new()
+                .name("raft-end".to_owned())
+                .spawn(move || runtime.shutdown_timeout(END))
+                .map(thread::JoinHandle::join);
+            if !matches!(ended, Ok(Ok(()))) {
+                tracing::warn!("the threads of the consensus could not be ended in time");
+            }
+        }
+    }
+}
+
+/// Does what takes long for `bytes` of input, while another thread takes over the rest of what runs on this one.
+pub(crate) fn apart<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+    if bytes >= LONG_ENTRY { aside(work) } else { work() }
+}
+
+/// Does what takes long on a thread that comes last. A simulation, which has one thread for everything, does it at once.
+pub(crate) async fn last<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    if !has_many() {
+        return Ok(work());
+    }
+    priority::last(work).await.ok_or_else(|| io::Error::other("there is no thread for long work, or it panicked"))
+}
+
+/// Does what takes long, or waits for the system, beside the tasks of this runtime.
+pub(crate) async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+    if is_simulated() { Ok(work()) } else { spawn_blocking(work).await }
+}
+
+/// Does something that takes long, or waits, while another thread takes over the rest of what runs on this one.
+pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
+    if has_many() { tokio::task::block_in_place(work) } else { work() }
+}
+
+/// The same bytes, which hold up nobody when they are dropped, however many they are.
+pub(crate) fn freed_last(bytes: Vec<u8>) -> Bytes {
+    if bytes.len() > FREED_AT_ONCE { Bytes::from_owner(FreedLast(bytes)) } else { bytes.into() }
+}
+
+struct FreedLast(Vec<u8>);
+
+impl AsRef<[u8]> for FreedLast {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for FreedLast {
+    fn drop(&mut self) {
+        let mut bytes = std::mem::take(&mut self.0);
+        // Without a thread they are freed here.
+        drop(priority::begin_last(move || {
+            for length in (0..bytes.len()).step_by(FREED_AT_ONCE).rev() {
+                bytes.truncate(length);
+                bytes.shrink_to_fit();
+            }
+        }));
+    }
+}
+
+fn has_many() -> bool {
+    Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
+}

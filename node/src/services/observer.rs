@@ -1,0 +1,145 @@
+//! What others may see of a running node: its metrics, and whether it serves.
+//!
+//! Invariant: whoever looks keeps nothing alive. A node that stops waits until nobody holds its log any more.
+
+use std::fmt;
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::{Stream, StreamExt, stream};
+use rekindle_proto::convert::view;
+use rekindle_proto::v1;
+use rekindle_proto::v1::session_event::Kind;
+use rekindle_statemachine::events::{Happened, SessionEventKind};
+use tokio::time::Instant;
+
+use crate::leases::Leases;
+use crate::raft::consensus::{Consensus, Leadership};
+use crate::raft::inspection::{Logged, NodeNow};
+use crate::state::journal::Compacted;
+use crate::state::metrics::Look;
+use crate::state::replica::Replica;
+
+/// A look at a node. Cheap to clone.
+#[derive(Clone)]
+pub struct Observer(Weak<Observed>);
+
+pub(crate) struct Observed {
+    pub(crate) consensus: Consensus,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) leases: Arc<Leases>,
+}
+
+/// A recovery after which its session runs again.
+#[derive(Clone, Debug)]
+pub struct Recovered {
+    /// Name of the session.
+    pub session: String,
+    /// Which one of that name.
+    pub generation: u64,
+    /// When the session was started, in milliseconds of cluster time, …
+    pub started_at_ms: u64,
+    /// … and how long ago that is. The times of the recovery count from there.
+    pub age: Duration,
+    /// Name of its protocol.
+    pub protocol: String,
+    /// What happened.
+    pub recovery: v1::Recovery,
+}
+
+impl Observed {
+    fn recovered(&self, happened: &Happened) -> Option<Recovered> {
+        if !matches!(happened.event.kind, SessionEventKind::Resumed { .. }) || self.consensus.leading().is_err() {
+            return None;
+        }
+        // The launch is told as something else.
+        let Kind::Resumed(recovery) = view::happened(&self.replica.view(), happened).kind? else { return None };
+        (!recovery.forgotten).then(|| Recovered {
+            session: happened.session.0.clone(),
+            generation: happened.generation.0,
+            started_at_ms: happened.started.0,
+            age: Duration::from_millis(self.replica.now().0.saturating_sub(happened.started.0)),
+            protocol: happened.image().name.clone(),
+            recovery,
+        })
+    }
+}
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Observer")
+    }
+}
+
+impl Observer {
+    pub(crate) fn of(observed: &Arc<Observed>) -> Self {
+        Observer(Arc::downgrade(observed))
+    }
+
+    /// Everything that the node measures, in the text format of Prometheus; nothing once it has stopped.
+    pub fn metrics(&self) -> String {
+        let Some(observed) = self.0.upgrade() else { return String::new() };
+        let Observed { consensus, replica, leases } = &*observed;
+        // They are counted while entries are applied.
+        let (applied, view) = replica.look(|state, applied| (applied, state.view()));
+        let sessions = view.sessions().count();
+        drop(view);
+        let leads = consensus.leading().is_ok();
+        let lease_ages = if leads { leases.ages(Instant::now()) } else { Vec::new() };
+        let takes_work = consensus.takes_work().is_ok();
+        replica.metrics().text(Look {
+            progress: consensus.progress(),
+            leads,
+            applied,
+            sessions,
+            takes_work,
+            queues: consensus.queues(),
+            lease_ages,
+        })
+    }
+
+    /// The recoveries that come to their end from now on while this node leads, whoever led when they began. Who is too slow misses some.
+    pub fn recoveries(&self) -> impl Stream<Item = Recovered> + Send + use<> {
+        let replica = self.0.upgrade().map(|observed| Arc::clone(&observed.replica));
+        let begin = replica.map(|replica| (self.clone(), replica.journal(), *replica.applied().borrow()));
+        let some = stream::unfold(begin, async |place| {
+            let (observer, mut journal, after) = place?;
+            let noted = journal.borrow_and_update().after(after);
+            let (noted, after) = noted.map_or_else(|Compacted(until)| (Vec::new(), until), |noted| (noted, after));
+            if noted.is_empty() {
+                journal.changed().await.ok()?;
+            }
+            let node = observer.0.upgrade()?;
+            let recovered: Vec<_> = noted.iter().filter_map(|(_, happened)| node.recovered(happened)).collect();
+            let after = noted.last().map_or(after, |(index, _)| *index);
+            Some((stream::iter(recovered), Some((observer, journal, after))))
+        });
+        some.flatten()
+    }
+
+    /// How the consensus stands there; `None` once it has stopped.
+    pub fn now(&self) -> Option<NodeNow> {
+        self.0.upgrade().map(|observed| observed.consensus.now())
+    }
+
+    /// The log of the node from an index on, as far as it is there.
+    pub fn log(&self, from: u64) -> io::Result<Vec<Logged>> {
+        self.0.upgrade().map_or(Ok(Vec::new()), |observed| observed.consensus.logged(from))
+    }
+
+    /// The digest of the state, and the index of the last entry that is in it; `None` once it has stopped.
+    pub fn digest(&self) -> Option<(u64, [u8; 32])> {
+        let observed = self.0.upgrade()?;
+        Some(observed.replica.look(|state, applied| (applied, state.digest())))
+    }
+
+    /// Why the node serves nobody now, if it does not.
+    pub fn ready(&self) -> Result<(), String> {
+        let observed = self.0.upgrade().ok_or("it is stopping")?;
+        match *observed.consensus.leadership().borrow() {
+            Leadership::Unknown => Err("it knows of no leader".to_owned()),
+            Leadership::Leading { .. } | Leadership::Following(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! From what a client asks to the command for the log. What takes long is left to a [workshop](crate::admission::blocking_pool).
+
+use std::sync::Arc;
+
+use prost::Message as _;
+use rekindle_proto::convert::request;
+use rekindle_proto::payload::Format;
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::command::{Command, Rejection};
+use rekindle_statemachine::ids::{ProtocolId, RequestId};
+use rekindle_statemachine::protocols;
+
+use super::cluster::{ClusterService, stopping};
+use crate::admission::blocking_pool::{Demand, Key};
+
+/// What a recovery table is computed from; compared within this process only.
+const TABLE_INPUT: Format = Format::wire("input of a recovery table", 1);
+
+/// A registration of a protocol, or what is wrong with it.
+pub(super) type Compiled = Result<Arc<Command>, RequestError>;
+
+/// A command under its request id, or why there is none.
+pub(super) type Prepared = Result<(RequestId, Command), RequestError>;
+
+impl ClusterService {
+    pub(super) async fn register_protocol(&self, mut request: v1::RegisterProtocolRequest) -> Prepared {
+        let id = request::request_id(&request.request_id)?;
+        request.request_id.clear();
+        let key = key(&request.encode_to_vec());
+        let compiled = self.compilers.result(key, move |demand| compile(&request, Arc::clone(demand)).map(Arc::new));
+        let command = compiled.await.ok_or_else(stopping)??;
+        Ok((id, Command::clone(&command)))
+    }
+
+    pub(super) async fn start_session(&self, request: &v1::StartSessionRequest) -> Prepared {
+        let id = request::request_id(&request.request_id)?;
+        let protocol = ProtocolId(request.protocol_id.clone());
+        // A copy of it takes as long as it is large.
+        let known = |service: &Self| service.replica.view().protocol(&protocol).cloned();
+        let image = if let Some(image) = known(self) {
+            image
+        } else {
+            // A new leader may not have applied its registration yet.
+            self.consensus.read_barrier().await?;
+            known(self).ok_or_else(|| Rejection::UnknownProtocol(protocol.clone()))?
+        };
+        let spec = request::spec(request, &image)?;
+        let from = request::beginning(request, &image)?;
+        let policy = request::policy(&spec);
+        let key = key(&TABLE_INPUT.encode(&(&protocol, policy.retention, &policy.modes)));
+        let table = self.tables.result(key, move |_| Arc::new(request::table(&image, &policy)));
+        let table = table.await.ok_or_else(stopping)?;
+        Ok((id, request::start_session(request, spec, request::RecoveryTable::clone(&table), from)))
+    }
+}
+
+/// What the state would refuse does not get into the log.
+fn compile(request: &v1::RegisterProtocolRequest, demand: Arc<Demand<Compiled>>) -> Result<Command, RequestError> {
+    let command = request::register_protocol(request, move || demand.lasts())?;
+    if let Command::RegisterProtocol { image } = &command {
+        protocols::check(image)?;
+    }
+    Ok(command)
+}
+
+fn key(input: &[u8]) -> Key {
+    *blake3::hash(input).as_bytes()
+}
+
+pub(super) fn cancel_session(request: &v1::CancelSessionRequest) -> Prepared {
+    Ok((request::request_id(&request.request_id)?, request::cancel_session(request)))
+}
+
+pub(super) fn delete_session(request: &v1::DeleteSessionRequest) -> Prepared {
+    Ok((request::request_id(&request.request_id)?, request::delete_session(request)))
+}
+
+pub(super) fn delete_protocol(request: &v1::DeleteProtocolRequest) -> Prepared {
+    Ok((request::request_id(&request.request_id)?, request::delete_protocol(request)))
+}

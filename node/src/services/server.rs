@@ -1,0 +1,71 @@
+//! One listener, and two servers behind it: for nodes, on the threads of the consensus, and for clients.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::Stream;
+use rekindle_net::server::request_limits::{Arriving, Limits as Memory};
+use rekindle_net::server::slots::Guest;
+use rekindle_net::transport::Transport;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::task::JoinHandle;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::service::Routes;
+use tonic::transport::Server;
+use tonic::transport::server::Connected;
+
+use crate::net::listener::{self, Sorted};
+use crate::runtime::threads::Threads;
+use crate::services::authorization::Admission;
+
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// What may be under way on one connection.
+const STREAMS: u32 = 1024;
+
+/// Who comes in, and how.
+pub(crate) struct Door {
+    pub(crate) transport: Transport,
+    pub(crate) admission: Arc<Admission>,
+}
+
+/// One server, until it ends.
+pub(crate) type Serving = JoinHandle<Result<(), tonic::transport::Error>>;
+
+/// Serves nodes on the threads of the consensus, and clients here.
+pub(crate) fn serve<IO, E>(
+    threads: &Threads,
+    (incoming, Door { transport, admission }): (impl Stream<Item = Result<IO, E>> + Send + 'static, Door),
+    for_nodes: Routes,
+    for_clients: Routes,
+    tasks: &TaskTracker,
+    stop: &CancellationToken,
+) -> [Serving; 2]
+where
+    IO: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
+    E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
+{
+    let Sorted { nodes, clients } = {
+        let _context = threads.handle().enter();
+        listener::sort(incoming, transport, tasks, stop.clone())
+    };
+    let until = || stop.clone().cancelled_owned();
+    let guard = admission.guard.clone();
+    let from_nodes = Arriving::new(Memory::default(), Guest::Node, Arc::new(move |headers| guard.knows(headers)));
+    let from_clients = from_nodes.at_a_server_for(Guest::Client, Arc::new(move |headers| admission.knows(headers)));
+    let for_nodes = server().layer(from_nodes).add_routes(for_nodes);
+    let for_clients = server().layer(from_clients).add_routes(for_clients);
+    let for_nodes = for_nodes.serve_with_incoming_shutdown(ReceiverStream::new(nodes), until());
+    let for_clients = for_clients.serve_with_incoming_shutdown(ReceiverStream::new(clients), until());
+    [threads.handle().spawn(for_nodes), tokio::spawn(for_clients)]
+}
+
+/// What every server of this node has.
+fn server() -> Server {
+    Server::builder()
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+        .max_concurrent_streams(STREAMS)
+}

@@ -1,0 +1,268 @@
+//! What a node counts and measures, for Prometheus.
+//!
+//! Invariant: what all nodes see alike, such as recoveries, is counted by the one that leads at that moment: sums over all
+//! nodes are right.
+
+use std::fmt;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_statemachine::recovery::{Record, Stage};
+use tokio::sync::watch;
+
+use crate::state::leadership::{Leadership, Progress};
+use crate::storage::{Disk, Durability, Op, Table, Visit};
+
+/// 50 µs to 3 s, each twice the one before.
+fn short() -> Histogram {
+    Histogram::new(exponential_buckets(0.000_05, 2.0, 17))
+}
+
+/// 1 ms to 16 s.
+fn long() -> Histogram {
+    Histogram::new(exponential_buckets(0.001, 2.0, 15))
+}
+
+type Labels = [(&'static str, String); 1];
+type Level = Gauge<f64, AtomicU64>;
+
+/// Clones share it.
+#[derive(Clone)]
+pub(crate) struct Metrics(Arc<Inner>);
+
+struct Inner {
+    registry: Registry,
+    /// Whether this node leads now.
+    leads: AtomicBool,
+    commit: Histogram,
+    fsync: Histogram,
+    apply: Histogram,
+    leader_changes: Counter,
+    recoveries: Family<Labels, Histogram, fn() -> Histogram>,
+    restarted: Counter,
+    spared: Counter,
+    redone: Counter,
+    levels: Levels,
+}
+
+/// Looked at when somebody asks.
+#[derive(Default)]
+struct Levels {
+    term: Gauge,
+    leading: Gauge,
+    last_log: Gauge,
+    applied: Gauge,
+    snapshot: Gauge,
+    voters: Gauge,
+    learners: Gauge,
+    sessions: Gauge,
+    takes_work: Gauge,
+    lease_age: Family<Labels, Level>,
+    queues: Family<Labels, Gauge>,
+}
+
+/// What the levels are set to.
+pub(crate) struct Look {
+    pub(crate) progress: Progress,
+    pub(crate) leads: bool,
+    pub(crate) applied: u64,
+    pub(crate) sessions: usize,
+    pub(crate) takes_work: bool,
+    pub(crate) queues: [(&'static str, u64); 3],
+    /// Since each local supervisor renewed its lease; only the leader knows.
+    pub(crate) lease_ages: Vec<(String, Duration)>,
+}
+
+fn gauge(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+impl Metrics {
+    pub(crate) fn new() -> Self {
+        let mut registry = Registry::with_prefix("rekindle");
+        let (commit, fsync, apply, levels) = (short(), short(), short(), Levels::default());
+        let [leader_changes, restarted, spared, redone]: [Counter; 4] = Default::default();
+        let recoveries = Family::<Labels, Histogram, fn() -> Histogram>::new_with_constructor(long);
+        let r = &mut registry;
+        let seconds = || Unit::Seconds;
+        r.register_with_unit("commit", "From a command's submission here to its answer", seconds(), commit.clone());
+        r.register_with_unit("fsync", "Synced writes of the log and the state", seconds(), fsync.clone());
+        r.register_with_unit("apply", "Applying one entry", seconds(), apply.clone());
+        r.register("leader_changes", "Changes of the leader that this node saw", leader_changes.clone());
+        let help = "Recoveries, by phase: detect, decide, restore, and total; counted by the leader";
+        r.register_with_unit("recovery", help, seconds(), recoveries.clone());
+        r.register("roles_restarted", "Roles that recoveries restarted; counted by the leader", restarted.clone());
+        r.register("roles_spared", "Roles of the same sessions that ran on; counted by the leader", spared.clone());
+        r.register("events_undone", "Events that restarted roles do again; counted by the leader", redone.clone());
+        let help = "What waits: requests for their turn, entries for the disk, entries to be applied";
+        r.register("queue_length", help, levels.queues.clone());
+        r.register("term", "Term of the consensus", levels.term.clone());
+        r.register("leading", "1 on the node that leads", levels.leading.clone());
+        r.register("last_log_index", "End of the log here", levels.last_log.clone());
+        r.register("applied_index", "Last entry that is applied here", levels.applied.clone());
+        r.register("snapshot_index", "Last entry of the last snapshot here", levels.snapshot.clone());
+        r.register("voters", "Nodes that vote", levels.voters.clone());
+        r.register("learners", "Nodes that have no vote yet", levels.learners.clone());
+        r.register("sessions", "Sessions that are remembered", levels.sessions.clone());
+        r.register("takes_work", "0 while the disk is nearly full, or hangs", levels.takes_work.clone());
+        let help = "Since a local supervisor renewed its lease; known to the leader";
+        r.register_with_unit("lease_age", help, seconds(), levels.lease_age.clone());
+        let leads = AtomicBool::new(false);
+        Metrics(Arc::new(Inner {
+            registry,
+            leads,
+            commit,
+            fsync,
+            apply,
+            leader_changes,
+            recoveries,
+            restarted,
+            spared,
+            redone,
+            levels,
+        }))
+    }
+
+    /// Counts changes of the leader. Ends with the consensus.
+    pub(crate) async fn follow(self, mut leadership: watch::Receiver<Leadership>) {
+        let mut last = None;
+        loop {
+            let leader = match &*leadership.borrow_and_update() {
+                Leadership::Leading { term } => Some((0, *term)),
+                Leadership::Following(leader) => Some((leader.id.0, 0)),
+                Leadership::Unknown => None,
+            };
+            self.0.leads.store(matches!(leader, Some((0, _))), Ordering::Relaxed);
+            if leader.is_some() && leader != last {
+                self.0.leader_changes.inc();
+                last = leader;
+            }
+            if leadership.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub(crate) fn committed(&self, since: Instant) {
+        self.0.commit.observe(since.elapsed().as_secs_f64());
+    }
+
+    pub(crate) fn applied(&self, since: Instant) {
+        self.0.apply.observe(since.elapsed().as_secs_f64());
+    }
+
+    /// Whether recoveries are this node's to count.
+    pub(crate) fn counts_recoveries(&self) -> bool {
+        self.0.leads.load(Ordering::Relaxed)
+    }
+
+    /// A recovery is over, of a session with so many roles.
+    pub(crate) fn recovered(&self, recovery: &Record<'_>, roles: usize) {
+        let (Some(decision), Some((resumed, _)), Stage::Resumed) =
+            (recovery.decision, recovery.resumed, recovery.stage)
+        else {
+            // One that was given up, or taken up into the next, is counted there.
+            return;
+        };
+        let opening = recovery.opening;
+        let took = |from: EntryTime, to: EntryTime| Duration::from_millis(to.0.saturating_sub(from.0)).as_secs_f64();
+        let phases = [
+            ("detect", took(opening.detected, opening.opened)),
+            ("decide", took(opening.opened, decision.time)),
+            ("restore", took(decision.time, resumed)),
+            ("total", took(opening.detected, resumed)),
+        ];
+        for (phase, seconds) in phases {
+            self.0.recoveries.get_or_create(&[("phase", phase.to_owned())]).observe(seconds);
+        }
+        let restarted = decision.line.roles.iter().filter(|line| line.restarted).count();
+        self.0.restarted.inc_by(restarted as u64);
+        self.0.redone.inc_by(decision.undone.iter().map(|undone| undone.events).sum());
+        self.0.spared.inc_by(roles.saturating_sub(restarted) as u64);
+    }
+
+    /// Everything, in the text format of Prometheus.
+    pub(crate) fn text(&self, look: Look) -> String {
+        let (levels, progress) = (&self.0.levels, look.progress);
+        levels.term.set(gauge(progress.term));
+        levels.leading.set(i64::from(look.leads));
+        levels.last_log.set(gauge(progress.last_log));
+        levels.applied.set(gauge(look.applied));
+        levels.snapshot.set(gauge(progress.snapshot));
+        let voters = progress.members.iter().filter(|member| member.voter).count();
+        levels.voters.set(gauge(voters as u64));
+        levels.learners.set(gauge((progress.members.len() - voters) as u64));
+        levels.sessions.set(gauge(look.sessions as u64));
+        levels.takes_work.set(i64::from(look.takes_work));
+        for (queue, length) in look.queues {
+            levels.queues.get_or_create(&[("queue", queue.to_owned())]).set(gauge(length));
+        }
+        // Those that are gone are not shown for ever.
+        levels.lease_age.clear();
+        for (agent, age) in look.lease_ages {
+            levels.lease_age.get_or_create(&[("agent", agent)]).set(age.as_secs_f64());
+        }
+        let mut text = String::new();
+        // Writing to a string cannot fail.
+        let _ = encode(&mut text, &self.0.registry);
+        text
+    }
+}
+
+impl fmt::Debug for Metrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Metrics")
+    }
+}
+
+/// A disk whose synced writes are measured.
+pub(crate) struct Measured {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) metrics: Metrics,
+}
+
+impl Disk for Measured {
+    fn write(&self, ops: &[Op], durability: Durability) -> io::Result<()> {
+        let start = Instant::now();
+        let written = self.disk.write(ops, durability);
+        if durability == Durability::Synced {
+            self.metrics.0.fsync.observe(start.elapsed().as_secs_f64());
+        }
+        written
+    }
+
+    fn ingest(&self, table: Table, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
+        self.disk.ingest(table, pairs)
+    }
+
+    fn reclaim(&self, table: Table, from: &[u8], to: &[u8]) -> io::Result<()> {
+        self.disk.reclaim(table, from, to)
+    }
+
+    fn settled(&self) -> BoxFuture<'static, ()> {
+        self.disk.settled()
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        self.disk.get(table, key)
+    }
+
+    fn scan(&self, table: Table, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
+        self.disk.scan(table, from, to, visit)
+    }
+
+    fn last(&self, table: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
+        self.disk.last(table)
+    }
+}

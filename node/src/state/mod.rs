@@ -1,0 +1,7 @@
+//! The in-memory state of a node: the applied state machine and what is derived from it.
+
+pub(crate) mod hub;
+pub(crate) mod journal;
+pub(crate) mod leadership;
+pub(crate) mod metrics;
+pub(crate) mod replica;

@@ -1,0 +1,170 @@
+//! To whom a data folder belongs.
+//!
+//! `IDENTITY` names cluster and node, and is the last thing written when a folder is first used: a folder with it has a
+//! database that must be there whole, a folder without it has nothing that anybody was told of.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rekindle_files::Links;
+use rekindle_statemachine::ids::NodeId;
+use tokio::time::sleep;
+
+use crate::error::StartError;
+use crate::runtime::threads::beside;
+use crate::storage::free_space::Limits;
+use crate::storage::rocks::{Create, OpenError, RocksDisk};
+use crate::storage::{Disk, Durability, Op, Table};
+
+const IDENTITY: &str = "IDENTITY";
+/// Many times what it has.
+const IDENTITY_BYTES: u64 = 4 << 10;
+const DATABASE: &str = "db";
+const FORMAT: &str = "rekindle data 1";
+/// Between two looks whether the folder is still there.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The cluster and the number that a folder was made for; `None` for one that was never used.
+pub(crate) fn known(folder: &Path) -> Result<Option<(String, NodeId)>, StartError> {
+    let Some(text) = read(folder)? else { return Ok(None) };
+    match parse(&text).and_then(|(cluster, node)| Some((cluster.to_owned(), NodeId(node.parse().ok()?)))) {
+        Some(known) => Ok(Some(known)),
+        None => Err(unreadable(folder)),
+    }
+}
+
+/// Makes the folder for this user alone, before anything is written in it.
+pub(crate) fn claim(folder: &Path) -> io::Result<()> {
+    rekindle_files::own_folder(folder, &[IDENTITY, DATABASE], Links::Followed)
+}
+
+/// Opens the database of a data folder, or makes one in a folder that was never used.
+pub(crate) fn open(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> Result<Arc<dyn Disk>, StartError> {
+    let io = |source| StartError::DataDir { path: folder.to_owned(), source };
+    claim(folder).map_err(io)?;
+    let own = text(cluster, id);
+    let known = read(folder)?;
+    if let Some(known) = &known {
+        check(folder, known, &own)?;
+    }
+    let create = if known.is_some() { Create::Never } else { Create::IfMissing };
+    let database = folder.join(DATABASE);
+    let disk = RocksDisk::open(&database, create, limits).map_err(|error| refused(folder, error))?;
+    if known.is_none() {
+        if !is_empty(&disk).map_err(io)? {
+            let reason = format!("`{IDENTITY}` is missing, but the database is in use");
+            return Err(StartError::Corrupt { path: folder.to_owned(), reason });
+        }
+        write_identity(folder, &own).map_err(io)?;
+    }
+    Ok(Arc::new(disk))
+}
+
+/// Makes the data folder of a node with what `write` puts there: first as it likes, then what it returns, all at once.
+///
+/// Whatever ends this before everything is on disk leaves a folder on which no node starts.
+pub(crate) fn fill(
+    folder: &Path,
+    cluster: &str,
+    id: NodeId,
+    write: impl FnOnce(&dyn Disk) -> io::Result<Vec<Op>>,
+) -> Result<(), StartError> {
+    let io = |source| StartError::DataDir { path: folder.to_owned(), source };
+    let database = folder.join(DATABASE);
+    if folder.join(IDENTITY).exists() || database.exists() {
+        return Err(StartError::InUse { path: folder.to_owned() });
+    }
+    claim(folder).map_err(io)?;
+    let limits = Limits::of(rekindle_files::volume(folder).map_err(io)?.total, None);
+    let disk = RocksDisk::open(&database, Create::IfMissing, limits).map_err(|error| refused(folder, error))?;
+    // A database with this in it, and without an identity beside it, is none that a node would begin with.
+    let begun = Bytes::from_static(b"unfinished");
+    let end = Bytes::from_static(b"unfinished\0");
+    disk.write(&[Op::Put { table: Table::Meta, key: begun.clone(), value: Bytes::new() }], Durability::Synced)
+        .map_err(io)?;
+    let whole = Op::DeleteRange { table: Table::Meta, from: begun, to: end };
+    let last = write(&disk).map_err(io)?.into_iter().chain([whole]).collect::<Vec<_>>();
+    disk.write(&last, Durability::Synced).map_err(io)?;
+    drop(disk);
+    write_identity(folder, &text(cluster, id)).map_err(io)
+}
+
+/// Refuses what is no name of a cluster.
+pub(crate) fn check_cluster(name: &str) -> Result<(), StartError> {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if name.is_empty() || name.len() > 64 || !name.bytes().all(plain) {
+        let reason = format!("`{name}` is no cluster name: 1 to 64 letters, digits, `.`, `_`, `-`");
+        return Err(StartError::Config(reason));
+    }
+    Ok(())
+}
+
+fn read(folder: &Path) -> Result<Option<String>, StartError> {
+    match rekindle_files::read_text(&folder.join(IDENTITY), IDENTITY_BYTES, Links::Refused) {
+        Ok(known) => Ok(Some(known)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(Some(String::new())),
+        Err(source) => Err(StartError::DataDir { path: folder.to_owned(), source }),
+    }
+}
+
+fn text(cluster: &str, id: NodeId) -> String {
+    format!("{FORMAT}\ncluster {cluster}\nnode {id}\n")
+}
+
+fn check(folder: &Path, known: &str, own: &str) -> Result<(), StartError> {
+    if known == own {
+        return Ok(());
+    }
+    let Some((cluster, node)) = parse(known) else { return Err(unreadable(folder)) };
+    Err(StartError::Foreign { path: folder.to_owned(), cluster: cluster.to_owned(), node: node.to_owned() })
+}
+
+/// Cluster and node.
+fn parse(text: &str) -> Option<(&str, &str)> {
+    let mut lines = text.lines();
+    lines.next().filter(|format| *format == FORMAT)?;
+    Some((lines.next()?.strip_prefix("cluster ")?, lines.next()?.strip_prefix("node ")?))
+}
+
+fn unreadable(folder: &Path) -> StartError {
+    let reason = format!("`{IDENTITY}` cannot be read by this release");
+    StartError::Corrupt { path: folder.to_owned(), reason }
+}
+
+fn refused(folder: &Path, error: OpenError) -> StartError {
+    let path = folder.to_owned();
+    match error {
+        OpenError::Locked(_) => StartError::Locked { path },
+        OpenError::Corrupt(reason) => StartError::Corrupt { path, reason },
+        OpenError::Io(reason) => StartError::DataDir { path, source: io::Error::other(reason) },
+    }
+}
+
+fn is_empty(disk: &dyn Disk) -> io::Result<bool> {
+    for table in [Table::Meta, Table::Log, Table::Snapshot] {
+        if disk.last(table)?.is_some() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Under its name only when it is complete and on disk.
+fn write_identity(folder: &Path, own: &str) -> io::Result<()> {
+    rekindle_files::replace(&folder.join(IDENTITY), own.as_bytes())
+}
+
+/// Returns when a folder that was opened is gone. Files that are open can still be written and synced then, and are lost with the process.
+pub(crate) async fn removed(folder: &Path) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let identity = folder.join(IDENTITY);
+        if matches!(beside(move || identity.try_exists()).await, Ok(Ok(false))) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Connections over HTTP, so many at a time: whoever opens more takes no descriptors from those for whom this process is there.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
+use bytes::Bytes;
+use rekindle_net::transport::Opened;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+
+/// A browser opens six.
+const PLACES: usize = 128;
+
+pub struct Door {
+    listener: TcpListener,
+    places: Arc<Semaphore>,
+}
+
+/// Where a connection comes from.
+#[derive(Clone, Copy, Debug)]
+pub struct Peer(pub SocketAddr);
+
+impl Door {
+    pub fn new(listener: std::net::TcpListener) -> io::Result<Self> {
+        Ok(Door { listener: TcpListener::from_std(listener)?, places: Arc::new(Semaphore::new(PLACES)) })
+    }
+}
+
+impl Listener for Door {
+    type Io = Opened<TcpStream>;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (Self::Io, SocketAddr) {
+        loop {
+            let (stream, from) = Listener::accept(&mut self.listener).await;
+            // Beyond that it is closed at once.
+            if let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
+                return (Opened::new(Bytes::new(), stream).at(place), from);
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
+}
+
+impl Connected<IncomingStream<'_, Door>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, Door>) -> Self {
+        Peer(*stream.remote_addr())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn whoever_comes_beyond_the_limit_is_closed_and_a_place_comes_free() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+        listener.set_nonblocking(true).expect("a socket");
+        let address = listener.local_addr().expect("its address");
+        let mut door = Door::new(listener).expect("a runtime");
+        let (mut outside, mut inside) = (Vec::new(), Vec::new());
+        for _ in 0..PLACES {
+            outside.push(TcpStream::connect(address).await.expect("connected"));
+            inside.push(door.accept().await);
+        }
+        let mut late = TcpStream::connect(address).await.expect("connected");
+        let mut said = [0; 8];
+        tokio::select! {
+            _ = door.accept() => panic!("there was no place"),
+            read = late.read(&mut said) => assert_eq!(read.unwrap_or(0), 0),
+        }
+        inside.pop();
+        let _next = TcpStream::connect(address).await.expect("connected");
+        door.accept().await;
+    }
+}

@@ -1,0 +1,177 @@
+//! A page that shows a cluster, embedded in this binary, and the calls over HTTP that it takes its data from.
+//!
+//! Each call becomes a call of the cluster, with the token of whoever makes it: the nodes decide who may do what, here as
+//! elsewhere.
+//!
+//! Invariants
+//! * nobody comes to the cluster but through [`Visitor`], which refuses what a page of somebody else sends;
+//! * nothing that others wrote becomes markup: the policy that goes with the page allows no script but its own, and none to
+//!   write markup.
+
+pub mod connection_limit;
+mod guard;
+mod recorder;
+mod responses;
+mod routes;
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::Router;
+use axum::extract::{ConnectInfo, DefaultBodyLimit, FromRequestParts};
+use axum::http::request::Parts;
+use axum::http::{HeaderName, HeaderValue, header};
+use axum::middleware::map_response;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use rekindle_net::secret::Credential;
+use rekindle_proto::client::Client;
+
+pub use self::recorder::Recorder;
+use self::responses::Problem;
+use crate::connection_limit::{Door, Peer};
+
+/// Whoever looks wants to know soon that nobody answers.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Of what is sent here.
+const LONGEST_BODY: usize = 4 << 10;
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+                      trusted-types 'none'";
+
+/// What the page consists of: where it is found, of which type it is, and its text.
+macro_rules! files {
+    ($($path:literal $kind:ident $file:literal;)*) => {
+        const FILES: &[(&str, &str, &str)] =
+            &[$(($path, $kind, include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/page/", $file)))),*];
+    };
+}
+
+const HTML: &str = "text/html; charset=utf-8";
+const CSS: &str = "text/css; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const PICTURE: &str = "image/svg+xml";
+
+files! {
+    "/" HTML "index.html";
+    "/style.css" CSS "style.css";
+    "/flame.svg" PICTURE "flame.svg";
+    "/main.js" SCRIPT "main.js";
+    "/calls.js" SCRIPT "calls.js";
+    "/elements.js" SCRIPT "elements.js";
+    "/words.js" SCRIPT "words.js";
+    "/cluster.js" SCRIPT "cluster.js";
+    "/session.js" SCRIPT "session.js";
+    "/recoveries.js" SCRIPT "recoveries.js";
+    "/logs.js" SCRIPT "logs.js";
+    "/sequence.js" SCRIPT "sequence.js";
+    "/chart.js" SCRIPT "chart.js";
+}
+
+/// Who may look.
+#[derive(Clone, Debug)]
+pub enum Visitors {
+    /// The user who runs this, on this machine, with the rights of the client.
+    OwnUser,
+    /// Whoever shows a token that the cluster takes; without a secret it takes everybody.
+    OfTheCluster {
+        /// Whether it has a secret.
+        guarded: bool,
+    },
+}
+
+/// What is shown, and to whom.
+pub struct Site {
+    client: Client,
+    visitors: Visitors,
+    /// What was seen of one session since its start.
+    recorder: Option<Recorder>,
+    /// Where it is shown.
+    address: SocketAddr,
+}
+
+impl Site {
+    /// To be shown by who listens there.
+    pub fn new(listener: &TcpListener, client: Client, visitors: Visitors, recorder: Option<Recorder>) -> Result<Self> {
+        Ok(Site { client: client.with_timeout(REQUEST_TIMEOUT), visitors, recorder, address: listener.local_addr()? })
+    }
+
+    /// Whether nothing is told to who shows nothing.
+    fn is_guarded(&self) -> bool {
+        matches!(self.visitors, Visitors::OfTheCluster { guarded: true })
+    }
+}
+
+/// Binds the address, so that one that is taken is an error at once.
+pub fn listen(address: SocketAddr) -> Result<TcpListener> {
+    let listener = TcpListener::bind(address)
+        .with_context(|| format!("cannot listen on {address} for --web\nhint: is another program using that port?"))?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+/// Answers for as long as the process runs.
+pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
+    let door = Door::new(listener)?;
+    let page = FILES.iter().fold(Router::new(), |routes, (path, kind, text)| {
+        routes.route(path, get(move || async move { ([(header::CONTENT_TYPE, *kind)], *text) }))
+    });
+    let routes = page
+        .nest("/api", routes::routes())
+        .layer(DefaultBodyLimit::max(LONGEST_BODY))
+        .layer(map_response(harden))
+        .with_state(Arc::new(site));
+    tokio::spawn(async move {
+        let routes = routes.into_make_service_with_connect_info::<Peer>();
+        if let Err(error) = axum::serve(door, routes).await {
+            tracing::warn!(%error, "the page is not served any more");
+        }
+    });
+    Ok(())
+}
+
+/// What browsers are to refuse, with every answer.
+async fn harden(mut answer: Response) -> Response {
+    let headers = [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::CACHE_CONTROL, "no-store"),
+        (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+        (HeaderName::from_static("cross-origin-opener-policy"), "same-origin"),
+    ];
+    answer.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    answer
+}
+
+/// Comes to the cluster with the rights of whoever asks.
+struct Visitor(Client);
+
+impl FromRequestParts<Arc<Site>> for Visitor {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Response> {
+        guard::check(&parts.headers, site.is_guarded()).map_err(|why| Problem::refused(why).into_response())?;
+        let from = parts.extensions.get::<ConnectInfo<Peer>>().map(|ConnectInfo(Peer(from))| *from);
+        if matches!(site.visitors, Visitors::OwnUser) {
+            return if from.is_some_and(|from| guard::is_from_own_user(from, site.address)) {
+                Ok(Visitor(site.client.clone()))
+            } else {
+                Err(Problem::refused("this page is for the user who runs it").into_response())
+            };
+        }
+        let shown = match parts.headers.get(header::AUTHORIZATION) {
+            None => Credential::default(),
+            Some(shown) => {
+                Credential::presented(shown.as_bytes()).ok_or_else(|| Problem::no_token().into_response())?
+            }
+        };
+        let shown = match from {
+            Some(from) => shown.on_behalf_of(from),
+            None => shown,
+        };
+        Ok(Visitor(site.client.clone().with_credential(shown)))
+    }
+}
