@@ -11,7 +11,7 @@ CARGO := cargo
 # Inputs that `make fuzz` runs per target.
 RUNS ?= 1000000
 
-.PHONY: run build quick test test-rust test-python verify lint fmt-check clippy lint-python corpus fix bless
+.PHONY: run build quick test test-rust test-python test-docs verify lint fmt-check clippy lint-python corpus fix bless
 .PHONY: bench bench-protocol evaluation fuzz jepsen compose image setup venv
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
@@ -30,7 +30,7 @@ quick:
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
 	$(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests
 
-test: test-rust test-python
+test: test-rust test-python test-docs
 
 # The `crowd` tests run alone, because they starve the tests beside them.
 test-rust: setup venv
@@ -39,6 +39,10 @@ test-rust: setup venv
 
 test-python: build venv
 	cd clients/python && $(IN_VENV) python -m pytest tests
+
+# Checks the links of all Markdown pages, and runs the tutorials as printed.
+test-docs: build venv
+	$(IN_VENV) python -m pytest docs/tests
 
 # Changes no file. CI runs the same, then `jepsen` and `compose`.
 verify: lint test corpus

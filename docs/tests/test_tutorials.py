@@ -1,0 +1,59 @@
+"""Runs the tutorials against the binary that $REKINDLE names. The example workers must be beside it."""
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+import tutorial
+from pages import ROOT
+
+# Text that each page promises and its commands must print.
+EXPECTED = {
+    "README.md": ["customer: offered 42", "completed after 1 recovery"],
+    "docs/tutorials/quickstart.md": ["same index"],
+    "docs/tutorials/python-workers.md": [
+        "reader: 4 lines, {'one': 1, 'fish': 8, 'two': 1, 'red': 1, 'blue': 2, 'black': 1, 'old': 1, 'new': 1}"
+    ],
+    "docs/tutorials/first-cluster.md": ["released 1.4.0"],
+    "docs/guides/typed-workers.md": [],
+}
+
+
+@pytest.fixture
+def rekindle():
+    path = Path(os.environ.get("REKINDLE", ROOT / "target/debug/rekindle")).absolute()
+    assert path.is_file(), f"{path} does not exist: run `make build`, or set REKINDLE"
+    return path
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    """The parts of the repository that tutorials use, copied so that they leave no files behind."""
+    directory = tmp_path / "checkout"
+    for part in ("examples", "clients/python"):
+        shutil.copytree(ROOT / part, directory / part, ignore=shutil.ignore_patterns(".*", "__pycache__", "target"))
+    yield directory
+    # Data directories hold large reserve files.
+    shutil.rmtree(directory, ignore_errors=True)
+
+
+@pytest.mark.parametrize("page", EXPECTED)
+def test_page_works_as_printed(page, checkout, rekindle):
+    text = (ROOT / page).read_text(encoding="utf-8")
+    assert "rekindle " in tutorial.script(text)
+    output = tutorial.run(text, checkout, rekindle)
+    for expected in EXPECTED[page]:
+        assert expected in text
+        assert expected in output, output
+
+
+def test_every_tutorial_is_run():
+    assert {str(page.relative_to(ROOT)) for page in (ROOT / "docs/tutorials").glob("*.md")} <= set(EXPECTED)
+
+
+def test_a_failing_command_fails_the_page(tmp_path, rekindle):
+    page = "`a.txt`\n\n```text\nit's here\n```\n\n```sh\ncat a.txt\nfalse\necho unreachable\n```\n"
+    with pytest.raises(tutorial.TutorialFailed) as failure:
+        tutorial.run(page, tmp_path, rekindle)
+    assert str(failure.value) == "exit status 1\nit's here\nfailed: false\n"
