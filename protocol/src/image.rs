@@ -61,7 +61,7 @@ pub struct State {
     /// What may happen next.
     pub edges: Vec<Edge>,
     /// The role stands at a border: between two statements of the protocol, or at the head of a loop. Every message that
-    /// comes before it in the protocol is both sent and received before it. See `docs/internals/recovery.md`, section 6.
+    /// comes before it in the protocol is both sent and received before it. See `docs/internals/recovery.md`.
     pub border: bool,
 }
 

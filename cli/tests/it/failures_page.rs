@@ -8,7 +8,7 @@ use crate::support::root;
 fn every_row_of_the_page_names_a_test_that_exists() {
     let page = fs::read_to_string(root().join("docs/concepts/failures.md")).expect("the page");
     let mut named = 0;
-    for row in page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| who")) {
+    for row in page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| failure |")) {
         let cells: Vec<&str> = row.trim_matches('|').split(" | ").map(str::trim).collect();
         let [.., done, _, shown_by] = cells[..] else { panic!("a row of five cells: {row}") };
         if shown_by == "–" {

@@ -35,7 +35,7 @@ fn documented(heading: &str) -> BTreeMap<String, u64> {
     let (_, section) = PAGE.split_once(heading).expect("the heading");
     let section = section.split("\n## ").next().unwrap_or_default();
     let mut rows = section.lines().filter(|line| line.starts_with('|'));
-    assert_eq!(rows.next(), Some("| limit | value | at it | name |"));
+    assert_eq!(rows.next(), Some("| limit | value | when reached | name |"));
     rows.skip(1)
         .map(|row| {
             let cells: Vec<&str> = row.split(" | ").collect();
@@ -60,7 +60,7 @@ fn the_page_lists_every_limit_as_it_is() {
     };
     let cluster: BTreeMap<String, u64> = CLUSTER.lines().filter_map(constant).collect();
     assert!(cluster.len() > 20, "the constants were not read");
-    assert_eq!(documented("## What the cluster holds"), cluster);
+    assert_eq!(documented("## Cluster limits"), cluster);
 
     let (_, defaults) = SUPERVISOR.split_once("Limits {\n            ").expect("the defaults");
     let defaults = defaults.split('}').next().unwrap_or_default().lines();
@@ -69,5 +69,5 @@ fn the_page_lists_every_limit_as_it_is() {
         .map(|(name, expression)| (name.to_owned(), value(expression)))
         .collect();
     assert!(supervisor.len() > 5, "the defaults were not read");
-    assert_eq!(documented("## What a local supervisor takes"), supervisor);
+    assert_eq!(documented("## Agent limits"), supervisor);
 }

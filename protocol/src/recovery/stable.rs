@@ -2,7 +2,7 @@
 //!
 //! It is the recovery line that would result if every role failed at once and took its host with it. Only what survives
 //! that counts as a recovery point, and no message in transit does. So nothing that is lost later can move it, and all that
-//! lies before it may be forgotten: see `docs/internals/recovery.md`, section 6.
+//! lies before it may be forgotten: see `docs/internals/recovery.md`.
 
 use crate::mutants::Mutant;
 use crate::recovery::channels::{Asked, Ledger};
