@@ -30,7 +30,7 @@ impl Code {
         let Explanation { rule, bad, good, why } = self.explanation();
         let (code, kind) = (self.as_str(), self.kind());
         format!(
-            "{code} ({kind})\n\n{rule}\n\nNot so:\n\n{}\n\nBut so:\n\n{}\n\nWhy: {why}\n",
+            "{code} ({kind})\n\n{rule}\n\nIncorrect:\n\n{}\n\nCorrect:\n\n{}\n\nWhy: {why}\n",
             indented(bad),
             indented(good)
         )
@@ -40,14 +40,14 @@ impl Code {
 /// The explanations of all codes, in Markdown.
 pub fn page() -> String {
     let mut page = String::from(
-        "# Errors of the protocol language\n\nWhat `rekindle protocol explain CODE` says, for every code. \
-         [The language](scribble.md) is described elsewhere.\n",
+        "# Protocol error codes\n\nThis page is generated from `rekindle protocol explain CODE`. \
+         See also the [language reference](scribble.md).\n",
     );
     for code in Code::ALL {
         let Explanation { rule, bad, good, why } = code.explanation();
         let _ = write!(
             page,
-            "\n## {}\n\nKind: `{}`\n\n{rule}\n\nNot so:\n\n```\n{bad}\n```\n\nBut so:\n\n```\n{good}\n```\n\n{why}\n",
+            "\n## {}\n\nKind: `{}`\n\n{rule}\n\nIncorrect:\n\n```\n{bad}\n```\n\nCorrect:\n\n```\n{good}\n```\n\n{why}\n",
             code.as_str(),
             code.kind()
         );

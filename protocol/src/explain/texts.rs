@@ -14,232 +14,232 @@ macro_rules! explanation {
 pub(super) fn of(code: Code) -> Explanation {
     match code {
         Code::Syntax => explanation!(
-            "The text must be in the grammar of the language.",
+            "The source must follow the grammar of the language.",
             "global protocol P(role A, role B) {\n    hello() from A B;\n}",
             "global protocol P(role A, role B) {\n    hello() from A to B;\n}",
-            "What cannot be read cannot be checked. All errors of a file are shown at once."
+            "A file that cannot be parsed cannot be checked. All syntax errors in a file are reported together."
         ),
         Code::TooDeep => explanation!(
-            "Blocks are nested at most 200 deep in a source, blocks and calls at most 400 deep once inlined.",
+            "Blocks may be nested at most 200 deep in the source, and at most 400 deep after calls are inlined.",
             "global protocol P(role A, role B) { rec X { rec X { … 200 more … } } }",
             "global protocol P(role A, role B) {\n    do Q(A, B);\n}\n\naux global protocol Q(role A, role B) {\n    hello() from A to B;\n}",
-            "A bound keeps any file from exhausting the stack of the tool that reads it."
+            "The limit prevents a stack overflow in the checker."
         ),
         Code::Unsupported => explanation!(
-            "Some constructs of relatives of Scribble are known and refused by name, each once in a file: refinement types, nested and local protocols, `calls`, time (`timed`, `within`), indexed roles, `foreach`, `const`, `initiates`, `call … returning`, `transient`, arrows (`A -> B: M();`) and others.",
+            "Some constructs from other Scribble dialects are recognised but not supported: refinement types, nested and local protocols, `calls`, time (`timed`, `within`), indexed roles, `foreach`, `const`, `initiates`, `call … returning`, `transient`, arrows (`A -> B: M();`) and others. Each is reported once per file.",
             "global protocol P(role A, role B) {\n    amount(x: int{x > 0}) from A to B;\n}",
             "global protocol P(role A, role B) {\n    amount(int) from A to B;\n}",
-            "Better a clear refusal than a protocol that is read as something else."
+            "Ignoring the construct would change the meaning of the protocol."
         ),
         Code::TooLarge => explanation!(
-            "A protocol has at most 1,024 roles and 1,000,000 interactions once its calls are inlined, the calls of a file together take at most 4,000,000 steps to inline, at most 1,000 modules are imported, and a machine has at most 1,000,000 states.",
+            "After inlining, a protocol may have at most 1,024 roles and 1,000,000 interactions. Inlining may take at most 4,000,000 steps per file, a program may import at most 1,000 modules, and a role's machine may have at most 1,000,000 states.",
             "aux global protocol Q(role A, role B, role C, role D, …) {\n    choice at A { do Q(B, A, C, D, …); } or { do Q(D, C, B, A, …); }\n}",
             "aux global protocol Q(role A, role B, role C, role D, …) {\n    rec X { choice at A { next() from A to B; continue X; } or { end() from A to B; } }\n}",
-            "Calls that permute many roles are inlined once for each order, and there are very many orders."
+            "A call that permutes its roles is inlined once per ordering, and the number of orderings grows factorially."
         ),
         Code::AnnotationIgnored => explanation!(
-            "An annotation `@\"…\"` is read and has no effect: no check looks at it, and the runtime does not either. This is a note, and refuses nothing.",
+            "Annotations (`@\"…\"`) are parsed but ignored by both the checker and the runtime. This is a note, not an error.",
             "global protocol P(role A, role B) {\n    pay(n: int) from A to B; @\"n > 0\"\n}",
-            "global protocol P(role A, role B) {\n    pay(n: int) from A to B; // the worker of A sees to it that n > 0\n}",
-            "Whoever wrote a condition counts on it."
+            "global protocol P(role A, role B) {\n    pay(n: int) from A to B; // A's worker checks that n > 0\n}",
+            "The condition in the annotation is not enforced, so the worker must check it."
         ),
         Code::UnknownRole => explanation!(
-            "Every role that is named in a protocol is declared in its list of roles.",
+            "Every role that a protocol uses must be declared in its role list.",
             "global protocol P(role A, role B) {\n    hello() from A to C;\n}",
             "global protocol P(role A, role B, role C) {\n    hello() from A to B, C;\n}",
-            "A role is a process that somebody must start; a misspelt one would never come."
+            "No worker is started for an undeclared or misspelt role."
         ),
         Code::UnknownRecursion => explanation!(
-            "`continue X` stands inside `rec X { … }`.",
+            "`continue X` must be inside `rec X { … }`.",
             "global protocol P(role A, role B) {\n    rec X { hello() from A to B; continue Y; }\n}",
             "global protocol P(role A, role B) {\n    rec X { hello() from A to B; continue X; }\n}",
-            "There is nothing to go back to."
+            "Otherwise there is no loop to continue."
         ),
         Code::UnknownProtocol => explanation!(
-            "`do` calls a protocol of the same file by its name, one of an imported module by `module.Name` or `Alias.Name`.",
+            "`do` must name a protocol in the same file, or an imported one as `module.Name` or `Alias.Name`.",
             "module shop;\nimport bank.Payment;\n\nglobal protocol Shop(role A, role B) {\n    do Pay(A, B);\n}",
             "module shop;\nimport bank.Payment as Bank;\n\nglobal protocol Shop(role A, role B) {\n    do Bank.Pay(A, B);\n}",
-            "Names of other modules are not visible without their module, so two modules may use the same name."
+            "Imported names are always qualified, so that two modules can use the same name."
         ),
         Code::UnknownType => explanation!(
-            "In a file with a `module` line each payload type is declared (`type` or `data`), or is a parameter of the protocol. A type that is not is a warning, once in a file, and stands for itself; with `--strict` it is an error.",
+            "In a file with a `module` line, every payload type should be declared with `type` or `data`, or be a parameter of the protocol. An undeclared type is a warning, reported once per file, and an error with `--strict`.",
             "module shop;\n\nglobal protocol P(role A, role B) {\n    order(Pizza) from A to B;\n}",
             "module shop;\n\ntype <rust> \"shop::Pizza\" from \"shop\" as Pizza;\n\nglobal protocol P(role A, role B) {\n    order(Pizza) from A to B;\n}",
-            "Both sides of a message must mean the same type. Files without a `module` line declare none, and may name any."
+            "Sender and receiver must agree on the type. Files without a `module` line may use any type name."
         ),
         Code::DeclaredTwice => explanation!(
-            "A name is declared once: a protocol or a type in its module, a role or a parameter in its protocol, a receiver in its message.",
+            "A name may be declared only once: a protocol or type per module, a role or parameter per protocol, and a receiver per message.",
             "global protocol P(role A, role A) {\n    hello() from A to A;\n}",
             "global protocol P(role A, role B) {\n    hello() from A to B;\n}",
-            "With two meanings nobody could tell which is meant."
+            "A duplicate name is ambiguous."
         ),
         Code::RoleArguments => explanation!(
-            "`do` gives one role for each role of the called protocol, each another one.",
+            "`do` must pass a distinct role for each role of the called protocol.",
             "global protocol P(role A, role B) {\n    do Q(A, A);\n}\n\naux global protocol Q(role C, role D) {\n    hello() from C to D;\n}",
             "global protocol P(role A, role B) {\n    do Q(A, B);\n}\n\naux global protocol Q(role C, role D) {\n    hello() from C to D;\n}",
-            "A process that plays two roles would have to talk to itself."
+            "A role that is passed twice would send messages to itself."
         ),
         Code::Arguments => explanation!(
-            "`do` gives one argument in `<…>` for each parameter: a message for `sig`, a type for `type` and `data`.",
+            "`do` must pass one argument in `<…>` for each parameter: a message for `sig`, and a type for `type` or `data`.",
             "global protocol P(role A, role B) {\n    do Q<hello(), bye()>(A, B);\n}\n\naux global protocol Q<sig M>(role A, role B) {\n    M from A to B;\n}",
             "global protocol P(role A, role B) {\n    do Q<hello()>(A, B);\n}\n\naux global protocol Q<sig M>(role A, role B) {\n    M from A to B;\n}",
-            "A parameter without argument stands for nothing."
+            "The call cannot be inlined unless arguments and parameters match."
         ),
         Code::SelfMessage => explanation!(
-            "A role does not send to itself, nor connect to itself.",
+            "A role must not send or connect to itself.",
             "global protocol P(role A, role B) {\n    note() from A to A;\n    hello() from A to B;\n}",
             "global protocol P(role A, role B) {\n    hello() from A to B;\n}",
-            "A process knows already what it would tell itself; the message would only add a way to lose it."
+            "Channels exist only between different roles. Keep the value in the worker's state instead."
         ),
         Code::ModuleName => explanation!(
-            "The last part of the module's name is the name of its file, without its ending. In a module that is imported and with `--strict` another name is an error, else a warning.",
+            "The last part of a module's name should match its file name without the extension. A mismatch is a warning, and an error if the module is imported or with `--strict`.",
             "// in the file shop.scr\nmodule booking;",
             "// in the file booking.scr\nmodule booking;",
-            "Imports find a module by its name."
+            "Imports locate a module's file by its name."
         ),
         Code::ImportNotFound => explanation!(
-            "An imported module `a.b.C` is the file `a/b/C.scr`, below the directory above the importing module's own path or below an include directory (`-I`).",
+            "An imported module `a.b.C` must be a readable file `a/b/C.scr`. It is looked up in the directory that contains the importing module's own path, and then in each include directory (`-I`).",
             "module shop.Order;\nimport bank.Payment;   // there is no bank/Payment.scr",
-            "module shop.Order;\nimport bank.Payment;   // bank/Payment.scr lies beside shop/",
-            "What is not there cannot be called."
+            "module shop.Order;\nimport bank.Payment;   // bank/Payment.scr is beside shop/",
+            "Protocols and types from a missing module cannot be resolved."
         ),
         Code::ImportClash => explanation!(
-            "An import, or its alias, does not take a name that stands for a module already: the module's own name, or that of another import.",
+            "An import or its alias must not reuse the name of the current module or of another import.",
             "module shop;\nimport bank.Payment as shop;",
             "module shop;\nimport bank.Payment as bank;",
-            "With two meanings nobody could tell which is meant."
+            "Qualified names would be ambiguous."
         ),
         Code::UnknownMessage => explanation!(
-            "In a module that declares message signatures (`sig`), a message without `( )` is one of them, or a parameter of the protocol.",
+            "In a module that declares message signatures (`sig`), a message without parentheses must be a declared signature or a parameter of the protocol.",
             "module shop;\nsig <rust> \"Order\" from \"shop\" as Order;\n\nglobal protocol P(role A, role B) {\n    Ordr from A to B;\n}",
             "module shop;\nsig <rust> \"Order\" from \"shop\" as Order;\n\nglobal protocol P(role A, role B) {\n    Order from A to B;\n}",
-            "A misspelt signature would be another message, without the payload that was meant."
+            "A misspelt signature would otherwise become a different message, without a payload."
         ),
         Code::UnusedRole => explanation!(
-            "Every declared role takes part: it sends, receives or chooses.",
+            "Every declared role must send, receive or choose.",
             "global protocol P(role A, role B, role C) {\n    hello() from A to B;\n}",
             "global protocol P(role A, role B) {\n    hello() from A to B;\n}",
-            "A process for it would be started and could do nothing, not even end."
+            "Its worker would be started with nothing to do."
         ),
         Code::NotEnabled => explanation!(
-            "In a branch only the role that chose may act at once; any other acts after it has received a message in that branch. A role that does the same in every branch need not know: `--complete` sees that.",
+            "In a branch, only the choosing role may act first. Every other role must receive a message in that branch before it acts. With `--complete`, a role that behaves identically in all branches is exempt.",
             "choice at A {\n    x() from A to B;\n    y() from C to B;\n    z() from A to C;\n} or {\n    v() from A to B;\n    w() from A to C;\n}",
             "choice at A {\n    x() from A to B;\n    z() from A to C;\n    y() from C to B;\n} or {\n    v() from A to B;\n    w() from A to C;\n}",
-            "A role that has heard nothing cannot know which branch was taken, and would act in the wrong one."
+            "A role that has received nothing cannot know which branch was chosen, and may act on the wrong one."
         ),
         Code::InconsistentChoice => explanation!(
-            "A role that learns of a choice hears of it first from the same peer in every branch in which it takes part. `--complete` sees where it can tell all the same.",
+            "A role must learn of a choice from the same peer in every branch in which it takes part. With `--complete`, different peers are accepted if the role can still identify the branch.",
             "choice at A {\n    x() from A to B;\n    y() from B to C;\n} or {\n    v() from A to B;\n    w() from A to C;\n}",
             "choice at A {\n    x() from A to B;\n    y() from B to C;\n} or {\n    v() from A to B;\n    w() from B to C;\n}",
-            "The role would have to wait for several peers at once, and messages of different peers come in any order."
+            "The role would have to wait for several peers at once, and their messages can arrive in any order."
         ),
         Code::EmptyBranch => explanation!(
-            "A branch of a choice in which nothing is sent is left out: the role takes one of the others. This is a warning.",
+            "A branch without messages is dropped, so the role must choose one of the others. This is a warning.",
             "choice at A {\n    more() from A to B;\n} or {\n}",
             "choice at A {\n    more() from A to B;\n} or {\n    enough() from A to B;\n}",
-            "Nobody could tell that the branch was taken, so nobody may take it: a protocol that counts on it does something else than it says."
+            "The other roles could not detect that the empty branch was chosen. Add a message that tells them."
         ),
         Code::Connection => explanation!(
-            "In an `explicit` protocol two roles are connected before they exchange messages, and disconnected after, once each. In others all start connected.",
+            "In an `explicit` protocol, two roles must connect exactly once before they exchange messages, and may disconnect only once afterwards. In other protocols, all roles start connected.",
             "explicit global protocol P(role A, role B) {\n    hello() from A to B;\n}",
             "explicit global protocol P(role A, role B) {\n    connect A to B;\n    hello() from A to B;\n    disconnect A and B;\n}",
-            "A message to somebody who is not connected goes nowhere."
+            "A message cannot be delivered without a connection."
         ),
         Code::CrashBranch => explanation!(
-            "A branch that begins with `crash() from A to B;` says what happens when `A`, who chooses, has crashed for good. `A` is not reliable, and another branch says what it does otherwise. Later in such a branch, `crash() from A to C;` says that `C` notices it too.",
+            "A branch that starts with `crash() from A to B;` handles the permanent crash of the choosing role `A`. `A` must not be `reliable`, and another branch must describe its normal behaviour. Later in the branch, `crash() from A to C;` means that `C` also detects the crash.",
             "global protocol P(reliable role A, reliable role B) {\n    choice at A { hello() from A to B; } or { crash() from A to B; }\n}",
             "global protocol P(role A, reliable role B) {\n    choice at A { hello() from A to B; } or { crash() from A to B; }\n}",
-            "Nobody sends `crash`: it stands for what the receiver notices. So it has a place and a meaning of its own."
+            "`crash` is not a message. It stands for the receiver's detection of a failure, so it is valid only in these positions."
         ),
         Code::CrashUnhandled => explanation!(
-            "In a protocol with `reliable` roles or `crash` branches, whoever waits for a role that is not reliable handles its crash.",
+            "In a protocol with `reliable` roles or `crash` branches, a role that waits for an unreliable peer must handle that peer's crash.",
             "global protocol P(role A, reliable role B) {\n    hello() from A to B;\n    choice at A { bye() from A to B; } or { crash() from A to B; }\n}",
             "global protocol P(role A, reliable role B) {\n    choice at A {\n        hello() from A to B;\n        choice at A { bye() from A to B; } or { crash() from A to B; }\n    } or {\n        crash() from A to B;\n    }\n}",
-            "A role that has crashed for good sends nothing any more, and who waits for it would wait for ever."
+            "A crashed role sends nothing, so the receiver would wait forever."
         ),
         Code::CrashedActs => explanation!(
-            "In and after a branch that handles the crash of a role, that role sends nothing. What is sent to it is lost.",
+            "A role must not send in or after a branch that handles its crash. Messages sent to it there are lost.",
             "global protocol P(role A, reliable role B) {\n    choice at A {\n        hello() from A to B;\n    } or {\n        crash() from A to B;\n    }\n    bye() from A to B;\n}",
             "global protocol P(role A, reliable role B) {\n    choice at A {\n        hello() from A to B;\n        choice at A { bye() from A to B; } or { crash() from A to B; }\n    } or {\n        crash() from A to B;\n    }\n}",
-            "Whoever waits for it would wait for ever."
+            "The message would never be sent, so its receiver would wait forever."
         ),
         Code::LeavesPar => explanation!(
-            "A part of a `par` does not continue a loop around the `par`. The loop stands inside the part, or goes on after the `par`.",
+            "A part of a `par` must not continue a loop that encloses the `par`. Put the loop inside the part, or the `continue` after the `par`.",
             "global protocol P(role A, role B, role C) {\n    rec X {\n        par { a() from A to B; continue X; } and { b() from A to C; }\n    }\n}",
             "global protocol P(role A, role B, role C) {\n    rec X {\n        par { a() from A to B; } and { b() from A to C; }\n        continue X;\n    }\n}",
-            "The other parts would still be going on when the loop begins again, once more each round."
+            "The other parts would still be running when the loop restarts, and would accumulate with every round."
         ),
         Code::AmbiguousPar => explanation!(
-            "Two parts of a `par` do not use the same label from the same sender to the same receiver.",
+            "Two parts of a `par` must not use the same label between the same sender and receiver.",
             "par { a() from A to B; b() from B to A; } and { a() from A to B; c() from B to A; }",
             "par { a1() from A to B; b() from B to A; } and { a2() from A to B; c() from B to A; }",
-            "Both parts go on at once, so the receiver could not tell to which of them a message belongs."
+            "The parts run concurrently, so the receiver could not tell which part a message belongs to."
         ),
         Code::Unreachable => explanation!(
-            "Nothing follows a `continue`, nor a loop or a choice that may still go round. This is asked of each role for the part it takes: a role that is in no branch of the loop may go on after it.",
+            "No statement may follow a `continue`, or a loop or choice that may still repeat. The rule applies per role: a role that takes no part in the loop may act after it.",
             "rec X {\n    choice at A {\n        more() from A to B;\n        continue X;\n    } or {\n        stop() from A to B;\n    }\n    bye() from B to A;\n}",
             "rec X {\n    choice at A {\n        more() from A to B;\n        continue X;\n    } or {\n        stop() from A to B;\n        bye() from B to A;\n    }\n}",
-            "What follows would never be reached, or would have to be done once for each round after the last one."
+            "The statement would either never run, or run once for every round after the loop has finished."
         ),
         Code::PayloadConflict => explanation!(
-            "Where a role may take one of several messages of a peer, messages with the same label carry the same payload.",
+            "Where a role can receive one of several messages from a peer, messages with the same label must have the same payload types.",
             "choice at A { answer(Count) from A to B; } or { answer(Text) from A to B; }",
             "choice at A { count(Count) from A to B; } or { text(Text) from A to B; }",
-            "The label is what a receiver looks at to know what it gets."
+            "The receiver identifies a message only by its label."
         ),
         Code::StuckMessage => explanation!(
-            "Whatever messages are on their way, the one that comes can be taken.",
+            "A receiver must be able to accept every message that can reach it in its current state.",
             "choice at A {\n    go() from A to B;\n    x() from B to A;\n} or {\n    go() from A to B;\n    y() from B to A;\n}",
             "choice at A {\n    left() from A to B;\n    x() from B to A;\n} or {\n    right() from A to B;\n    y() from B to A;\n}",
-            "Branches that begin with the same message cannot be told apart, so two roles may take different ones; then a message comes that its receiver does not expect."
+            "Branches that start with the same message cannot be distinguished, so two roles may follow different branches. One of them then receives a message that it does not expect."
         ),
         Code::Deadlock => explanation!(
-            "No roles wait for each other in a circle.",
+            "Roles must not wait for each other in a cycle.",
             "choice at A {\n    x() from A to B, C;\n    y() from B to C;\n} or {\n    x() from A to B, C;\n    y() from C to B;\n}",
             "choice at A {\n    x1() from A to B, C;\n    y() from B to C;\n} or {\n    x2() from A to B, C;\n    y() from C to B;\n}",
-            "Each would wait for ever for what the other never sends."
+            "This is a deadlock: each role waits forever for a message that the other never sends."
         ),
         Code::OrphanMessage => explanation!(
-            "When a role is done, no message to it is left.",
+            "A role must receive all messages sent to it before it finishes.",
             "choice at A {\n    x() from A to B;\n} or {\n    x() from A to B;\n    y() from A to B;\n}",
             "choice at A {\n    x() from A to B;\n} or {\n    x2() from A to B;\n    y() from A to B;\n}",
-            "Somebody sent it for a reason, and nobody would read it."
+            "The remaining message would be lost without any error."
         ),
         Code::UnfinishedRole => explanation!(
-            "When nothing can happen any more, every role has come to its end.",
+            "When no further event is possible, every role must be in a final state.",
             "choice at A {\n    x() from A to B;\n    y() from A to C;\n} or {\n    x() from A to C;\n}",
             "choice at A {\n    x() from A to B;\n    y() from A to C;\n} or {\n    z() from A to B;\n    x() from A to C;\n}",
-            "The role that was not told would wait for ever, and its process would never be over."
+            "A role that is not told about the choice waits forever, so the session never completes."
         ),
         Code::RoleProgress => explanation!(
-            "While others go on for ever, no role that still has something to do waits for ever. Without `--fair` this must hold even if a choice in a loop always goes the same way.",
+            "An unfinished role must not wait forever while other roles keep running. Without `--fair`, this must hold even if a choice in a loop always takes the same branch.",
             "rec X {\n    choice at A {\n        x() from A to B;\n        continue X;\n    } or {\n        y() from A to B;\n        z() from A to C;\n        continue X;\n    }\n}",
             "rec X {\n    choice at A {\n        x() from A to B;\n        w() from A to C;\n        continue X;\n    } or {\n        y() from A to B;\n        z() from A to C;\n        continue X;\n    }\n}",
-            "A role that hears nothing for ever cannot be told from one that was forgotten."
+            "The role can starve, and it cannot distinguish that from a failure."
         ),
         Code::EventualReception => explanation!(
-            "Every message that is sent is received at some time.",
+            "Every message that is sent must eventually be received.",
             "start() from A to B;\nchoice at B {\n    rec X { tick() from B to C; continue X; }\n} or {\n    stop() from B to C;\n}\nresult() from A to C;",
             "start() from A to B;\nchoice at B {\n    tick() from B to C;\n} or {\n    stop() from B to C;\n}\nresult() from A to C;",
-            "The sender counts on it, and the message would have to be kept for ever."
+            "The message would never be processed, and would have to be retained forever."
         ),
         Code::NotProved => explanation!(
-            "The last checks look at the configurations of the roles together; beyond 500,000 of them (100,000 in the worst case of unfair choices) they stop and say so.",
+            "The safety and progress checks explore the combined states of all roles. They stop after 500,000 configurations, or 100,000 when checking unfair choices.",
             "one protocol of many roles that choose independently and then meet",
             "several protocols of few roles, or roles that do not depend on each other",
-            "A protocol that was not looked at to the end is not called valid."
+            "A protocol is reported as valid only if the search completes."
         ),
         Code::NotRunnable => explanation!(
-            "Some features are checked and not executed: explicit connections, `wrap`, delegation, `reliable` roles and `crash` branches.",
+            "Explicit connections, `wrap`, delegation, `reliable` roles and `crash` branches can be checked but not executed.",
             "explicit global protocol P(role A, role B) {\n    connect A to B;\n    hello() from A to B;\n}",
             "global protocol P(role A, role B) {\n    hello() from A to B;\n}",
-            "A runtime that ignored what it does not know would run another protocol than the one that was checked."
+            "Ignoring them at run time would execute a different protocol from the one that was checked."
         ),
         Code::NoSuchProtocol => explanation!(
-            "A protocol to run or to project is named, unless there is only one that is not `aux`.",
+            "The protocol to run or project must exist. It must be selected by name unless the module has exactly one protocol that is not `aux`.",
             "rekindle protocol project two.scr --role A",
             "rekindle protocol project two.scr --protocol P --role A",
-            "With several, none is meant more than another."
+            "With several protocols, there is no default."
         ),
     }
 }
