@@ -1,8 +1,8 @@
 """Conversion between Python values and JSON.
 
 Checkpoints and step results are read only by the role that wrote them, so they keep their types. `pack` leaves plain JSON
-data as it is and writes everything else as `{"rekindle:type": "module:Class", "value": ...}`. A value that `unpack` could
-not rebuild is rejected.
+data as it is and writes everything else as `{"rekindle:type": "module:Class", "value": ...}`. A list or dict that occurs
+twice stays one object. A value that `unpack` could not rebuild is rejected.
 
 Payloads and outputs are read by other programs in any language, so they are plain JSON. `check_plain` reports the values
 that change on the way.
@@ -21,7 +21,8 @@ from typing import Any, Callable, Optional
 from .errors import ConversionWarning, NotSendable, WorkerError
 
 _TAG = "rekindle:type"
-_MAX_DEPTH = 200
+_SHARED = "shared"
+_MAX_DEPTH = 150
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _BASES = (dict, list, tuple, str, int, float)
 _PLAIN = "convert it to str, int, float, bool, None, list or dict"
@@ -48,27 +49,16 @@ def pack(value: object, what: str) -> Any:
     Raises `NotSendable`, with `what` as the name of the value, if there is no such data.
     """
     try:
-        return _pack(value, 0)
-    except (_Unsupported, RecursionError) as error:
+        return _Packer(value).pack(value, 0)
+    except _Unsupported as error:
         raise NotSendable(f"{what} cannot be saved as it is: {error}") from None
+    except RecursionError:
+        raise NotSendable(f"{what} cannot be saved as it is: it is nested too deeply, or contains itself") from None
 
 
 def unpack(data: Any) -> Any:
     """Rebuilds the value that `pack` was given. Raises `WorkerError` if its class no longer exists."""
-    if type(data) is list:
-        return [item if type(item) in _SCALARS else unpack(item) for item in data]
-    if type(data) is not dict:
-        return data
-    if _TAG not in data:
-        return {key: item if type(item) in _SCALARS else unpack(item) for key, item in data.items()}
-    content = unpack(data.get("value"))
-    try:
-        return _rebuild(data[_TAG], content, data.get("factory"))
-    except Exception as error:
-        raise WorkerError(
-            f"a saved value of type `{data[_TAG]}` cannot be restored: {error!r}; "
-            "define the class, under the same name, before the value is read"
-        ) from error
+    return _unpack(data, {})
 
 
 def check_plain(value: object, what: str) -> None:
@@ -86,48 +76,103 @@ def check_plain(value: object, what: str) -> None:
         warnings.warn(message, ConversionWarning, stacklevel=_caller_level())
 
 
-def _pack(value: Any, depth: int) -> Any:
-    kind = type(value)
-    if kind in _SCALARS:
-        _check_scalar(value)
-        return value
-    if depth >= _MAX_DEPTH:
-        raise _Unsupported(f"it is nested too deeply (more than {_MAX_DEPTH} levels), or contains itself")
-    if kind is list:
-        return [_pack_item(index, item, depth) for index, item in enumerate(value)]
-    if kind is dict and _TAG not in value and all(type(key) is str for key in value):
-        return {_pack(key, depth): _pack_item(key, item, depth) for key, item in value.items()}
-    return _pack_tagged(value, depth)
+class _Packer:
+    """Packs one value."""
+
+    def __init__(self, value: object) -> None:
+        self._shared = _shared_parts(value)
+        self._numbers: dict[int, int] = {}
+
+    def pack(self, value: Any, depth: int) -> Any:
+        if type(value) in _SCALARS:
+            _check_scalar(value)
+            return value
+        if depth >= _MAX_DEPTH:
+            raise _Unsupported(f"it is nested too deeply (more than {_MAX_DEPTH} levels), or contains itself")
+        if id(value) not in self._shared:
+            return self._content(value, depth)
+        if id(value) in self._numbers:
+            return {_TAG: _SHARED, "id": self._numbers[id(value)]}
+        # Numbered only when it is complete, so that a value that contains itself reaches the depth limit.
+        content = self._content(value, depth)
+        self._numbers[id(value)] = len(self._numbers)
+        return {_TAG: _SHARED, "id": self._numbers[id(value)], "value": content}
+
+    def _content(self, value: Any, depth: int) -> Any:
+        kind = type(value)
+        if kind is list:
+            return [self._item(index, item, depth) for index, item in enumerate(value)]
+        if kind is dict and _TAG not in value and all(type(key) is str for key in value):
+            return {self.pack(key, depth): self._item(key, item, depth) for key, item in value.items()}
+        return self._tagged(value, depth)
+
+    def _item(self, key: object, item: object, depth: int) -> Any:
+        try:
+            return self.pack(item, depth + 1)
+        except _Unsupported as error:
+            raise error.under(key) from None
+
+    def _tagged(self, value: Any, depth: int) -> dict[str, Any]:
+        kind = type(value)
+        base = _base(kind)
+        if base is None:
+            raise _Unsupported(f"a {_display(kind)}; {_PLAIN}")
+        tagged: dict[str, Any] = {_TAG: _name(kind, f"a {_display(kind)}, whose class")}
+        if isinstance(value, defaultdict) and value.default_factory is not None:
+            tagged["factory"] = _name(value.default_factory, f"a {_display(kind)}, whose default_factory")
+        content: Any
+        if isinstance(value, Enum):
+            content = value.value
+            tagged["value"] = self.pack(content, depth + 1)
+        elif base is dict:
+            content = list(value.items())
+            tagged["value"] = [[self.pack(key, depth + 1), self._item(key, item, depth)] for key, item in content]
+        else:
+            content = list(value) if base in (list, tuple) else base(value)
+            tagged["value"] = self.pack(content, depth)
+        if kind not in (dict, tuple) and not _survives(value, tagged, content):
+            raise _Unsupported(
+                f"a {_display(kind)}, which cannot be rebuilt from its {base.__name__} content; {_PLAIN}"
+            )
+        return tagged
 
 
-def _pack_item(key: object, item: object, depth: int) -> Any:
+def _shared_parts(value: object) -> set[int]:
+    """The ids of the lists and dicts that occur more than once, so that a change in one place shows in the others."""
+    seen: set[int] = set()
+    shared: set[int] = set()
+    pending = [value]
+    while pending:
+        part = pending.pop()
+        if isinstance(part, (list, dict)):
+            if id(part) in seen:
+                shared.add(id(part))
+                continue
+            seen.add(id(part))
+        if isinstance(part, (list, dict, tuple)):
+            pending += [
+                item for item in (part.values() if isinstance(part, dict) else part) if type(item) not in _SCALARS
+            ]
+    return shared
+
+
+def _unpack(data: Any, shared: dict[int, Any]) -> Any:
+    if type(data) is list:
+        return [item if type(item) in _SCALARS else _unpack(item, shared) for item in data]
+    if type(data) is not dict:
+        return data
+    if _TAG not in data:
+        return {key: item if type(item) in _SCALARS else _unpack(item, shared) for key, item in data.items()}
+    content = _unpack(data.get("value"), shared)
     try:
-        return _pack(item, depth + 1)
-    except _Unsupported as error:
-        raise error.under(key) from None
-
-
-def _pack_tagged(value: Any, depth: int) -> dict[str, Any]:
-    kind = type(value)
-    base = _base(kind)
-    if base is None:
-        raise _Unsupported(f"a {_display(kind)}; {_PLAIN}")
-    tagged: dict[str, Any] = {_TAG: _name(kind, f"a {_display(kind)}, whose class")}
-    if isinstance(value, defaultdict) and value.default_factory is not None:
-        tagged["factory"] = _name(value.default_factory, f"a {_display(kind)}, whose default_factory")
-    content: Any
-    if isinstance(value, Enum):
-        content = value.value
-        tagged["value"] = _pack(content, depth + 1)
-    elif base is dict:
-        content = list(value.items())
-        tagged["value"] = [[_pack(key, depth + 1), _pack_item(key, item, depth)] for key, item in content]
-    else:
-        content = list(value) if base in (list, tuple) else base(value)
-        tagged["value"] = _pack(content, depth)
-    if kind not in (dict, tuple) and not _survives(value, tagged, content):
-        raise _Unsupported(f"a {_display(kind)}, which cannot be rebuilt from its {base.__name__} content; {_PLAIN}")
-    return tagged
+        if data[_TAG] == _SHARED:
+            return shared.setdefault(data["id"], content) if "value" in data else shared[data["id"]]
+        return _rebuild(data[_TAG], content, data.get("factory"))
+    except Exception as error:
+        raise WorkerError(
+            f"a saved value of type `{data[_TAG]}` cannot be restored: {error!r}; "
+            "define the class, under the same name, before the value is read"
+        ) from error
 
 
 def _survives(value: object, tagged: dict[str, Any], content: object) -> bool:

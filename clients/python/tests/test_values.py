@@ -66,7 +66,7 @@ KEPT = [
     Metres(1.5),
     {"rekindle:type": "builtins:tuple", "value": [1]},
     [2**200, -0.0, 1.0, 5e-324, True, "\u2028\x00é"],
-    nested(150),
+    nested(140),
 ]
 REJECTED = [
     (defaultdict(lambda: 1), "defaultdict, whose default_factory"),
@@ -80,7 +80,7 @@ REJECTED = [
     (Metres("nan"), "nan is not in JSON"),
     ({float("nan"): 1}, "nan is not in JSON"),
     ("\udce9", "not valid Unicode"),
-    (nested(300), "nested too deeply"),
+    (nested(160), "nested too deeply"),
 ]
 
 
@@ -139,6 +139,20 @@ class SavedValues(unittest.TestCase):
                 message = rf"cannot be saved as it is: at \['it'\].*{reason}"
                 with self.subTest(path=path.__name__, reason=reason), self.assertRaisesRegex(NotSendable, message):
                     path({"it": value})
+
+    def test_a_part_that_occurs_twice_stays_one_object(self) -> None:
+        for path in PATHS:
+            batch, counts = [1], Counter("a")
+            restored = path({"all": [batch, [1], counts], "open": (batch, counts)})
+            restored["open"][0].append(2)
+            restored["open"][1].update("a")
+            self.assertEqual(restored["all"], [[1, 2], [1], Counter("aa")])
+
+    def test_a_value_that_contains_itself_is_rejected(self) -> None:
+        circle: list[Any] = []
+        circle.append({"next": circle})
+        for path in PATHS:
+            self.assertRaisesRegex(NotSendable, "contains itself", path, circle)
 
     def test_floats_keep_every_bit(self) -> None:
         generator = random.Random(1)
