@@ -25,8 +25,7 @@ const CRATES: [&str; 15] = [
 ];
 
 /// Cycles that remain, as `crate: modules`. Remove an entry when its cycle is gone; do not add any.
-const KNOWN: &[&str] =
-    &["clients/rust: line, worker", "keeper: family, groups", "keeper: guard, keeper, launcher, worker"];
+const KNOWN: &[&str] = &["keeper: family, groups", "keeper: guard, keeper, launcher, worker"];
 
 /// For each top-level module, the top-level modules that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;

@@ -35,14 +35,16 @@
 mod error;
 mod json;
 mod line;
+mod message;
 mod start;
 pub mod typed;
 pub mod undoing;
 mod worker;
 
 pub use error::Error;
+pub use message::Message;
 pub use start::{Limits, Mode, Start};
-pub use worker::{Attempt, Message, Worker};
+pub use worker::{Attempt, Worker};
 
 /// Its program is compiled with the tests.
 #[cfg(doctest)]

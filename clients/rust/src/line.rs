@@ -6,8 +6,8 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::message::Message;
 use crate::start::Start;
-use crate::worker::Message;
 use crate::{Error, json};
 
 /// More than any line from a supervisor: one may be as long as what a worker wrote, and that has at most 64 MiB.

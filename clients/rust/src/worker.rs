@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::Error;
 use crate::line::{self, Incoming, Outgoing, StepState};
+use crate::message::Message;
 use crate::start::{Limits, Mode, Start};
 use crate::{OUTPUT_LIMIT, RESULT_LIMIT, json};
 
@@ -39,36 +40,6 @@ const AROUND_OUTPUT: usize = r#"{"type":"output","data":}"#.len() + 1;
 
 /// Between two signs of life of a worker that sleeps.
 const LIVES: Duration = Duration::from_millis(250);
-
-/// A message from a peer.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Message {
-    /// The role that sent it.
-    pub from: String,
-    /// Its label.
-    pub label: String,
-    /// What the sender gave.
-    #[serde(default)]
-    pub payload: Value,
-}
-
-impl Message {
-    /// The payload as a `T`.
-    pub fn decode<T: DeserializeOwned>(self) -> Result<T, Error> {
-        serde_json::from_value(self.payload).map_err(|source| Error::Decode {
-            what: format!("the payload of `{}` from {}", self.label, self.from),
-            source,
-        })
-    }
-
-    /// The payload as a `T`, if the message has this label.
-    pub fn expect<T: DeserializeOwned>(self, label: &str) -> Result<T, Error> {
-        if self.label != label {
-            return Err(Error::UnexpectedLabel { expected: label.to_owned(), from: self.from, label: self.label });
-        }
-        self.decode()
-    }
-}
 
 /// What is known of a [step](Worker::step) that is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

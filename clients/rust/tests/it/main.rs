@@ -1,5 +1,6 @@
 //! A worker against a supervisor made of bytes.
 
+mod baseline;
 mod typed;
 mod undoing;
 mod values;
