@@ -173,7 +173,8 @@ where
         return Err(refusal);
     }
     let started_with = config.peers.clone();
-    let participation = Participation::open(disk.as_ref(), writer, started_with, consensus.has_history());
+    let started_empty = !consensus.has_history();
+    let participation = Participation::open(disk.as_ref(), writer, started_with, !started_empty);
     let participation = Arc::new(participation.map_err(|error| recovery(error.to_string()))?);
     drop(disk);
     let tasks = TaskTracker::new();
@@ -196,7 +197,7 @@ where
     let rates = Rates::new(config.token_rate);
     let admission = Arc::new(Admission { guard, consensus: consensus.clone(), replica: Arc::clone(&replica), rates });
     let observed = Arc::new(Observed { consensus: consensus.clone(), replica, leases });
-    let clients = services(&engine, &members, (hub, &observed), &admission, &relay, &tasks, &stop);
+    let clients = services(&engine, &members, (hub, &observed, started_empty), &admission, &relay, &tasks, &stop);
     drop(members);
     let door = Door { transport: config.transport.clone(), admission };
     let servers = serve(&threads, (incoming, door), for_nodes(&engine, gate), clients, &tasks, &stop);
@@ -315,7 +316,7 @@ fn for_nodes(engine: &Engine, gate: Gate) -> Routes {
 fn services(
     engine: &Engine,
     members: &Arc<Members>,
-    (hub, observed): (Arc<Hub>, &Arc<Observed>),
+    (hub, observed, started_empty): (Arc<Hub>, &Arc<Observed>, bool),
     admission: &Arc<Admission>,
     relay: &Relay,
     tasks: &TaskTracker,
@@ -334,6 +335,7 @@ fn services(
         restore_timeout: config.restore_timeout,
         isolated_after: config.timings.election_max,
         hub: Arc::clone(&hub),
+        started_empty,
     };
     tasks.spawn(stop.clone().run_until_cancelled_owned(leader.run()));
     let (health, health_service) = tonic_health::server::health_reporter();

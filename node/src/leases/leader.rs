@@ -13,7 +13,7 @@ use rekindle_net::backoff::Backoff;
 use rekindle_statemachine::agents::Owed;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::effect::Effect;
-use rekindle_statemachine::ids::RequestId;
+use rekindle_statemachine::ids::{EntryTime, RequestId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -40,6 +40,8 @@ pub(crate) struct Leader {
     /// For so long a leader keeps its agents after it has found that no majority confirms it: it may be none any more.
     pub(crate) isolated_after: Duration,
     pub(crate) hub: Arc<Hub>,
+    /// Whether the log was empty when this node started.
+    pub(crate) started_empty: bool,
 }
 
 impl Leader {
@@ -96,10 +98,18 @@ impl Leader {
         while self.consensus.read_barrier().await.is_err() {
             sleep(backoff.next_wait()).await;
         }
-        // The first leader of a cluster says it.
-        let begins = self.replica.state().lease_ttl_ms().is_none();
+        let begins = self.cluster_is_new();
         self.settle_ttl().await;
         join(self.keep_leases(), self.levels.keep(begins)).await;
+    }
+
+    /// Whether the cluster has no earlier release to return to.
+    ///
+    /// The first leader of a cluster stores the lease time. The oldest release did not, so the lack of one is not enough: commands
+    /// in a log that was there at start come from that release.
+    fn cluster_is_new(&self) -> bool {
+        let state = self.replica.state();
+        state.lease_ttl_ms().is_none() && (self.started_empty || state.time() == EntryTime(0))
     }
 
     async fn keep_leases(&self) {
