@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     fn heard(label: &str, payload: Value) -> Event {
-        Event { sent: false, peer: "B".into(), label: label.into(), payload }
+        Event { sent: false, peer: "B".into(), label: label.into(), payload, line: None }
     }
 
     fn texts(before: &[Event], now: &[Event]) -> Vec<String> {

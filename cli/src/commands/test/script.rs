@@ -17,6 +17,9 @@ pub(super) struct Event {
     pub(super) label: String,
     #[serde(default)]
     pub(super) payload: Value,
+    /// The line by which the role sent it. It is replayed as it is, because `payload` rounds large integers and sorts keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) line: Option<String>,
 }
 
 /// The events of a file; none if there is no file yet. A line that is not whole is still being written.

@@ -78,7 +78,8 @@ impl Notes {
     fn said(&mut self, line: &[u8]) -> io::Result<()> {
         match serde_json::from_slice(line) {
             Ok(Said::Send { to, label, payload }) => {
-                self.open.push_back(Some(Event { sent: true, peer: to, label, payload }));
+                let line = Some(String::from_utf8_lossy(line).into_owned());
+                self.open.push_back(Some(Event { sent: true, peer: to, label, payload, line }));
             }
             Ok(Said::Receive) => self.open.push_back(None),
             // What is no line at all is for the local supervisor to refuse.
@@ -91,7 +92,7 @@ impl Notes {
         if let Ok(Heard::Message { from, label, payload }) = serde_json::from_slice(line)
             && let Some(asked) = self.open.iter_mut().find(|event| event.is_none())
         {
-            *asked = Some(Event { sent: false, peer: from, label, payload });
+            *asked = Some(Event { sent: false, peer: from, label, payload, line: None });
         }
         self.write()
     }
@@ -155,12 +156,8 @@ fn play(script: &Path, heard: &Path, ends: bool) -> Result<ExitCode> {
     let mut output = io::stdout().lock();
     let mut as_before = true;
     for event in script.iter().skip(position) {
-        let now = if event.sent {
-            writeln!(
-                output,
-                "{}",
-                json!({"type": "send", "to": event.peer, "label": event.label, "payload": event.payload})
-            )?;
+        let now = if let Some(line) = &event.line {
+            writeln!(output, "{line}")?;
             output.flush()?;
             event.clone()
         } else {
@@ -194,7 +191,7 @@ fn go_on_writing(file: &Path, position: usize, script: &[Event]) -> Result<File>
 fn message(input: &mut impl BufRead) -> Result<Event> {
     loop {
         if let Heard::Message { from, label, payload } = next(input)? {
-            return Ok(Event { sent: false, peer: from, label, payload });
+            return Ok(Event { sent: false, peer: from, label, payload, line: None });
         }
     }
 }
