@@ -41,7 +41,7 @@ pub(crate) use self::tls::{Tls, TlsCreate};
 
 /// Restarts just what must be restarted when one of several cooperating processes crashes.
 #[derive(Parser, Debug)]
-#[command(name = "rekindle", version, term_width = 100, arg_required_else_help = true)]
+#[command(name = "rekindle", version = env!("REKINDLE_VERSION"), term_width = 100, arg_required_else_help = true)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: Global,
