@@ -11,8 +11,8 @@ CARGO := cargo
 # Inputs that `make fuzz` runs per target.
 RUNS ?= 1000000
 
-.PHONY: run build quick test test-rust test-python test-docs verify lint fmt-check clippy lint-python corpus fix bless
-.PHONY: bench bench-protocol evaluation fuzz jepsen compose image setup venv
+.PHONY: run build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
+.PHONY: bench bench-protocol evaluation fuzz jepsen mixed-cluster compose image setup venv
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
 # `--workspace` selects the same features as `make test`, which can then reuse the compiled dependencies.
@@ -30,7 +30,7 @@ quick:
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
 	$(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests
 
-test: test-rust test-python test-docs
+test: test-rust test-python test-docs compat
 
 # The `crowd` tests run alone, because they starve the tests beside them.
 test-rust: setup venv
@@ -43,6 +43,11 @@ test-python: build venv
 # Checks the links of all Markdown pages, and runs the tutorials as printed.
 test-docs: build venv
 	$(IN_VENV) python -m pytest docs/tests
+
+# Fails if a program or a data directory of an earlier release would no longer work. The tests show that it can fail.
+compat: build venv
+	$(IN_VENV) python -m compat check $(REKINDLE)
+	$(IN_VENV) python -m pytest compat/tests
 
 # Changes no file. CI runs the same, then `jepsen` and `compose`.
 verify: lint test corpus
@@ -115,6 +120,21 @@ jepsen: build
 	    --out $(TARGET)/jepsen || { status=$$?; [ $$status = 77 ] || [ $$status = 75 ] || exit $$status; }
 	@$(TARGET)/debug/rekindle-jepsen upgrade --seed $(SEED) --duration 10s \
 	    --out $(TARGET)/jepsen-upgrade || { status=$$?; [ $$status = 77 ] || [ $$status = 75 ] || exit $$status; }
+
+# Upgrades a cluster under load from the previous release to this build, one process at a time, and back. Needs root.
+# Builds that release from git, with its own RocksDB, unless REKINDLE_PREVIOUS names its binary.
+PREVIOUS_COMMIT := ad7c4eb
+PREVIOUS := $(abspath $(TARGET))/release-$(PREVIOUS_COMMIT)
+REKINDLE_PREVIOUS ?= $(PREVIOUS)/target/debug/rekindle
+mixed-cluster: build $(REKINDLE_PREVIOUS)
+	$(TARGET)/debug/rekindle-jepsen upgrade --previous $(REKINDLE_PREVIOUS) --seed $(SEED) --duration 20s \
+	    --out $(TARGET)/jepsen-mixed-cluster
+
+$(PREVIOUS)/target/debug/rekindle:
+	mkdir -p $(PREVIOUS)
+	git archive --output $(PREVIOUS)/source.tar $(PREVIOUS_COMMIT)
+	tar -xf $(PREVIOUS)/source.tar -C $(PREVIOUS)
+	cd $(PREVIOUS) && $(CARGO) build --locked --target-dir target --bin rekindle
 
 # The experiments of docker/README.md on a cluster in containers, and half a minute of faults; said and skipped where there is no engine for them.
 compose: build

@@ -1,0 +1,59 @@
+"""`python -m compat check BINARY`, and the commands that record a release."""
+
+import argparse
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from . import data_directories, record
+from .cluster import CheckError
+
+
+def check(binary: Path, only: list[str]) -> int:
+    """Prints every break, and returns the exit status."""
+    checks: dict[str, Callable[[Path], list[str]]] = {name: partial(record.check, name) for name in record.SURFACES}
+    checks.update({f"data-{name}": partial(data_directories.check, name) for name in data_directories.releases()})
+    if unknown := set(only) - set(checks):
+        sys.exit(f"error: no such check: {', '.join(sorted(unknown))}\nhint: choose from {', '.join(checks)}")
+    failed = False
+    for name in only or checks:
+        try:
+            breaks = checks[name](binary)
+        except CheckError as error:
+            breaks = [str(error)]
+        print(f"{name}: {'BROKEN' if breaks else 'ok'}", *breaks, sep="\n    ", flush=True)
+        failed |= bool(breaks)
+    if failed:
+        print("hint: programs rely on the lines above; keep the old name or type, and add the new one beside it")
+    return int(failed)
+
+
+def main() -> int:
+    """Parses the command line and runs the command."""
+    parser = argparse.ArgumentParser(prog="python -m compat")
+    commands = parser.add_subparsers(dest="command", required=True)
+    checking = commands.add_parser("check", help="compare a build with the record, and open the data of each release")
+    checking.add_argument("binary", type=Path)
+    checking.add_argument("only", nargs="*", help="run only these checks")
+    recording = commands.add_parser("record", help="add the interfaces of a release to the record")
+    recording.add_argument("binary", type=Path)
+    recording.add_argument("only", nargs="*", help="record only these surfaces")
+    writing = commands.add_parser("write-data", help="have a release write the data directories that `check` opens")
+    writing.add_argument("binary", type=Path)
+    writing.add_argument("commit")
+    arguments = parser.parse_args()
+    if not arguments.binary.is_file():
+        parser.error(f"no binary at {arguments.binary}; build it with `make build`")
+    if arguments.command == "check":
+        return check(arguments.binary, arguments.only)
+    if arguments.command == "record":
+        for surface in arguments.only or record.SURFACES:
+            record.extend(surface, arguments.binary)
+    else:
+        data_directories.write(arguments.commit, arguments.binary)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,62 @@
+"""Public items of the Python package `rekindle_worker`: names, base classes, members, constants and parameters."""
+
+import enum
+import importlib
+import inspect
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import ModuleType
+
+MODULES = ["rekindle_worker", "rekindle_worker.testing", "rekindle_worker.typed"]
+# Generated code calls these.
+_PROTECTED = {"__init__", "_leave", "_receive", "_send"}
+
+
+def observe(binary: Path, recorded: set[str]) -> set[str]:
+    """The facts of the package that Python imports; PYTHONPATH selects another."""
+    return {fact for name in MODULES for fact in facts(importlib.import_module(name))}
+
+
+def facts(module: ModuleType) -> Iterator[str]:
+    """The facts of the items in the module's `__all__`."""
+    for name in module.__all__:
+        item, path = getattr(module, name), f"{module.__name__}.{name}"
+        yield f"{path}: exists"
+        if inspect.isclass(item):
+            yield from _class(path, item)
+        elif inspect.isfunction(item):
+            yield from _function(path, item)
+        elif isinstance(item, int):
+            yield f"{path}: is an int"
+
+
+def _class(path: str, kind: type) -> Iterator[str]:
+    yield from (f"{path}: is a {base.__name__}" for base in kind.__mro__[1:-1] if base.__name__ != "ReprEnum")
+    if issubclass(kind, enum.Enum):
+        yield from (f"{path}.{member.name}: = {member.value!r}" for member in kind)
+        return
+    own = [base for base in kind.__mro__ if base.__module__.partition(".")[0] == kind.__module__.partition(".")[0]]
+    for name in {name for base in own for name in (*vars(base), *inspect.get_annotations(base))}:
+        if not name.startswith("_") or name in _PROTECTED:
+            yield f"{path}.{name}: exists"
+            if inspect.isroutine(member := getattr(kind, name, None)) and callable(member):
+                yield from _function(f"{path}.{name}", member)
+
+
+def _function(path: str, function: Callable[..., object]) -> Iterator[str]:
+    yield f"{path}: is {'async' if inspect.iscoroutinefunction(function) else 'synchronous'}"
+    parameters = [parameter for name, parameter in inspect.signature(function).parameters.items() if name != "self"]
+    required = 0
+    for position, parameter in enumerate(parameters):
+        if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+            yield f"{path}: takes {parameter.kind.description} arguments"
+            continue
+        if parameter.kind != parameter.KEYWORD_ONLY:
+            yield f"{path}: takes {parameter.name} at position {position}"
+        if parameter.kind != parameter.POSITIONAL_ONLY:
+            yield f"{path}: takes {parameter.name} by name"
+        if parameter.default is parameter.empty:
+            required += 1
+        else:
+            yield f"{path}: {parameter.name} defaults to {parameter.default!r}"
+    yield from (f"{path}: requires at most {count} argument(s)" for count in range(required, len(parameters) + 1))
