@@ -4,13 +4,16 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-/// Holds milliseconds on the clock of [`since_boot`](crate::orders::since_boot).
+use crate::inherited;
+use crate::orders::since_boot;
+
+/// Holds milliseconds on the clock of [`since_boot`].
 #[derive(Debug)]
 pub(crate) struct Deadline(File);
 
@@ -29,10 +32,7 @@ impl Deadline {
 
     /// The keeper's. What it starts does not have it.
     pub(crate) fn join(name: &str) -> io::Result<Self> {
-        let inherited: RawFd = name.parse().map_err(io::Error::other)?;
-        let file = File::options().read(true).write(true).open(format!("/proc/self/fd/{inherited}"))?;
-        nix::unistd::close(inherited)?;
-        Ok(Deadline(file))
+        inherited::take(name, File::options().read(true).write(true)).map(Deadline)
     }
 
     /// `None` while nothing runs, and before there is a lease.
@@ -41,9 +41,11 @@ impl Deadline {
         self.0.write_all_at(&until.to_ne_bytes(), 0)
     }
 
-    pub(crate) fn get(&self) -> io::Result<Duration> {
+    /// The time until the deadline, zero once it has passed. `None` if none is set.
+    pub(crate) fn left(&self) -> io::Result<Option<Duration>> {
         let mut until = [0; 8];
         self.0.read_exact_at(&mut until, 0)?;
-        Ok(Duration::from_millis(u64::from_ne_bytes(until)))
+        let until = u64::from_ne_bytes(until);
+        Ok((until != u64::MAX).then(|| Duration::from_millis(until).saturating_sub(since_boot())))
     }
 }

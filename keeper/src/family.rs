@@ -7,8 +7,11 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
+use rekindle_os::read_proc;
 
-use crate::groups::Group;
+use crate::groups::{Group, Groups};
 
 /// What `/proc/PID/stat` says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +33,7 @@ pub struct Process {
 impl Process {
     /// `None` if there is no such process.
     pub fn find(pid: i32) -> Option<Self> {
-        parse(pid, &fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+        parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
     /// Every process that there is.
@@ -72,20 +75,59 @@ impl Process {
 /// How often an empty environment is looked at again.
 const LOOKS: u32 = 5;
 
-/// The name of the program, in parentheses, may hold anything: fields count from behind it.
-fn parse(pid: i32, stat: &str) -> Option<Process> {
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    // The first one here is field 3 of the file.
-    let (state, threads) = (fields.first()?.chars().next()?, fields.get(17)?.parse::<u32>().ok()?);
+/// The program's name in it may contain any bytes.
+fn parse(stat: &[u8]) -> Option<Process> {
+    let stat = Stat::from_read(stat).ok()?;
     Some(Process {
-        pid,
+        pid: stat.pid,
         // The state is that of the first thread, which may end before the others.
-        state: if state == 'Z' && threads > 1 { 'S' } else { state },
-        parent: fields.get(1)?.parse().ok()?,
-        group: fields.get(2)?.parse().ok()?,
-        started: fields.get(19)?.parse().ok()?,
-        ticks: fields.get(11)?.parse::<u64>().ok()?.saturating_add(fields.get(12)?.parse().ok()?),
+        state: if stat.state == 'Z' && stat.num_threads > 1 { 'S' } else { stat.state },
+        parent: stat.ppid,
+        group: stat.pgrp,
+        started: stat.starttime,
+        ticks: stat.utime.saturating_add(stat.stime),
     })
+}
+
+/// Processes that were sent `SIGSTOP`.
+#[derive(Debug, Default)]
+pub(crate) struct Stopped(BTreeSet<(i32, u64)>);
+
+impl Stopped {
+    /// Stops every running descendant of a process, except the members of `groups` and those that are `exempt`.
+    pub(crate) fn stop_descendants(
+        &mut self,
+        ancestor: i32,
+        groups: Option<&Groups>,
+        exempt: impl Fn(&Process) -> bool,
+    ) {
+        // Repeats until no process has forked in the meantime.
+        loop {
+            let grouped: BTreeSet<i32> = groups.iter().flat_map(|groups| groups.members()).collect();
+            let mut running = descendants(&[ancestor]);
+            running.retain(|process| {
+                !grouped.contains(&process.pid)
+                    && !matches!(process.state, 'T' | 't')
+                    && !exempt(process)
+                    && self.add(process)
+            });
+            if running.is_empty() {
+                return;
+            }
+            signal_all(&running, Signal::SIGSTOP);
+        }
+    }
+
+    /// Records a process that the caller stops. Returns whether it is new.
+    pub(crate) fn add(&mut self, process: &Process) -> bool {
+        self.0.insert((process.pid, process.started))
+    }
+
+    /// Resumes those that still exist.
+    pub(crate) fn resume(self) {
+        let same = |(pid, started)| Process::find(pid).filter(|process| process.started == started);
+        signal_all(&self.0.into_iter().filter_map(same).collect::<Vec<_>>(), Signal::SIGCONT);
+    }
 }
 
 /// All that descends from one of these, without them. Zombies are not among them: their children have gone to somebody else.
@@ -114,7 +156,7 @@ pub(crate) fn signal_all(processes: &[Process], signal: Signal) {
 /// Children of this process: orphans of workers come to its first thread, as the kernel lists them.
 pub(crate) fn own_children() -> Vec<i32> {
     let me = std::process::id();
-    match fs::read_to_string(format!("/proc/{me}/task/{me}/children")) {
+    match read_proc(format!("/proc/{me}/task/{me}/children")) {
         Ok(list) => list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
         // Not every kernel lists them.
         Err(_) => Process::all()
@@ -144,18 +186,23 @@ pub(crate) fn end_all(patience: Duration) {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_name_with_blanks_and_parentheses_is_no_obstacle() {
-        let stat = "42 (a) b (c)) S 1 77 42 0 -1 4194304 1 2 3 4 5 6 7 8 20 0 1 0 123456 7 8";
-        let expected = Process { pid: 42, state: 'S', parent: 1, group: 77, started: 123_456, ticks: 11 };
-        assert_eq!(parse(42, stat), Some(expected));
+    fn stat(name: &[u8], state: char, threads: u32) -> Vec<u8> {
+        let fields =
+            format!(") {state} 1 77 42 0 -1 4194304 1 2 3 4 5 6 7 8 20 0 {threads} 0 123456{}\n", " 0".repeat(30));
+        [b"42 (", name, fields.as_bytes()].concat()
     }
 
     #[test]
-    fn who_has_other_threads_is_no_zombie() {
-        let is_zombie = |threads| {
-            parse(42, &format!("42 (a) Z 1 77 42 0 -1 4 1 2 3 4 5 6 7 8 20 0 {threads} 0 9")).map(|it| it.is_zombie())
-        };
+    fn a_name_may_contain_any_bytes() {
+        let expected = Process { pid: 42, state: 'S', parent: 1, group: 77, started: 123_456, ticks: 11 };
+        for name in [b"a) b (c)", &"обработчик".as_bytes()[..15], b"\xff\n) Z 9 9", b""] {
+            assert_eq!(parse(&stat(name, 'S', 1)), Some(expected), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn a_process_with_other_threads_is_no_zombie() {
+        let is_zombie = |threads| parse(&stat(b"a", 'Z', threads)).map(|it| it.is_zombie());
         assert_eq!([1, 2].map(is_zombie), [Some(true), Some(false)]);
     }
 

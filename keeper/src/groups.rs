@@ -7,8 +7,10 @@
 //! Limits need controllers, and the kernel gives them only to groups whose parent has no process of its own. So whoever is there,
 //! the supervisor and its children, moves to a group beside those of the units, when the first limit is asked for.
 
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -79,6 +81,11 @@ impl Groups {
     /// Whoever is in a unit.
     pub(crate) fn members(&self) -> Vec<i32> {
         self.own.members()
+    }
+
+    /// Freezes or thaws all units at once. A unit that is frozen by itself stays frozen.
+    pub(crate) fn freeze(&self, frozen: bool) {
+        self.own.freeze(frozen);
     }
 
     /// A new group for a unit.
@@ -165,8 +172,8 @@ impl Groups {
 impl Group {
     /// The group of a process, where the kernel shows it.
     pub(crate) fn of(pid: i32) -> Option<Self> {
-        let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-        find(&groups, &fs::read_to_string("/proc/self/mountinfo").ok()?).map(Group)
+        let groups = fs::read(format!("/proc/{pid}/cgroup")).ok()?;
+        find(&groups, &fs::read("/proc/self/mountinfo").ok()?).map(Group)
     }
 
     /// The group of this process.
@@ -296,17 +303,30 @@ impl Group {
     }
 }
 
-/// The folder of a process's group, from its `/proc/PID/cgroup` and `/proc/PID/mountinfo`.
-fn find(groups: &str, mounts: &str) -> Option<PathBuf> {
-    let path = Path::new(groups.lines().find_map(|line| line.strip_prefix("0::"))?);
-    mounts.lines().find_map(|line| {
-        let (mount, kind) = line.split_once(" - ")?;
-        let mut fields = mount.split(' ').skip(3);
-        let (root, folder) = (fields.next()?, fields.next()?);
-        // Only a part of the tree may be shown, and not the part where the process is.
-        let below = path.strip_prefix(root).ok().filter(|below| !below.starts_with(".."))?;
-        kind.starts_with("cgroup2 ").then(|| Path::new(folder).join(below))
+/// The directory of a process's cgroup, from its `/proc/PID/cgroup` and `/proc/PID/mountinfo`. Paths in both may contain any bytes.
+fn find(groups: &[u8], mounts: &[u8]) -> Option<PathBuf> {
+    let path = groups.split(|byte| *byte == b'\n').find_map(|line| line.strip_prefix(b"0::"))?;
+    let path = Path::new(OsStr::from_bytes(path));
+    mounts.split(|byte| *byte == b'\n').find_map(|line| {
+        let mut fields = line.split(|byte| *byte == b' ').skip(3);
+        let (root, mount_point) = (fields.next()?, fields.next()?);
+        fields.skip_while(|field| *field != b"-").nth(1).filter(|kind| *kind == b"cgroup2")?;
+        // The mount may show only a subtree, and not the one that contains the process.
+        let below = path.strip_prefix(unescape(root)).ok().filter(|below| !below.starts_with(".."))?;
+        Some(unescape(mount_point).join(below))
     })
+}
+
+/// `mountinfo` writes white space and backslashes as a backslash and three octal digits.
+fn unescape(field: &[u8]) -> PathBuf {
+    let mut pieces = field.split(|byte| *byte == b'\\');
+    let mut path = pieces.next().unwrap_or_default().to_vec();
+    for piece in pieces {
+        let (digits, rest) = piece.split_at(piece.len().min(3));
+        path.extend(str::from_utf8(digits).ok().and_then(|digits| u8::from_str_radix(digits, 8).ok()));
+        path.extend(rest);
+    }
+    OsString::from_vec(path).into()
 }
 
 #[cfg(test)]
@@ -319,12 +339,22 @@ mod tests {
 
     #[test]
     fn the_folder_of_a_group_is_found_where_it_is_shown() {
-        let folder = |groups, mounts| find(groups, mounts).map(|folder| folder.display().to_string());
+        let folder = |groups: &str, mounts: &str| {
+            find(groups.as_bytes(), mounts.as_bytes()).map(|folder| folder.display().to_string())
+        };
         assert_eq!(folder("8:pids:/\n0::/a/b\n", HYBRID).as_deref(), Some("/sys/fs/cgroup/unified/a/b"));
         assert_eq!(folder("0::/\n", HYBRID).as_deref(), Some("/sys/fs/cgroup/unified/"));
         assert_eq!(folder("0::/docker/7/x\n", PART).as_deref(), Some("/sys/fs/cgroup/x"));
         assert_eq!(folder("0::/docker/8\n", PART), None);
         assert_eq!(folder("0::/../other\n", HYBRID), None);
         assert_eq!(folder("8:pids:/\n", HYBRID), None, "there is only the first version");
+    }
+
+    #[test]
+    fn paths_may_contain_any_bytes() {
+        let mounts =
+            b"29 1 8:1 / /mnt/caf\xe9 rw - ext4 /dev/sda1 rw\n31 24 0:27 /a\\134b /c\\040groups rw - cgroup2 none rw\n";
+        let found = find(b"0::/a\\b/\xff\n", mounts).expect("a directory");
+        assert_eq!(found.as_os_str().as_bytes(), b"/c groups/\xff");
     }
 }

@@ -1,9 +1,11 @@
-//! The process between supervisor and keeper. It outlives the keeper: what the keeper has started comes to it then, and is ended.
+//! The process between agent and keeper. It outlives the keeper: it adopts what the keeper started, and kills it.
 //!
-//! A keeper can be stopped alone, by a signal, a debugger or the freezer, while what it started runs on. So its guard looks whether
-//! it keeps to the end of the lease, and ends with its supervisor. It wakes one that does not, and kills one that cannot be woken.
+//! The keeper can be stopped or starved of CPU while its workers run. So the guard watches the lease deadline too. When the keeper
+//! misses it, the guard freezes the workers, and thaws them once the keeper has a valid lease again. It kills only a keeper that cannot
+//! be resumed, that hangs for minutes, or that outlives its agent.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -12,88 +14,172 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, setsid};
+use rekindle_os::priority;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
+use crate::family::{Process, Stopped};
 use crate::groups::Groups;
 use crate::launcher::{self, ENTERS};
-use crate::orders::since_boot;
-use crate::{family, keeper, worker};
+use crate::sentinel::Sentinel;
+use crate::{family, inherited, keeper, worker};
 
-/// Tells the keeper that it is one, and by which process it is guarded.
-pub(crate) const GUARDED_BY: &str = "REKINDLE_GUARDED_BY";
-/// Tells the keeper where control groups are for its units.
-pub(crate) const GROUPS: &str = "REKINDLE_GROUPS";
-/// Tells the keeper where it is to write until when its processes may run.
-pub(crate) const DEADLINE: &str = "REKINDLE_DEADLINE";
-/// How long the end of killed processes is waited for.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// Between two looks at a keeper that is to stop its processes, or to end.
-const GLANCE: Duration = Duration::from_millis(50);
-/// Between two looks at any other one.
-const LOOK: Duration = Duration::from_millis(500);
-/// So many looks later it is killed. Looks are counted, not time: the machine may have been suspended, with both of them.
-const LOOKS: u32 = 6;
+/// Marks the keeper, and names its guard's process id.
+const GUARDED_BY: &str = "REKINDLE_GUARDED_BY";
+/// The directory in which the keeper creates cgroups.
+const GROUPS: &str = "REKINDLE_GROUPS";
+/// The descriptor to which the keeper writes the lease deadline.
+const DEADLINE: &str = "REKINDLE_DEADLINE";
+/// The descriptor that the keeper holds open for the sentinel.
+const SENTINEL: &str = "REKINDLE_SENTINEL";
+/// The nice value of the agent, which workers get instead of the keeper's.
+const WORKER_NICE: &str = "REKINDLE_WORKER_NICE";
+/// Variables that workers do not inherit.
+pub(crate) const VARIABLES: [&str; 6] = [GUARDED_BY, GROUPS, DEADLINE, SENTINEL, WORKER_NICE, ENTERS];
 
-/// Runs a guard with its keeper until the supervisor at the other end of standard input is gone.
+/// How long to wait for killed processes to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Between two checks while the keeper is late or the workers are frozen.
+const SHORT_INTERVAL: Duration = Duration::from_millis(50);
+const LONG_INTERVAL: Duration = Duration::from_millis(500);
+
+// Checks are counted instead of time, because the host may have been suspended together with both processes.
+/// Checks of a late keeper before the guard freezes the workers.
+const FREEZE_AFTER: u32 = 2;
+/// Checks between two scans for processes outside the cgroups. A scan reads all of `/proc`.
+const SCAN_EVERY: u32 = 10;
+/// Checks before a keeper is killed that stays stopped in spite of `SIGCONT`, or whose agent is gone.
+const KILL_AFTER: u32 = 6;
+/// Checks before any other late keeper is killed: at least two minutes.
+const HANG_AFTER: u32 = 2_400;
+
+/// Runs a guard with its keeper until the agent at the other end of standard input is gone.
 ///
 /// The keeper is started as this program was, with the same arguments, which have to lead here again.
 pub fn run() -> io::Result<()> {
     let socket = io::stdin().as_fd().try_clone_to_owned()?;
     if let Some(group) = std::env::var_os(ENTERS) {
+        if let Some(nice) = std::env::var(WORKER_NICE).ok().and_then(|nice| nice.parse().ok()) {
+            priority::set(nice);
+        }
         launcher::run(socket, group.into());
         return Ok(());
     }
-    // Without it orphans would go to the first process of the machine, and nobody would know whose they are.
+    // Otherwise init would adopt orphans, and their worker could not be identified.
     set_child_subreaper(true)?;
     if let Ok(guard) = std::env::var(GUARDED_BY) {
-        // Without a terminal: it would stop a worker that asks there, which nobody sees.
+        // A controlling terminal would silently stop a worker that reads from it.
         setsid()?;
         let deadline = Deadline::join(&std::env::var(DEADLINE).map_err(io::Error::other)?)?;
+        let sentinel = std::env::var(SENTINEL).ok();
+        let _sentinel =
+            sentinel.map(|number| inherited::take(&number, File::options().read(true).write(true))).transpose()?;
         let groups = std::env::var_os(GROUPS).and_then(|folder| Groups::join(folder.into()));
         keeper::run(socket, guard.parse().unwrap_or_default(), groups, deadline);
         return Ok(());
     }
-    let (groups, deadline) = (Groups::make(), Deadline::make()?);
-    // The file of this very program, also if another one has taken its place.
+    // The keeper inherits the priority: it competes for the CPU with all of its workers.
+    let worker_nice = priority::raise();
+    let groups = Groups::make();
+    let sentinel = groups.as_ref().and_then(|groups| Sentinel::start(groups).ok());
+    let deadline = Deadline::make()?;
+    // This path still works after an upgrade has replaced the binary.
     let mut command = Command::new("/proc/self/exe");
     command.args(std::env::args_os().skip(1)).env(GUARDED_BY, std::process::id().to_string());
     command.envs(groups.iter().map(|groups| (GROUPS, groups.folder()))).env(DEADLINE, deadline.name());
-    let outcome = command.stdin(Stdio::from(socket)).spawn().and_then(|keeper| watch(keeper, &deadline));
-    family::end_all(PATIENCE);
+    command.envs(sentinel.iter().map(|sentinel| (SENTINEL, sentinel.name()))).env(WORKER_NICE, worker_nice.to_string());
+    let keeper = command.stdin(Stdio::from(socket)).spawn();
+    let outcome = keeper.and_then(|keeper| watch(keeper, &deadline, groups.as_ref()));
+    family::end_all(EXIT_TIMEOUT);
     if let Some(groups) = groups {
         groups.remove();
+    }
+    if let Ok(Some(reason)) = outcome {
+        // Only now: a full pipe on standard error must not delay killing the workers.
+        let _ = writeln!(io::stderr(), "rekindle: killed the keeper and its workers: {reason}");
     }
     outcome.map(drop)
 }
 
-/// Returns when the keeper has ended.
-fn watch(mut keeper: Child, deadline: &Deadline) -> io::Result<()> {
+/// Returns when the keeper has exited, with the reason if it had to be killed while its agent was running.
+fn watch(mut keeper: Child, deadline: &Deadline, groups: Option<&Groups>) -> io::Result<Option<&'static str>> {
     let pid = worker::pid(&keeper);
     let known = pidfd_open(rustix::process::Pid::from_child(&keeper), PidfdFlags::empty())?;
-    let supervisor = io::stdin();
-    let (mut looks, mut alone) = (0, false);
+    let agent = io::stdin();
+    let mut freezer = Freezer { keeper: pid, groups, stopped: None };
+    let (mut late, mut stopped, mut alone, mut killed) = (0_u32, 0_u32, false, None);
     loop {
-        let left = if alone { Duration::ZERO } else { deadline.get()?.saturating_sub(since_boot()) };
-        looks = if left.is_zero() { looks + 1 } else { 0 };
-        if looks > 0 {
-            // It changes nothing for a keeper that runs, and one that has ended is not reaped before this process does it.
+        let left = if alone { Some(Duration::ZERO) } else { deadline.left()? };
+        if left == Some(Duration::ZERO) {
+            late = late.saturating_add(1);
+            let is_stopped = late > 1 && Process::find(pid).is_some_and(|keeper| keeper.is_stopped());
+            stopped = if is_stopped { stopped.saturating_add(1) } else { 0 };
+            // Harmless for a running keeper. The id stays valid until this process reaps it.
             let _ = kill(Pid::from_raw(pid), Signal::SIGCONT);
+        } else {
+            (late, stopped) = (0, 0);
         }
-        if looks > LOOKS {
+        if let Some(checks) = late.checked_sub(FREEZE_AFTER).filter(|checks| checks.is_multiple_of(SCAN_EVERY)) {
+            freezer.freeze(groups.is_none() || checks > 0);
+        } else if late == 0 && left.is_some() && freezer.thaw() && deadline.left()?.is_none_or(|left| left.is_zero()) {
+            // The lease ended during the thaw, and the keeper skips processes that it finds stopped.
+            freezer.freeze(true);
+        }
+        if stopped > KILL_AFTER {
+            killed = Some("the keeper is stopped by a debugger or a frozen cgroup, and the lease has expired");
+        } else if late > HANG_AFTER {
+            killed = Some("the keeper has not responded for two minutes after the lease expired");
+        }
+        if killed.is_some() || (alone && late > KILL_AFTER) {
             keeper.kill()?;
         }
-        let patience = PollTimeout::try_from(left.clamp(GLANCE, LOOK)).unwrap_or(PollTimeout::ZERO);
-        // That the supervisor is gone is told without being asked for, and again and again.
+        let wait = if freezer.stopped.is_some() { SHORT_INTERVAL } else { left.unwrap_or(LONG_INTERVAL) };
+        let timeout = PollTimeout::try_from(wait.clamp(SHORT_INTERVAL, LONG_INTERVAL)).unwrap_or(PollTimeout::ZERO);
+        // A hang-up is reported without being requested, and on every call.
         let mut watched =
-            [PollFd::new(known.as_fd(), PollFlags::POLLIN), PollFd::new(supervisor.as_fd(), PollFlags::empty())];
+            [PollFd::new(known.as_fd(), PollFlags::POLLIN), PollFd::new(agent.as_fd(), PollFlags::empty())];
         let count = if alone { 1 } else { 2 };
-        if poll(&mut watched[..count], patience).is_err() {
+        if poll(&mut watched[..count], timeout).is_err() {
             continue;
         }
         if watched[0].any() == Some(true) {
-            return keeper.wait().map(drop);
+            return keeper.wait().map(|_| killed);
         }
         alone |= watched[1].any() == Some(true);
+    }
+}
+
+/// Freezes the workers of a late keeper.
+struct Freezer<'a> {
+    keeper: i32,
+    groups: Option<&'a Groups>,
+    /// `Some` while the workers are frozen.
+    stopped: Option<Stopped>,
+}
+
+impl Freezer<'_> {
+    /// Freezes the cgroups. With `scan`, also stops the processes outside them.
+    fn freeze(&mut self, scan: bool) {
+        let stopped = self.stopped.get_or_insert_default();
+        if let Some(groups) = self.groups {
+            groups.freeze(true);
+        }
+        if scan {
+            // The keeper blocks until a launcher that it spawns has called `exec`, so stopping one could deadlock it.
+            let command = |pid: i32| std::fs::read(format!("/proc/{pid}/cmdline")).ok();
+            let own = command(self.keeper);
+            let is_launcher = |process: &Process| process.parent == self.keeper && command(process.pid) == own;
+            stopped.stop_descendants(self.keeper, self.groups, is_launcher);
+        }
+    }
+
+    /// Returns whether anything was frozen.
+    fn thaw(&mut self) -> bool {
+        let Some(stopped) = self.stopped.take() else { return false };
+        if let Some(groups) = self.groups {
+            groups.freeze(false);
+        }
+        stopped.resume();
+        true
     }
 }

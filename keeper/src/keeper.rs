@@ -17,10 +17,11 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::{Pid, getppid};
+use rekindle_os::load::LoadMeter;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
-use crate::family::{self, Process};
+use crate::family::{self, Process, Stopped};
 use crate::frames;
 use crate::groups::Groups;
 use crate::launcher::Launcher;
@@ -39,9 +40,11 @@ const REMINDER: Duration = Duration::from_millis(10);
 const ROUND: Duration = Duration::from_millis(500);
 /// A process that was killed so long ago hangs.
 const LINGERS: Duration = Duration::from_secs(2);
-/// Processes that are started at a time. Hundreds would leave the keeper no processor for the renewal of its lease, and its guard would
-/// kill it. One more comes at each look, since a start may hang.
+/// Concurrent starts. Hundreds would leave the keeper no CPU time to process lease renewals. One more is allowed every [`LOOK`], because
+/// a start may hang.
 const STARTS: usize = 16;
+/// On an overloaded host, starts are this far apart per unit of slowdown, so that a burst of them does not add to the overload.
+const START_INTERVAL: Duration = Duration::from_millis(10);
 /// Launchers that wait for the next processes, while there are others: a crash may take several with it.
 const LAUNCHERS: usize = 2;
 /// They are started once nothing else has been for so long.
@@ -99,8 +102,9 @@ struct Keeper {
     /// The same for the guard, as long as anything runs.
     deadline: Deadline,
     starvation: Starvation,
+    load: LoadMeter,
     /// Outside of any group and stopped because the lease was over, each with when it started.
-    stopped: Option<Vec<Process>>,
+    stopped: Option<Stopped>,
     /// To be started when the lease stands, and it is their turn.
     waiting: VecDeque<(u64, Program, Vec<OwnedFd>)>,
     last_round: Instant,
@@ -134,6 +138,7 @@ pub(crate) fn run(supervisor: OwnedFd, guard: i32, groups: Option<Groups>, deadl
         lease: None,
         deadline,
         starvation: Starvation::begin(),
+        load: LoadMeter::default(),
         stopped: None,
         waiting: VecDeque::new(),
         last_round: Instant::now(),
@@ -201,7 +206,7 @@ impl Keeper {
             REMINDER
         } else if self.lacks_launchers() && self.calm == CALM {
             CALM
-        } else if self.lease.is_some() && self.stopped.is_none() {
+        } else if (self.lease.is_some() || !self.waiting.is_empty()) && self.stopped.is_none() {
             LOOK
         } else {
             ROUND
@@ -238,7 +243,10 @@ impl Keeper {
     }
 
     fn start_waiting(&mut self) {
+        let load = self.load.measure();
+        let interval = if load.is_overload() { START_INTERVAL * load.slowdown() } else { Duration::ZERO };
         while self.stopped.is_none()
+            && self.last_start.elapsed() >= interval
             && (self.under_way < STARTS || self.last_start.elapsed() >= LOOK)
             && let Some((number, program, files)) = self.waiting.pop_front()
         {
@@ -286,7 +294,9 @@ impl Keeper {
                     (Some(_), Some(group)) => group.freeze(true),
                     (Some(stopped), None) => {
                         born.signal(Signal::SIGSTOP);
-                        stopped.extend(Process::find(pid));
+                        if let Some(process) = Process::find(pid) {
+                            stopped.add(&process);
+                        }
                     }
                     (None, _) => {}
                 }
@@ -344,7 +354,11 @@ impl Keeper {
         for number in ending.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.settle(number);
         }
-        if self.under_way == 0 && self.lacks_launchers() && self.last_start.elapsed() >= self.calm {
+        if self.under_way == 0
+            && self.waiting.is_empty()
+            && self.lacks_launchers()
+            && self.last_start.elapsed() >= self.calm
+        {
             let more = self.launcher();
             // Without one the next process waits for its own.
             self.calm = if more.is_some() { CALM } else { (self.calm * 2).min(LONGEST_CALM) };
@@ -455,22 +469,9 @@ impl Keeper {
     fn stop_all(&mut self) {
         self.freeze(true);
         let me = i32::try_from(std::process::id()).unwrap_or(i32::MAX);
-        let mut stopped: Vec<Process> = Vec::new();
-        loop {
-            // Those that are being started are frozen once they run.
-            let grouped: BTreeSet<i32> = self.groups.iter().flat_map(|groups| groups.members()).collect();
-            let runs = |process: &Process| {
-                let known = stopped.iter().any(|known| (known.pid, known.started) == (process.pid, process.started));
-                !known && !grouped.contains(&process.pid) && !matches!(process.state, 'T' | 't')
-            };
-            // Those that were started meanwhile come with the next look.
-            let more: Vec<Process> = family::descendants(&[me]).into_iter().filter(runs).collect();
-            if more.is_empty() {
-                break;
-            }
-            family::signal_all(&more, Signal::SIGSTOP);
-            stopped.extend(more);
-        }
+        let mut stopped = Stopped::default();
+        // Processes that are being started in a cgroup are frozen once they run.
+        stopped.stop_descendants(me, self.groups.as_deref(), |_| false);
         self.stopped = Some(stopped);
         self.tell_guard(None);
     }
@@ -488,12 +489,10 @@ impl Keeper {
     }
 
     fn let_go_on(&mut self) {
-        if self.stopped.is_some() {
+        if let Some(stopped) = self.stopped.take() {
             self.freeze(false);
+            stopped.resume();
         }
-        let mut stopped = self.stopped.take().unwrap_or_default();
-        stopped.retain(|process| Process::find(process.pid).is_some_and(|now| now.started == process.started));
-        family::signal_all(&stopped, Signal::SIGCONT);
     }
 
     fn tell(&self, event: Event) {

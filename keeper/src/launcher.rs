@@ -10,6 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use nix::errno::Errno;
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::Signal;
+use rekindle_os::KillSwitch;
 
 use crate::frames;
 use crate::groups::{Group, Groups};
@@ -27,6 +30,7 @@ pub(crate) struct Launcher {
     process: Child,
     socket: UnixStream,
     group: Option<Group>,
+    kill_switch: KillSwitch,
 }
 
 /// What a launcher is told.
@@ -44,8 +48,14 @@ impl Launcher {
         let (ours, theirs) = UnixStream::pair()?;
         let mut command = Command::new("/proc/self/exe");
         command.args(std::env::args_os().skip(1)).env(ENTERS, group.as_ref().map_or(Path::new(""), Group::folder));
-        match command.stdin(Stdio::from(OwnedFd::from(theirs))).process_group(0).spawn() {
-            Ok(process) => Ok(Launcher { process, socket: ours, group }),
+        let started = command.stdin(Stdio::from(OwnedFd::from(theirs))).process_group(0).spawn();
+        // Armed before the launcher receives its program, so no worker ever runs without it.
+        let armed = started.and_then(|mut process| match KillSwitch::arm(worker::pid(&process)) {
+            Ok(kill_switch) => Ok((process, kill_switch)),
+            Err(error) => process.kill().and_then(|()| process.wait()).and(Err(error)),
+        });
+        match armed {
+            Ok((process, kill_switch)) => Ok(Launcher { process, socket: ours, group, kill_switch }),
             Err(error) => {
                 group.iter().for_each(Group::remove);
                 Err(error)
@@ -68,12 +78,16 @@ impl Launcher {
     }
 
     /// Has it become this program, with these files as its standard input, output and error.
-    pub(crate) fn launch(mut self, program: &Program, files: &[OwnedFd]) -> Result<(Child, Option<Group>), Failed> {
+    pub(crate) fn launch(
+        mut self,
+        program: &Program,
+        files: &[OwnedFd],
+    ) -> Result<(Child, Option<Group>, KillSwitch), Failed> {
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         let answer = frames::send(&self.socket, program, &files).and_then(|()| frames::receive(&self.socket));
         match answer {
             // Its end of the socket is closed as the program takes its place.
-            Ok(None) => Ok((self.process, self.group)),
+            Ok(None) => Ok((self.process, self.group, self.kill_switch)),
             Ok(Some((failed, _))) => {
                 // It ends by itself.
                 let _ = self.process.wait();
@@ -97,6 +111,8 @@ impl Launcher {
 
 /// Is a launcher. Comes back only if it is not needed, or if the program does not start.
 pub(crate) fn run(socket: OwnedFd, group: PathBuf) {
+    // Covers a worker that joins another process group. The keeper's thread that started it lives as long as it does.
+    let _ = set_pdeathsig(Signal::SIGKILL);
     let socket = UnixStream::from(socket);
     let group = Some(group).filter(|group| !group.as_os_str().is_empty()).map(Group::at);
     let entered = group.as_ref().map_or(Ok(()), Group::enter);

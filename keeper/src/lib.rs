@@ -16,6 +16,7 @@
 //! * no process of a unit is left when its end is told;
 //! * a process id is signalled only while it cannot belong to somebody else: leaders are reaped last;
 //! * of supervisor, guard and keeper any two may be killed at once, and no worker is left;
+//! * if all three are killed, the kernel kills each worker's process group, and the `sentinel` its cgroup;
 //! * any two of them may be stopped at once, and no worker runs past the lease.
 
 pub mod connection;
@@ -24,14 +25,18 @@ pub mod family;
 mod frames;
 mod groups;
 pub mod guard;
+mod inherited;
 mod keeper;
 mod launcher;
 mod limits;
 pub mod lineage;
 pub mod lookup;
 pub mod orders;
+mod requirements;
+mod sentinel;
 mod starvation;
 mod worker;
 
 pub use connection::Connection;
 pub use guard::run;
+pub use requirements::check_host;

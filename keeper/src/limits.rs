@@ -54,14 +54,19 @@ pub(crate) fn set(limits: &Limits, place: Option<(&Groups, &Group)>) -> Vec<Stri
     unlimited
 }
 
-/// Limits each process of a unit, beginning with this one, for good.
-pub(crate) fn set_of_processes(pid: i32, limits: &Limits, group: Option<&Group>) {
+/// Limits each process of a unit, beginning with this one, for good. Returns a warning if `open_files` cannot be granted.
+pub(crate) fn set_of_processes(pid: i32, limits: &Limits, group: Option<&Group>) -> Option<String> {
     limit(pid, Resource::As, address_space(limits, group));
-    limit(pid, Resource::Nofile, limits.open_files);
+    let hard = getrlimit(Resource::Nofile).maximum;
     if let (Some(usual), None) = (limits.usual_open_files, limits.open_files) {
-        let most = getrlimit(Resource::Nofile).maximum;
-        set_limit(pid, Resource::Nofile, Rlimit { current: Some(usual), maximum: most });
+        set_limit(pid, Resource::Nofile, Rlimit { current: Some(usual), maximum: hard });
     }
+    let is_set = limit(pid, Resource::Nofile, limits.open_files);
+    let (wanted, hard) = limits.open_files.zip(hard).filter(|(wanted, hard)| !is_set && wanted > hard)?;
+    Some(format!(
+        "`open_files`: {wanted} is above the agent's hard limit of {hard}, which applies instead; raise that limit (`ulimit -Hn`, or \
+         `LimitNOFILE` in a systemd unit)"
+    ))
 }
 
 /// Has this process become another, which has its limits from its first moment on. If it cannot, it has none again.
@@ -73,9 +78,11 @@ pub(crate) fn while_limited<T>(limits: &Limits, group: Option<&Group>, exec: imp
     let above = black_box(Vec::<u8>::with_capacity(PIECE));
     drop(black_box(room));
     for (resource, most) in most {
-        if most.is_some() {
-            // Fails if it asks for more than there may be.
-            let _ = setrlimit(resource, Rlimit { current: most, ..getrlimit(resource) });
+        let Some(most) = most else { continue };
+        let hard = getrlimit(resource).maximum;
+        // Raising the hard limit needs a privilege. Without it the worker gets as much as there is.
+        if setrlimit(resource, Rlimit { current: Some(most), maximum: hard.map(|hard| hard.max(most)) }).is_err() {
+            let _ = setrlimit(resource, Rlimit { current: hard, maximum: hard });
         }
     }
     let outcome = exec();
@@ -97,15 +104,12 @@ pub(crate) fn memory(group: &Group) -> Option<u64> {
     group.read("memory.max")?.trim().parse().ok()
 }
 
-fn limit(pid: i32, resource: Resource, most: Option<u64>) {
-    if most.is_some() {
-        set_limit(pid, resource, Rlimit { current: most, maximum: most });
-    }
+/// Returns whether the limit was set.
+fn limit(pid: i32, resource: Resource, most: Option<u64>) -> bool {
+    most.is_some() && set_limit(pid, resource, Rlimit { current: most, maximum: most })
 }
 
-fn set_limit(pid: i32, resource: Resource, limit: Rlimit) {
-    if let Some(pid) = rustix::process::Pid::from_raw(pid) {
-        // Fails if it asks for more than there may be, or if the process is gone.
-        let _ = prlimit(Some(pid), resource, limit);
-    }
+/// Fails above the hard limit without a privilege, and if the process is gone.
+fn set_limit(pid: i32, resource: Resource, limit: Rlimit) -> bool {
+    rustix::process::Pid::from_raw(pid).is_some_and(|pid| prlimit(Some(pid), resource, limit).is_ok())
 }

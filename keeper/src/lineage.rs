@@ -5,6 +5,7 @@
 
 use std::fs;
 
+use rekindle_os::read_proc;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::family::Process;
@@ -37,7 +38,7 @@ pub fn descendants(worker: i32, started: u64) -> Vec<Process> {
 
 /// The id of the nearest ancestor of a process that was marked.
 pub(crate) fn of(pid: i32) -> Option<i32> {
-    let limits = fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
+    let limits = read_proc(format!("/proc/{pid}/limits")).ok()?;
     let locks = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
     locks.split_ascii_whitespace().next()?.parse::<u64>().ok()?.checked_sub(BASE)?.try_into().ok()
 }

@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fmt;
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -23,14 +24,27 @@ pub struct NotFound {
     looked_at: Vec<PathBuf>,
     not_executable: Option<PathBuf>,
     folder: Option<PathBuf>,
+    /// The first candidate in a directory that this user may not search.
+    denied: Option<PathBuf>,
 }
 
 impl fmt::Display for NotFound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.not_executable, &self.folder) {
-            (Some(file), _) => write!(f, "`{}` is not executable", file.display())?,
-            (None, Some(folder)) => write!(f, "`{}` is a folder", folder.display())?,
-            (None, None) => write!(f, "`{}` is not found", self.command)?,
+        match (&self.not_executable, &self.folder, &self.denied) {
+            (Some(file), ..) => write!(f, "`{}` is not executable", file.display())?,
+            (None, Some(folder), _) => write!(f, "`{}` is a folder", folder.display())?,
+            (None, None, Some(file)) if self.looked_at.len() == 1 => {
+                return write!(f, "cannot access `{}`: permission denied on a directory in that path", file.display());
+            }
+            (None, None, Some(file)) => {
+                write!(
+                    f,
+                    "`{}` is in no accessible directory: permission denied for `{}`",
+                    self.command,
+                    file.display()
+                )?;
+            }
+            (None, None, None) => write!(f, "`{}` is not found", self.command)?,
         }
         let mut places: Vec<String> = Vec::new();
         for place in self.looked_at.iter().map(|place| place.display().to_string()) {
@@ -63,18 +77,21 @@ impl Places {
 
     /// The file to run for `command`.
     pub fn find(&self, command: &str) -> Result<PathBuf, NotFound> {
-        let (mut not_executable, mut folder) = (None, None);
+        let (mut not_executable, mut folder, mut denied) = (None, None, None);
         let mut looked_at = Vec::new();
         for file in self.candidates(command) {
             match file.metadata() {
                 Ok(found) if found.is_file() && found.permissions().mode() & 0o111 != 0 => return Ok(file),
                 Ok(found) if found.is_file() && not_executable.is_none() => not_executable = Some(file.clone()),
                 Ok(found) if found.is_dir() && folder.is_none() => folder = Some(file.clone()),
+                Err(error) if error.kind() == ErrorKind::PermissionDenied && denied.is_none() => {
+                    denied = Some(file.clone())
+                }
                 _ => {}
             }
             looked_at.push(file);
         }
-        Err(NotFound { command: command.to_owned(), looked_at, not_executable, folder })
+        Err(NotFound { command: command.to_owned(), looked_at, not_executable, folder, denied })
     }
 
     fn candidates(&self, command: &str) -> Vec<PathBuf> {

@@ -2,7 +2,7 @@
 //!
 //! It does not say whom. So only a process that was killed just then, and not from here, counts as one of them.
 
-use std::fs;
+use rekindle_os::read_proc;
 
 /// Looks that are remembered: it may take a moment until a process is gone that was killed with all its memory.
 const LOOKS: usize = 4;
@@ -37,7 +37,7 @@ impl Starvation {
 }
 
 fn count() -> u64 {
-    let statistics = fs::read_to_string("/proc/vmstat").unwrap_or_default();
+    let statistics = read_proc("/proc/vmstat").unwrap_or_default();
     let count = statistics.lines().find_map(|line| line.strip_prefix("oom_kill "));
     count.and_then(|count| count.trim().parse().ok()).unwrap_or(0)
 }

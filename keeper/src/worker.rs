@@ -15,12 +15,13 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
+use rekindle_os::KillSwitch;
 use wait4::Wait4;
 
 use crate::groups::{Group, Groups};
-use crate::guard::{DEADLINE, GROUPS, GUARDED_BY};
+use crate::guard;
 use crate::keeper::Heard;
-use crate::launcher::{ENTERS, Failed, Launcher};
+use crate::launcher::{Failed, Launcher};
 use crate::limits;
 use crate::lookup::Places;
 use crate::orders::{End, Obstacle, Program, Used};
@@ -41,6 +42,8 @@ pub(crate) struct Born {
     pub(crate) group: Option<Group>,
     /// Limits that are not kept to, in words.
     pub(crate) unlimited: Vec<String>,
+    /// Kills its process group if the keeper dies.
+    _kill_switch: KillSwitch,
 }
 
 impl Born {
@@ -135,13 +138,13 @@ fn spawn(start: Start) -> Result<Born, Obstacle> {
         let outside = outside.map_err(|error| Obstacle::passing(format!("no process for it: {error}")))?;
         launched = outside.launch(&program, &files);
     }
-    let (process, group) = launched.map_err(|failed| match failed {
+    let (process, group, kill_switch) = launched.map_err(|failed| match failed {
         Failed::Obstacle(obstacle) => obstacle,
         Failed::Outside => Obstacle::passing("the process that was to become it has ended"),
     })?;
     let pid = pid(&process);
-    limits::set_of_processes(pid, &program.limits, group.as_ref());
-    Ok(Born { pid, process, group, unlimited })
+    unlimited.extend(limits::set_of_processes(pid, &program.limits, group.as_ref()));
+    Ok(Born { pid, process, group, unlimited, _kill_switch: kill_switch })
 }
 
 pub(crate) fn pid(process: &Child) -> i32 {
@@ -193,7 +196,14 @@ pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf
         return Err(Obstacle::passing("the order to start it came without its pipes"));
     };
     let folder = Path::new(&program.folder);
-    if !folder.is_dir() {
+    // The `.` makes the lookup need search permission on the directory itself.
+    let found = folder.join(".").metadata();
+    if found.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
+        let message =
+            format!("permission denied: the agent's user cannot enter its working directory `{}`", program.folder);
+        return Err(Obstacle::lasting(message));
+    }
+    if program.folder.is_empty() || found.is_err() {
         let message = format!("it is to run in `{}`, which is no folder on this host", program.folder);
         return Err(Obstacle::lasting(message));
     }
@@ -204,7 +214,7 @@ pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf
     let mut command = Command::new(&found);
     let own: &BTreeMap<String, String> = &program.environment;
     command.args(arguments).current_dir(folder);
-    for ours in [GUARDED_BY, GROUPS, DEADLINE, ENTERS] {
+    for ours in guard::VARIABLES {
         command.env_remove(ours);
     }
     command.envs(own).envs(&program.marks);

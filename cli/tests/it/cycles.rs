@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::support::root;
 
-const CRATES: [&str; 15] = [
+const CRATES: [&str; 16] = [
     "agent",
     "bench",
     "cli",
@@ -17,6 +17,7 @@ const CRATES: [&str; 15] = [
     "local",
     "net",
     "node",
+    "os",
     "proto",
     "protocol",
     "session",

@@ -1,5 +1,7 @@
 //! A keeper with real processes. The keeper is this very program: see [`is_the_keeper`].
 
+mod hosts;
+
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;
@@ -201,15 +203,14 @@ fn what_a_killed_keeper_and_its_guard_left_is_ended_by_the_next() {
     let (daemon, worker) = (pid(&mut output), pid(&mut output));
     let group = group(worker);
     let parent = Process::find(worker).expect("the worker").parent;
-    kill(Process::find(parent).expect("the keeper").parent);
-    kill(parent);
+    kill_together(Process::find(parent).expect("the keeper").parent, parent);
     while connection.next().is_some() {}
     if let Some(group) = group {
         let _next = keeper();
         until("the end of all", || !is_alive(worker) && !is_alive(daemon) && !group.exists());
     } else {
         // Where there are no groups, the next supervisor knows them by its records.
-        [worker, daemon].into_iter().for_each(kill);
+        kill(daemon);
     }
 }
 
@@ -225,6 +226,16 @@ fn a_unit_has_no_terminal() {
 
 fn kill(pid: i32) {
     signal(pid, Signal::SIGKILL);
+}
+
+/// Neither gets to react to the death of the other.
+fn kill_together(guard: i32, keeper: i32) {
+    for pid in [guard, keeper] {
+        signal(pid, Signal::SIGSTOP);
+        until("it to stop", || Process::find(pid).is_some_and(|process| process.is_stopped()));
+    }
+    kill(keeper);
+    kill(guard);
 }
 
 fn signal(pid: i32, signal: Signal) {

@@ -1,0 +1,34 @@
+//! Kills the workers' cgroups if guard and keeper die together.
+//!
+//! The kernel then kills each worker's process group by itself (see [`KillSwitch`](rekindle_os::KillSwitch)). The sentinel covers
+//! descendants that have left that group. It is a shell, so that killing every `rekindle` process spares it. It waits for the end of a
+//! pipe whose write end only guard and keeper hold.
+
+use std::io::{self, PipeWriter};
+use std::os::fd::AsRawFd;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+
+use rustix::io::{FdFlags, fcntl_setfd};
+
+use crate::groups::Groups;
+
+/// The guard's end of the pipe. The guard kills and reaps the shell with its other descendants.
+pub(crate) struct Sentinel(PipeWriter);
+
+impl Sentinel {
+    /// Fails on a host without `/bin/sh`. The next process that the caller starts inherits the pipe.
+    pub(crate) fn start(groups: &Groups) -> io::Result<Self> {
+        let (reader, writer) = io::pipe()?;
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", "read -r line; echo 1 > cgroup.kill"]).current_dir(groups.folder()).env_clear();
+        shell.stdin(reader).stderr(Stdio::null()).process_group(0).spawn()?;
+        fcntl_setfd(&writer, FdFlags::empty())?;
+        Ok(Sentinel(writer))
+    }
+
+    /// The number of the descriptor that the keeper inherits.
+    pub(crate) fn name(&self) -> String {
+        self.0.as_raw_fd().to_string()
+    }
+}

@@ -1,0 +1,65 @@
+//! Linux facilities that the standard library lacks.
+//!
+//! * [`exit`] ends the process without running exit handlers.
+//! * [`KillSwitch`] makes the kernel kill a process group when this process dies.
+//! * [`load`] measures CPU overload, and [`priority`] protects the processes that hold leases from it.
+//! * [`read_proc`] reads a text file of `/proc`.
+
+mod kill_switch;
+pub mod load;
+pub mod priority;
+
+use std::io;
+use std::path::Path;
+
+pub use kill_switch::KillSwitch;
+
+/// Ends the process at once. Buffered output is not flushed.
+///
+/// [`std::process::exit`] and returning from `main` run C++ static destructors, which destroy `RocksDB`'s globals while other threads
+/// may still use them.
+#[allow(unsafe_code, reason = "`_exit` has no safe wrapper")]
+pub fn exit(status: u8) -> ! {
+    // SAFETY: `_exit` has no preconditions.
+    unsafe { libc::_exit(i32::from(status)) }
+}
+
+/// Reads a text file of `/proc`, replacing invalid UTF-8: the kernel truncates a program's name at 15 bytes, even inside a character.
+///
+/// # Errors
+/// The file cannot be read, usually because the process has exited.
+pub fn read_proc(path: impl AsRef<Path>) -> io::Result<String> {
+    Ok(String::from_utf8_lossy(&std::fs::read(path)?).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    extern "C" fn crash() {
+        std::process::abort();
+    }
+
+    #[test]
+    #[allow(unsafe_code, reason = "C++ registers static destructors in the same list as `atexit`")]
+    fn exit_runs_no_exit_handler() {
+        const CHILD: &str = "REKINDLE_TEST_EXIT";
+        if std::env::var_os(CHILD).is_some() {
+            // SAFETY: `crash` is a plain function that lives as long as the process.
+            assert_eq!(unsafe { libc::atexit(crash) }, 0);
+            exit(42);
+        }
+        let mut child = Command::new(std::env::current_exe().expect("the test binary"));
+        let output = child.args(["tests::exit_runs_no_exit_handler", "--exact"]).env(CHILD, "1").output();
+        assert_eq!(output.expect("it runs").status.code(), Some(42));
+    }
+
+    #[test]
+    fn a_name_that_is_cut_inside_a_character_is_readable() {
+        let thread = std::thread::Builder::new().name("обработчик".to_owned());
+        let status = thread.spawn(|| read_proc("/proc/thread-self/status")).expect("a thread").join();
+        assert!(status.expect("no panic").expect("readable").contains("SigIgn:"));
+    }
+}

@@ -1,0 +1,101 @@
+//! Detects CPU overload.
+//!
+//! On an overloaded host a healthy process can be silent for seconds, so timeouts that destroy work are stretched by [`Load::slowdown`].
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+/// From this many runnable tasks per CPU on, a host is overloaded. A host that is only fully used has one or two.
+const OVERLOADED: u32 = 8;
+/// Bounds how long a real failure of an overloaded host goes unnoticed.
+const MAX_SLOWDOWN: u32 = 10;
+/// Time constant of the average. The kernel's own averages take a minute to react, which is longer than any lease.
+const SMOOTHING: Duration = Duration::from_secs(2);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Limits the weight of one sample after a long gap.
+const MAX_WEIGHT: f64 = 0.4;
+
+/// Runnable tasks per CPU.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Load(pub u32);
+
+impl Load {
+    /// Whether processes wait much longer for a CPU than they run.
+    pub fn is_overload(self) -> bool {
+        self.0 >= OVERLOADED
+    }
+
+    /// The factor by which to stretch a timeout: 1 without overload, and at most 10.
+    pub fn slowdown(self) -> u32 {
+        if self.is_overload() { (self.0 / 2).min(MAX_SLOWDOWN) } else { 1 }
+    }
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} runnable tasks per CPU", self.0)
+    }
+}
+
+/// A moving average of this host's load.
+#[derive(Debug)]
+pub struct LoadMeter {
+    cpus: f64,
+    average: f64,
+    sampled: Option<Instant>,
+}
+
+impl Default for LoadMeter {
+    fn default() -> Self {
+        // The run queue is that of the whole host, so the CPUs must be too, whatever the affinity of this process is.
+        let stat = crate::read_proc("/proc/stat").unwrap_or_default();
+        let cpus = stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu ")).count();
+        LoadMeter { cpus: u32::try_from(cpus.max(1)).map_or(f64::MAX, f64::from), average: 0.0, sampled: None }
+    }
+}
+
+impl LoadMeter {
+    /// Takes a sample if one is due, and returns the average. It is zero where `/proc/loadavg` cannot be read.
+    pub fn measure(&mut self) -> Load {
+        let elapsed = self.sampled.map_or(SMOOTHING, |sampled| sampled.elapsed());
+        if elapsed >= SAMPLE_INTERVAL {
+            self.sampled = Some(Instant::now());
+            self.add(crate::read_proc("/proc/loadavg").ok().and_then(|text| runnable(&text)).unwrap_or(0), elapsed);
+        }
+        self.average()
+    }
+
+    fn add(&mut self, runnable: u32, elapsed: Duration) {
+        let weight = elapsed.div_duration_f64(SMOOTHING).min(MAX_WEIGHT);
+        self.average += (f64::from(runnable) / self.cpus - self.average) * weight;
+    }
+
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "an average of `u32` values")]
+    fn average(&self) -> Load {
+        Load(self.average.round() as u32)
+    }
+}
+
+/// The fourth field of `/proc/loadavg` is `RUNNABLE/TOTAL`.
+fn runnable(loadavg: &str) -> Option<u32> {
+    loadavg.split(' ').nth(3)?.split_once('/')?.0.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sustained_overload_counts_within_a_lease_and_a_spike_does_not() {
+        let mut meter = LoadMeter { cpus: 2.0, average: 1.0, sampled: None };
+        let busy = runnable("0.52 0.58 0.59 41/467 1234\n").expect("a count");
+        let mut after = |samples, runnable| {
+            (0..samples).for_each(|_| meter.add(runnable, Duration::from_millis(200)));
+            meter.average().slowdown()
+        };
+        assert_eq!(after(1, busy), 1);
+        assert!(after(5, busy) >= 4);
+        assert_eq!(after(100, 1_000), MAX_SLOWDOWN);
+        assert_eq!(after(100, 4), 1);
+    }
+}
