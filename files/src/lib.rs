@@ -5,6 +5,8 @@
 //! * nothing is written through a link, and nothing that exists is emptied: a file is made anew or left as it is;
 //! * what Rekindle keeps is for its own user alone.
 
+mod torn_log;
+
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -12,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 use nix::sys::statvfs::statvfs;
+
+pub use torn_log::open_despite_torn_log;
 
 /// Whether the last part of a path may be a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -38,6 +38,8 @@ pub struct Limits {
     pub kept_logs_bytes: u64,
     /// Without a data folder, in memory.
     pub kept_logs_memory_bytes: u64,
+    /// Logs of exited worker processes that are kept. More: the oldest are deleted.
+    pub kept_logs: usize,
 }
 
 impl Default for Limits {
@@ -59,6 +61,7 @@ impl Default for Limits {
             kept_log_bytes: 8 << 20,
             kept_logs_bytes: 1 << 30,
             kept_logs_memory_bytes: 64 << 20,
+            kept_logs: 1_024,
         }
     }
 }

@@ -104,7 +104,7 @@ impl Archive {
             }
             None => (Medium::Memory(HashMap::new()), limits.kept_logs_memory_bytes),
         };
-        let room = Room { role: limits.kept_log_bytes, total };
+        let room = Room { role: limits.kept_log_bytes, total, exited: limits.kept_logs };
         let shared = Arc::<Shared>::default();
         let archive = Archive { shared: Arc::new(EndsOnDrop(Arc::clone(&shared))) };
         let (ends, ended) = oneshot::channel();
@@ -269,7 +269,7 @@ mod tests {
         assert!(shared.queue().batch.bytes <= QUEUE_BYTES + 2_000);
 
         drop(archive);
-        let mut logs = Logs::open(Medium::Memory(HashMap::new()), Room { role: 64 << 20, total: 1 << 30 });
+        let mut logs = Logs::open(Medium::Memory(HashMap::new()), Room { role: 64 << 20, total: 1 << 30, exited: 1 });
         let batch = shared.next().expect("there is something to do");
         let kept = batch.jobs.len() as u64 - 1;
         assert!(kept > 1_000 && kept < said, "{kept}");

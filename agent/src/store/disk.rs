@@ -5,12 +5,16 @@
 use std::path::Path;
 
 use rand::random_range;
+use rekindle_files::open_despite_torn_log;
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_session::store::{Change, Kept, events};
 use rekindle_statemachine::agents::{OnDisk, Reached};
 use rekindle_statemachine::ids::StoreId;
-use rocksdb::{DB, DBRecoveryMode, Direction as Order, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{
+    DB, DBRecoveryMode, Direction as Order, ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
+};
 
+use super::floors::Floors;
 use super::keys::{self, Head, IDENTITY, Subject};
 use crate::channel::carrier::Named;
 
@@ -20,6 +24,10 @@ const WRITE_AHEAD_LOG: u64 = 128 << 20;
 /// It keeps this many of the logs that it writes for people.
 const INFO_LOGS: usize = 4;
 const INFO_LOG_SIZE: usize = 1 << 20;
+/// Every read sorts the range tombstones in the write buffer. Each recovery and each finished session adds some.
+const FLUSH_AT_TOMBSTONES: &str = "memtable_max_range_deletions=512";
+/// Longer runs of records are deleted with one range tombstone.
+const MAX_SINGLE_DELETES: u64 = 4_096;
 
 pub(crate) struct Disk {
     db: DB,
@@ -29,14 +37,18 @@ pub(crate) struct Disk {
 /// Key and value.
 type Record = (Box<[u8]>, Box<[u8]>);
 
-/// Changes that are written together: all of them, or none.
+/// Changes that are written together: all of them, or none. Reuse it: it remembers what it has deleted before.
 #[derive(Default)]
-pub(crate) struct Batch(WriteBatch);
+pub(crate) struct Batch {
+    writes: WriteBatch,
+    floors: Floors,
+}
 
 impl Disk {
     /// Opens the database in `folder`, or makes one. A new one has an identity that no other has.
     pub(crate) fn open(folder: &Path) -> Result<Self, String> {
-        let mut options = Options::default();
+        let mut options =
+            Options::default().get_options_from_string(FLUSH_AT_TOMBSTONES).map_err(|error| error.to_string())?;
         options.create_if_missing(true);
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         options.set_track_and_verify_wals_in_manifest(true);
@@ -45,7 +57,9 @@ impl Disk {
         options.set_write_buffer_size(WRITE_BUFFER);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
-        let db = DB::open(&options, folder).map_err(|error| error.to_string())?;
+        let is_corruption = |error: &rocksdb::Error| error.kind() == ErrorKind::Corruption;
+        let db = open_despite_torn_log(folder, || DB::open(&options, folder), is_corruption)
+            .map_err(|error| error.to_string())?;
         let known = db.get(IDENTITY).map_err(|error| error.to_string())?;
         let id = if let Some(bytes) = known {
             keys::decode(&bytes).ok_or("its identity cannot be read")?
@@ -111,8 +125,8 @@ impl Disk {
     }
 
     /// Writes and syncs. What failed is not tried again: nobody knows what it left behind.
-    pub(crate) fn write(&self, batch: Batch) -> Result<(), String> {
-        write(&self.db, batch.0)
+    pub(crate) fn write(&self, batch: &mut Batch) -> Result<(), String> {
+        write(&self.db, std::mem::take(&mut batch.writes))
     }
 
     /// Gives back the room of what is deleted. The database does that by itself only as more is written.
@@ -179,18 +193,17 @@ fn read(kept: &mut Kept, rest: &[u8], value: &[u8]) -> Option<()> {
 impl Batch {
     /// Whether there is nothing to write.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.writes.is_empty()
     }
 
     /// Bytes to write.
     pub(crate) fn size(&self) -> usize {
-        self.0.size_in_bytes()
+        self.writes.size_in_bytes()
     }
 
     /// Nothing of the session is needed any more.
     pub(crate) fn forget(&mut self, session: &Named) {
-        let prefix = keys::of_session(session);
-        self.0.delete_range(prefix.clone(), keys::after(prefix));
+        self.delete_all(&keys::of_session(session));
     }
 
     /// Adds a change.
@@ -200,15 +213,20 @@ impl Batch {
                 self.head(session, *role, &Head { incarnation: *incarnation, base: history.base.clone() });
                 self.delete(session, *role, Subject::Event, 0..=u64::MAX);
                 for (position, event) in events(history) {
-                    self.0.put(keys::key(session, *role, Subject::Event, position), keys::encode_event(event));
+                    self.put(session, *role, Subject::Event, position, &keys::encode_event(event));
                 }
             }
             Change::Event { role, position, event } => {
-                self.0.put(keys::key(session, *role, Subject::Event, *position), keys::encode_event(*event));
+                self.put(session, *role, Subject::Event, *position, &keys::encode_event(*event));
             }
             Change::Message { role, peer, direction, message } => {
-                let key = keys::key(session, *role, Subject::Message(*direction, *peer), message.index);
-                self.0.put(key, keys::encode_message(message));
+                self.put(
+                    session,
+                    *role,
+                    Subject::Message(*direction, *peer),
+                    message.index,
+                    &keys::encode_message(message),
+                );
             }
             Change::Undo { role, peer, direction, last } => {
                 self.delete(session, *role, Subject::Message(*direction, *peer), last + 1..=u64::MAX);
@@ -216,27 +234,44 @@ impl Batch {
             Change::Forget { role, incarnation, base } => {
                 self.head(session, *role, &Head { incarnation: *incarnation, base: base.clone() });
                 if let Some(last) = base.position.checked_sub(1) {
-                    self.delete(session, *role, Subject::Event, 0..=last);
+                    self.delete_up_to(session, *role, Subject::Event, last);
                 }
                 for (counts, direction) in [(&base.sent, Direction::Send), (&base.received, Direction::Receive)] {
                     for (peer, last) in counts.iter() {
-                        self.delete(session, *role, Subject::Message(direction, peer), 0..=last);
+                        self.delete_up_to(session, *role, Subject::Message(direction, peer), last);
                     }
                 }
             }
-            Change::Leave { role } => {
-                let prefix = keys::of_role(session, *role);
-                self.0.delete_range(prefix.clone(), keys::after(prefix));
-            }
+            Change::Leave { role } => self.delete_all(&keys::of_role(session, *role)),
         }
     }
 
     fn head(&mut self, session: &Named, role: RoleId, head: &Head) {
-        self.0.put(keys::key(session, role, Subject::Head, 0), keys::encode(head));
+        self.writes.put(keys::key(session, role, Subject::Head, 0), keys::encode(head));
+    }
+
+    fn put(&mut self, session: &Named, role: RoleId, subject: Subject, index: u64, value: &[u8]) {
+        self.floors.written(&keys::key(session, role, subject, 0), index);
+        self.writes.put(keys::key(session, role, subject, index), value);
+    }
+
+    fn delete_up_to(&mut self, session: &Named, role: RoleId, subject: Subject, last: u64) {
+        let indices = self.floors.raise(keys::key(session, role, subject, 0), last);
+        if last.saturating_sub(*indices.start()) < MAX_SINGLE_DELETES {
+            indices.for_each(|index| self.writes.delete(keys::key(session, role, subject, index)));
+        } else {
+            self.delete(session, role, subject, indices);
+        }
+    }
+
+    fn delete_all(&mut self, prefix: &[u8]) {
+        let end = keys::after(prefix.to_vec());
+        self.floors.remove(prefix, &end);
+        self.writes.delete_range(prefix, &end);
     }
 
     fn delete(&mut self, session: &Named, role: RoleId, subject: Subject, indices: std::ops::RangeInclusive<u64>) {
         let key = |index: &u64| keys::key(session, role, subject, *index);
-        self.0.delete_range(key(indices.start()), keys::after(key(indices.end())));
+        self.writes.delete_range(key(indices.start()), keys::after(key(indices.end())));
     }
 }

@@ -4,6 +4,7 @@
 //! * `free_space` says when it has to wait.
 
 pub(crate) mod disk;
+mod floors;
 pub(crate) mod free_space;
 mod keys;
 #[cfg(test)]

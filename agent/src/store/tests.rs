@@ -1,5 +1,7 @@
 //! The store alone: what comes back is what was asked for, whatever process is killed when.
 
+mod long_sessions;
+
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -113,7 +115,7 @@ fn write(disk: &Disk, session: &Named, changes: &[Change]) {
     for change in changes {
         batch.add(session, change);
     }
-    disk.write(batch).expect("written");
+    disk.write(&mut batch).expect("written");
 }
 
 proptest! {
@@ -126,11 +128,13 @@ proptest! {
         let mut kept = Kept::default();
         let disk = Disk::open(folder.path()).expect("a new store");
         write(&disk, &other, &batches[0]);
+        let mut reused = Batch::default();
         for batch in &batches {
-            write(&disk, &one, batch);
             for change in batch {
+                reused.add(&one, change);
                 kept.apply(change);
             }
+            disk.write(&mut reused).expect("written");
         }
         let id = disk.id();
         drop(disk);
@@ -139,7 +143,7 @@ proptest! {
         prop_assert_eq!(shown(disk.load(&one).expect("readable")), shown(kept));
         let mut batch = Batch::default();
         batch.forget(&one);
-        disk.write(batch).expect("written");
+        disk.write(&mut batch).expect("written");
         prop_assert_eq!(shown(disk.load(&one).expect("readable")), shown(Kept::default()));
         prop_assert!(!disk.sessions().expect("readable").contains(&one));
     }
@@ -234,8 +238,8 @@ fn what_was_synced_is_there_after_kill_9_and_with_a_torn_end() {
         }
         writer.kill().expect("it runs");
         writer.wait().expect("a child");
-        if round == 1 {
-            tear(folder.path());
+        if round > 0 {
+            tear(folder.path(), if round == 1 { 0 } else { 4_096 });
         }
         let disk = Disk::open(folder.path()).expect("opens after a crash");
         let mut kept = disk.load(&session("s", 1)).expect("readable");
@@ -246,12 +250,16 @@ fn what_was_synced_is_there_after_kill_9_and_with_a_torn_end() {
     }
 }
 
-/// The beginning of a record that never got further, as a loss of power leaves it at the end of the log.
-fn tear(folder: &Path) {
+/// The beginning of a record that never got further, as a loss of power leaves it at the end of the log, before so many zeros.
+fn tear(folder: &Path, zeros: usize) {
     let logs = std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
     let newest = logs.filter(|path| path.extension().is_some_and(|end| end == "log")).max().expect("a log");
     let mut log = std::fs::File::options().append(true).open(newest).expect("writable");
-    std::io::Write::write_all(&mut log, &[0x5a, 0x01, 0x02, 0x03, 0x40, 0x00, 0x01, 0x77]).expect("written");
+    std::io::Write::write_all(
+        &mut log,
+        &[vec![0x5a, 0x01, 0x02, 0x03, 0x40, 0x00, 0x01, 0x77], vec![0; zeros]].concat(),
+    )
+    .expect("written");
 }
 
 #[test]

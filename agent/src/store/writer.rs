@@ -138,6 +138,7 @@ impl Store {
 fn run(disk: &mut Disk, room: &Room, queue: &Receiver<Job>) -> Result<(), String> {
     // Changes for which there is no room.
     let mut waiting = Vec::new();
+    let batch = &mut Batch::default();
     loop {
         let first =
             if waiting.is_empty() { queue.recv().map_err(Into::into) } else { queue.recv_timeout(POLL_INTERVAL) };
@@ -148,26 +149,26 @@ fn run(disk: &mut Disk, room: &Room, queue: &Receiver<Job>) -> Result<(), String
         let jobs: Vec<Job> = first.into_iter().chain(queue.try_iter()).collect();
         let space = room.look()?;
         if space == Space::Enough {
-            carry_out(disk, waiting.drain(..).chain(jobs))?;
+            carry_out(disk, batch, waiting.drain(..).chain(jobs))?;
             continue;
         }
         for job in jobs {
             if matches!(job, Job::Keep { .. }) {
                 waiting.push(job);
             } else {
-                overtake(disk, job, &mut waiting, space)?;
+                overtake(disk, batch, job, &mut waiting, space)?;
             }
         }
     }
 }
 
 /// Does a job before the changes that wait, and gives up those that must not be written after it.
-fn overtake(disk: &mut Disk, job: Job, waiting: &mut Vec<Job>, space: Space) -> Result<(), String> {
+fn overtake(disk: &mut Disk, batch: &mut Batch, job: Job, waiting: &mut Vec<Job>, space: Space) -> Result<(), String> {
     let deletes = matches!(job, Job::Forget { .. } | Job::Retain { .. } | Job::StartOver { .. });
     let is_outdated = |earlier: &mut Job| matches!(earlier, Job::Keep { session, .. } if job.outdates(session));
     let outdated: Vec<Job> = waiting.extract_if(.., is_outdated).collect();
     let sessions = disk.sessions()?.len();
-    carry_out(disk, [job].into_iter())?;
+    carry_out(disk, batch, [job].into_iter())?;
     for earlier in outdated {
         if let (Job::Keep { done, .. }, true) = (earlier, deletes) {
             // The disk is as if they had been written first. A session that has ended needs no answer.
@@ -180,8 +181,8 @@ fn overtake(disk: &mut Disk, job: Job, waiting: &mut Vec<Job>, space: Space) -> 
     Ok(())
 }
 
-fn carry_out(disk: &mut Disk, jobs: impl Iterator<Item = Job>) -> Result<(), String> {
-    let (mut batch, mut done) = (Batch::default(), Vec::new());
+fn carry_out(disk: &mut Disk, batch: &mut Batch, jobs: impl Iterator<Item = Job>) -> Result<(), String> {
+    let mut done = Vec::new();
     for job in jobs {
         match job {
             Job::Keep { session, changes, done: told } => {
@@ -192,38 +193,39 @@ fn carry_out(disk: &mut Disk, jobs: impl Iterator<Item = Job>) -> Result<(), Str
             }
             Job::Forget { session } => batch.forget(&session),
             Job::Load { session, kept } => {
-                flush(disk, &mut batch, &mut done)?;
+                flush(disk, batch, &mut done)?;
                 // Whoever asked may have gone.
                 drop(kept.send(disk.load(&session)?));
             }
             Job::Reached { told } => {
-                flush(disk, &mut batch, &mut done)?;
+                flush(disk, batch, &mut done)?;
                 // As above.
                 drop(told.send(disk.reached()?));
             }
             Job::StartOver { told } => {
-                flush(disk, &mut batch, &mut done)?;
+                flush(disk, batch, &mut done)?;
+                *batch = Batch::default();
                 // As above.
                 let _ = told.send(disk.start_over()?);
             }
             Job::Retain { standing } => {
-                flush(disk, &mut batch, &mut done)?;
+                flush(disk, batch, &mut done)?;
                 let over = disk.sessions()?.into_iter();
                 over.filter(|(name, generation)| standing.get(name) != Some(generation))
                     .for_each(|session| batch.forget(&session));
             }
         }
         if batch.size() >= BATCH_BYTES {
-            flush(disk, &mut batch, &mut done)?;
+            flush(disk, batch, &mut done)?;
         }
     }
-    flush(disk, &mut batch, &mut done)
+    flush(disk, batch, &mut done)
 }
 
 /// Writes what is gathered, and tells whoever waits for it.
 fn flush(disk: &Disk, batch: &mut Batch, done: &mut Vec<oneshot::Sender<()>>) -> Result<(), String> {
     if !batch.is_empty() {
-        disk.write(std::mem::take(batch))?;
+        disk.write(batch)?;
     }
     for told in done.drain(..) {
         // A session that has ended needs no answer.

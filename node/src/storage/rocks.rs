@@ -11,6 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rekindle_files::open_despite_torn_log;
 use rocksdb::{
     ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode,
     Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
@@ -81,8 +82,10 @@ impl RocksDisk {
         options.set_bytes_per_sync(UNSYNCED);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
-        let families = Table::ALL.map(|table| ColumnFamilyDescriptor::new(table.name(), family_options(limits)));
-        let db = DB::open_cf_descriptors(&options, folder, families).map_err(|error| open_error(&error))?;
+        let families = || Table::ALL.map(|table| ColumnFamilyDescriptor::new(table.name(), family_options(limits)));
+        let open = || DB::open_cf_descriptors(&options, folder, families());
+        let db = open_despite_torn_log(folder, open, |error| error.kind() == ErrorKind::Corruption)
+            .map_err(|error| open_error(&error))?;
         match fs::remove_file(unfinished(&db)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(OpenError::Io(error.to_string())),
             _ => {}
@@ -149,12 +152,19 @@ fn family_options(limits: Limits) -> Options {
 fn open_error(error: &rocksdb::Error) -> OpenError {
     let text = error.to_string();
     match error.kind() {
-        ErrorKind::IOError if text.contains("lock ") || text.contains("LOCK") => OpenError::Locked(text),
+        _ if text.contains("Permission denied") => OpenError::Io(text),
+        ErrorKind::IOError if is_locked(&text) => OpenError::Locked(text),
         ErrorKind::Corruption | ErrorKind::InvalidArgument => OpenError::Corrupt(text),
         // A file that the manifest names is not there.
         ErrorKind::IOError if text.contains("No such file") => OpenError::Corrupt(text),
         _ => OpenError::Io(text),
     }
+}
+
+/// Whether this process or another one holds the lock, as opposed to a lock file that cannot be opened.
+fn is_locked(error: &str) -> bool {
+    error.contains("lock hold by current process")
+        || (error.contains("While lock file") && error.contains("temporarily unavailable"))
 }
 
 fn io_error(error: rocksdb::Error) -> io::Error {
@@ -249,5 +259,67 @@ mod tests {
         let files = fs::read_dir(&path).expect("a folder").flatten();
         let bytes: u64 = files.map(|file| file.metadata().expect("a file").len()).sum();
         assert!(bytes < 1 << 20, "{bytes} bytes");
+    }
+
+    /// A database with two records, of which the second is synced or not, and the path of its log.
+    fn two_records(path: &Path, second: Durability) -> PathBuf {
+        let disk = RocksDisk::open(path, Create::IfMissing, Limits::of(1 << 40, None)).expect("it opens");
+        let put =
+            |key, bytes| [Op::Put { table: Table::Log, key: Bytes::from_static(key), value: vec![7; bytes].into() }];
+        disk.write(&put(b"a", 100), Durability::Synced).expect("written");
+        // It spans several blocks of the log.
+        disk.write(&put(b"b", 100_000), second).expect("written");
+        let files = fs::read_dir(path).expect("a folder").flatten().map(|file| file.path());
+        files.filter(|file| file.extension().is_some_and(|extension| extension == "log")).max().expect("a log")
+    }
+
+    #[test]
+    fn a_zero_filled_tail_is_a_torn_write_unless_it_was_synced() {
+        for zeros_from in [1_024, 32_768, 99_999] {
+            for second in [Durability::Buffered, Durability::Synced] {
+                let folder = tempfile::tempdir().expect("a folder");
+                let path = folder.path().join("db");
+                let log = two_records(&path, second);
+                let mut bytes = fs::read(&log).expect("readable");
+                bytes[zeros_from..].fill(0);
+                fs::write(&log, bytes).expect("writable");
+                let opened = RocksDisk::open(&path, Create::Never, Limits::of(1 << 40, None));
+                if second == Durability::Synced {
+                    assert!(matches!(opened, Err(OpenError::Corrupt(_))), "zeros from {zeros_from}");
+                    continue;
+                }
+                let disk = opened.expect("nothing that was synced is missing");
+                assert_eq!(
+                    [b"a", b"b"].map(|key| disk.get(Table::Log, key).expect("readable").is_some()),
+                    [true, false]
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn damage_before_a_zero_filled_tail_is_refused_and_the_log_is_unchanged() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("db");
+        let log = two_records(&path, Durability::Buffered);
+        let mut bytes = fs::read(&log).expect("readable");
+        bytes[50] ^= 1;
+        bytes[1_024..].fill(0);
+        fs::write(&log, &bytes).expect("writable");
+        assert!(matches!(RocksDisk::open(&path, Create::Never, Limits::of(1 << 40, None)), Err(OpenError::Corrupt(_))));
+        assert!(fs::read(&log).expect("readable") == bytes);
+    }
+
+    #[test]
+    fn a_lock_file_that_cannot_be_opened_is_not_reported_as_in_use() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("db");
+        let open = || RocksDisk::open(&path, Create::IfMissing, Limits::of(1 << 40, None));
+        let first = open().expect("it opens");
+        assert!(matches!(open(), Err(OpenError::Locked(_))));
+        drop(first);
+        // A mode would not stop root.
+        fs::remove_file(path.join("LOCK")).and_then(|()| fs::create_dir(path.join("LOCK"))).expect("replaced");
+        assert!(matches!(open(), Err(OpenError::Io(_))));
     }
 }

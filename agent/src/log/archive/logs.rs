@@ -27,13 +27,15 @@ const PART_COST: u64 = 16 << 10;
 /// Most of the text in one answer.
 const PAGE: usize = 64 << 10;
 
-/// How much is kept, in bytes.
+/// How much is kept; sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
     /// Of one role.
     pub(super) role: u64,
     /// Of all together.
     pub(super) total: u64,
+    /// Number of processes that have exited. Each has at least one file.
+    pub(super) exited: usize,
 }
 
 #[derive(Debug)]
@@ -93,6 +95,7 @@ impl Logs {
             log.parts.make_contiguous().sort_by_key(|part| part.first);
         }
         logs.make_room();
+        logs.limit_exited();
         logs
     }
 
@@ -142,6 +145,7 @@ impl Logs {
         if let Some(log) = self.processes.get_mut(process) {
             log.over = true;
         }
+        self.limit_exited();
     }
 
     /// Forgets a session.
@@ -307,6 +311,25 @@ impl Logs {
         }
     }
 
+    /// Deletes the oldest logs of exited processes when there are too many. An eighth goes at once, so that sorting is rare.
+    fn limit_exited(&mut self) {
+        let exited = || self.processes.iter().filter(|(_, log)| log.over);
+        if self.processes.len() <= self.room.exited || exited().count() <= self.room.exited {
+            return;
+        }
+        let written = |log: &Log| {
+            if log.unwritten.1.is_empty() { log.parts.back().map_or(0, |part| part.written_ms) } else { u64::MAX }
+        };
+        let mut oldest: Vec<_> =
+            exited().map(|(process, log)| (written(log), process.session.1, process.clone())).collect();
+        oldest.sort();
+        oldest.truncate(oldest.len() - (self.room.exited - self.room.exited / 8));
+        for (.., process) in oldest {
+            while self.drop_oldest(&process) {}
+            self.processes.remove(&process);
+        }
+    }
+
     /// Removes the oldest part of a log, and the log with its last one if nothing more comes; whether there was one.
     fn drop_oldest(&mut self, process: &Process) -> bool {
         let Some(log) = self.processes.get_mut(process) else { return false };
@@ -346,7 +369,7 @@ mod tests {
 
     use super::*;
 
-    const ROOM: Room = Room { role: 2 << 20, total: 1 << 30 };
+    const ROOM: Room = Room { role: 2 << 20, total: 1 << 30, exited: 16 };
 
     fn process(role: u16, incarnation: u64) -> Process {
         let session = Arc::new((SessionId("s".to_owned()), Generation(7)));
@@ -436,5 +459,23 @@ mod tests {
         logs.forget(&loud.session);
         assert_eq!((logs.cost, logs.sessions().count()), (0, 0));
         assert_eq!(std::fs::read_dir(folder.path()).expect("it is there").count(), 0);
+    }
+
+    #[test]
+    fn the_number_of_files_does_not_grow_with_the_number_of_sessions() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut logs = Logs::open(Medium::Folder(folder.path().to_owned()), ROOM);
+        let running = process(0, 1);
+        logs.begin(&running, "Seller");
+        let finished = |number| Process {
+            session: Arc::new((SessionId(format!("s{number}")), Generation(number))),
+            ..process(0, 1)
+        };
+        for number in 100..200 {
+            speak(&mut logs, &finished(number), 1);
+            assert!(std::fs::read_dir(folder.path()).expect("it is there").count() <= ROOM.exited + 1);
+        }
+        let kept = [running, finished(100), finished(199)].map(|process| logs.processes.contains_key(&process));
+        assert_eq!(kept, [true, false, true]);
     }
 }
