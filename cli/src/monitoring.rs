@@ -5,7 +5,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
@@ -31,9 +31,7 @@ pub(crate) trait Observed: Send + Sync + 'static {
 /// Binds the address, so that one that is taken is an error at once.
 pub(crate) fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
     let Some(address) = address else { return Ok(None) };
-    let listener = TcpListener::bind(address).with_context(|| {
-        format!("cannot listen on {address} for --metrics\nhint: is another program using that port?")
-    })?;
+    let listener = rekindle_net::server::bind(address, " for --metrics")?;
     listener.set_nonblocking(true)?;
     Ok(Some(listener))
 }

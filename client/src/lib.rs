@@ -9,6 +9,7 @@
 pub mod deployment;
 pub mod exit;
 pub mod external_role;
+mod job_directory;
 pub mod logs;
 pub mod outputs;
 pub mod parse;

@@ -24,7 +24,20 @@ pub fn read_as(dialect: Dialect, file: &Path, include: &[PathBuf]) -> Result<Res
     let include = include.iter().map(|folder| utf8(folder)).collect::<Result<Vec<_>>>()?;
     // The main file must be there and be text; whether an imported one is, is for the front end to say.
     module(&main).with_context(|| format!("cannot read the protocol {}", file.display()))?;
-    Ok(load_as(dialect, &main, &include, &mut |path| module(path).ok()))
+    let mut denied = None;
+    let mut read = |path: &str| {
+        let note = |error: std::io::Error| {
+            if error.kind() == std::io::ErrorKind::PermissionDenied {
+                denied.get_or_insert_with(|| {
+                    anyhow::Error::new(error).context(format!("cannot read the imported module {path}"))
+                });
+            }
+        };
+        module(path).map_err(note).ok()
+    };
+    let loaded = load_as(dialect, &main, &include, &mut read);
+    // The front end would report that module as not found.
+    denied.filter(|_| loaded.is_err()).map_or(Ok(loaded), Err)
 }
 
 /// The text of a module.

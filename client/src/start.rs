@@ -20,6 +20,7 @@ use serde::Serialize;
 
 use crate::deployment::DeploymentFile;
 use crate::external_role;
+use crate::job_directory;
 use crate::protocols;
 use crate::snapshot::Snapshot;
 use crate::terminal::output::{Output, Tone};
@@ -44,7 +45,7 @@ pub struct Prepared {
 /// `environment` is what the command line adds to that of every worker, and goes before the file.
 pub fn prepare(file: &Path, environment: &[(String, String)]) -> Result<Prepared> {
     let deployment = DeploymentFile::read(file)?;
-    let folder = folder_of(file)?;
+    let folder = job_directory::of(file)?;
     let include: Vec<_> = deployment.include.iter().map(|path| folder.join(path)).collect();
     let (program, image) = deployment.protocol(&folder)?;
     let mut spec = deployment.spec(&image, &folder).with_context(|| format!("in {}", file.display()))?;
@@ -55,15 +56,6 @@ pub fn prepare(file: &Path, environment: &[(String, String)]) -> Result<Prepared
     let prepared = Prepared { image, program, include, name: deployment.name, spec, from: None, blobs: None };
     prepared.check_rollback().with_context(|| format!("in {}", file.display()))?;
     Ok(prepared)
-}
-
-/// The absolute folder of a file. Links on the way to it stay: what they lead to when a worker is started is what counts, so
-/// that a `current` release can be another one by then.
-fn folder_of(file: &Path) -> Result<PathBuf> {
-    let is_link = file.symlink_metadata().is_ok_and(|found| found.is_symlink());
-    let whole = if is_link { file.canonicalize() } else { std::path::absolute(file) };
-    let whole = whole.with_context(|| format!("cannot find {}", file.display()))?;
-    whole.parent().map(Path::to_owned).with_context(|| format!("{} has no folder", file.display()))
 }
 
 /// An id that no other session has.

@@ -145,6 +145,12 @@ impl StartError {
     pub fn ending(&self) -> Option<Ending> {
         match self {
             StartError::PeersChanged { .. } | StartError::Refused(_) => Some(Ending::NoPart),
+            // Restarting does not help: the cluster has a voter at this address, or is at a feature level that this node lacks.
+            StartError::Join { source: ClientError::Refused { reason, .. } }
+                if matches!(reason.as_str(), "ADDRESS_TAKEN" | "LEVEL") =>
+            {
+                Some(Ending::NoPart)
+            }
             StartError::DataDir { source, .. } if is_full(source) => Some(Ending::DiskFull),
             StartError::Config(_)
             | StartError::Foreign { .. }

@@ -18,7 +18,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use axum::Router;
 use axum::extract::{ConnectInfo, DefaultBodyLimit, FromRequestParts};
 use axum::http::request::Parts;
@@ -106,8 +106,7 @@ impl Site {
 
 /// Binds the address, so that one that is taken is an error at once.
 pub fn listen(address: SocketAddr) -> Result<TcpListener> {
-    let listener = TcpListener::bind(address)
-        .with_context(|| format!("cannot listen on {address} for --web\nhint: is another program using that port?"))?;
+    let listener = rekindle_net::server::bind(address, " for --web")?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use rekindle_files::Links;
@@ -23,13 +23,26 @@ pub fn read(path: &Path, malformed: impl Fn() -> SecretError) -> Result<Vec<u8>,
     if known.len() > LONGEST {
         return Err(malformed());
     }
-    let mode = known.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    let mode = known.mode() & 0o777;
+    let is_root = || fs::metadata("/proc/self").map_or(true, |process| process.uid() == 0);
+    if !is_private(mode, known.uid(), is_root) {
         return Err(SecretError::Exposed { path: path.to_owned(), mode });
     }
     let mut text = Vec::new();
     file.take(LONGEST).read_to_end(&mut text).map_err(io)?;
     Ok(text.trim_ascii().to_vec())
+}
+
+/// Whether only the owner has access, or root has granted a group read access.
+///
+/// Kubernetes (`fsGroup`) and systemd mount secrets as root with mode 0440, which the reader cannot change. A writable file that the
+/// reader owns can be made private, so it must be.
+fn is_private(mode: u32, owner: u32, reader_is_root: impl Fn() -> bool) -> bool {
+    match mode & 0o077 {
+        0 => true,
+        0o040 => owner == 0 && (mode & 0o200 == 0 || !reader_is_root()),
+        _ => false,
+    }
 }
 
 /// Writes a new file with one line.
@@ -57,4 +70,25 @@ fn write_draft(draft: &Path, text: &[u8]) -> io::Result<()> {
     file.write_all(text)?;
     file.write_all(b"\n")?;
     file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_root_may_share_a_secret_and_only_with_a_group() {
+        for (mode, owner, reader, expected) in [
+            (0o600, 7, 7, true),
+            (0o440, 0, 7, true),
+            (0o440, 0, 0, true),
+            (0o640, 0, 7, true),
+            (0o640, 0, 0, false),
+            (0o440, 7, 7, false),
+            (0o460, 0, 7, false),
+            (0o444, 0, 7, false),
+        ] {
+            assert_eq!(is_private(mode, owner, || reader == 0), expected, "{mode:o} of user {owner}, read by {reader}");
+        }
+    }
 }
