@@ -112,6 +112,15 @@ impl AgentConfig {
         }
     }
 
+    /// Whether an agent with this configuration can run on this host.
+    fn check(&self, address: &str) -> Result<(), StartError> {
+        if self.endpoints.is_empty() {
+            return Err(StartError::NoEndpoints);
+        }
+        check_agent(&self.id, address, &self.traits()).map_err(StartError::Refused)?;
+        rekindle_keeper::check_host().map_err(StartError::Host)
+    }
+
     fn traits(&self) -> Traits {
         Traits { labels: self.labels.iter().cloned().collect(), capacity: self.capacity.map(NonZeroU32::get) }
     }
@@ -145,10 +154,7 @@ impl Agent {
         listener: TcpListener,
         address: String,
     ) -> Result<RunningAgent, StartError> {
-        if config.endpoints.is_empty() {
-            return Err(StartError::NoEndpoints);
-        }
-        check_agent(&config.id, &address, &config.traits()).map_err(StartError::Refused)?;
+        config.check(&address)?;
         let cluster = Client::connect(&config.endpoints).map_err(StartError::Endpoint)?;
         descriptors::raise();
         // Workers, which are told of files there, run in other folders.

@@ -62,6 +62,9 @@ pub enum StartError {
     /// The listener does not work.
     #[error("cannot listen: {0}")]
     Listen(#[source] io::Error),
+    /// The kernel or the container lacks something that workers need.
+    #[error(transparent)]
+    Host(io::Error),
     /// The keeper does not start.
     #[error("cannot start the keeper of the workers: {0}")]
     Keeper(#[source] io::Error),

@@ -35,7 +35,7 @@ impl Scratch {
             tell.send_replace(Some(interrupts.next().await));
             sleep(ECHO).await;
             if let Ok(mut again) = Interrupts::new() {
-                std::process::exit(128 + again.next().await);
+                rekindle_os::exit(u8::try_from(128 + again.next().await).unwrap_or(u8::MAX));
             }
         });
         let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;

@@ -22,7 +22,16 @@ use tracing_subscriber::EnvFilter;
 
 use crate::args::{Cli, Command, Global, settings};
 
-fn main() -> ExitCode {
+/// Never returns: that would run C++ static destructors while other threads may still use a database.
+fn main() {
+    let code = run();
+    // A failed write was reported by the command that made it.
+    let _ = std::io::Write::flush(&mut std::io::stdout());
+    // `ExitCode` does not reveal its number.
+    rekindle_os::exit((0..=u8::MAX).find(|status| ExitCode::from(*status) == code).unwrap_or(1))
+}
+
+fn run() -> ExitCode {
     end_on_panic();
     if std::env::args_os().skip(1).eq(["keeper"]) {
         // Nothing of this process is to depend on more than it needs, and the start of each worker waits for one like it.

@@ -85,7 +85,7 @@ impl Places {
                 Ok(found) if found.is_file() && not_executable.is_none() => not_executable = Some(file.clone()),
                 Ok(found) if found.is_dir() && folder.is_none() => folder = Some(file.clone()),
                 Err(error) if error.kind() == ErrorKind::PermissionDenied && denied.is_none() => {
-                    denied = Some(file.clone())
+                    denied = Some(file.clone());
                 }
                 _ => {}
             }

@@ -1,7 +1,7 @@
 //! The whole state of a cluster in a file, and a new cluster that begins with it.
 //!
 //! Shape: [`MAGIC`], the length of the header (4 bytes, little-endian), the header, the snapshot of the state machine, and BLAKE3 of
-//! all that comes before.
+//! all that comes before. Large checkpoints may follow, after [`CHECKPOINTS`]; the command line writes and verifies those.
 //!
 //! Invariants
 //! * what is read is, to the byte, what a node wrote;
@@ -9,12 +9,14 @@
 //!   there counts here;
 //! * no index of its log stands for something else in the old cluster, so that names made of one mean the same for good.
 
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use rekindle_files::Links;
 use rekindle_proto::payload::Format;
-use rekindle_statemachine::ids::NodeId;
+use rekindle_statemachine::ids::{Generation, NodeId, SessionId};
+use rekindle_statemachine::saved::Blob;
 use rekindle_statemachine::{StateMachine, View};
 use serde::{Deserialize, Serialize};
 
@@ -24,10 +26,14 @@ use crate::raft::restore;
 use crate::storage::data_dir;
 
 const MAGIC: &[u8] = b"rekindle cluster snapshot\n";
+/// Starts the checkpoints that follow the state.
+pub const CHECKPOINTS: &[u8] = b"rekindle checkpoints 1\n";
 /// Of what stands before the state.
 pub(crate) const HEADER: Format = Format::file("header of a cluster's snapshot", 1);
 const LENGTH: usize = 4;
 const CHECKSUM: usize = blake3::OUT_LEN;
+/// More than a header has.
+const HEAD_BYTES: u64 = 4 << 10;
 /// More than the state machine's limits allow.
 const LIMIT: u64 = 4 << 30;
 /// So many entries the old cluster may have gone on for after it was saved: more than a month of ten thousand in a second.
@@ -66,6 +72,25 @@ pub struct Contents {
     pub sessions_with_blobs: usize,
     /// How many there are.
     pub protocols: usize,
+    /// The checkpoints that the state refers to and does not contain.
+    #[serde(skip)]
+    pub blobs: Vec<StoredBlob>,
+    /// The offset in the file after the state and its checksum.
+    #[serde(skip)]
+    pub state_end: u64,
+}
+
+/// A checkpoint in a blob store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredBlob {
+    /// Its session.
+    pub session: SessionId,
+    /// Which session of that name.
+    pub generation: Generation,
+    /// The number of its role.
+    pub role: u16,
+    /// Its name, size and hash.
+    pub blob: Blob,
 }
 
 /// A cluster that can begin.
@@ -108,35 +133,79 @@ pub(crate) fn parts(cluster: String, identity: Option<ClusterIdentity>, index: u
     [head.into(), state.into(), Bytes::copy_from_slice(checksum.as_bytes())]
 }
 
-/// Reads a file, all of it, and says what is in it.
+/// Reads and checks the state in a file, and returns a summary.
 pub fn verify(file: &Path) -> Result<Contents, BackupError> {
-    let (header, state) = read(file)?;
-    Ok(contents(header, &state))
+    read(file).map(|(contents, _)| contents)
 }
 
-/// Makes the data folder of a node that begins a new cluster with what is in a file. Others reach the node at `endpoint`, `host:port`;
-/// the cluster is called as before, if no other name is given.
-pub fn restore(file: &Path, folder: &Path, endpoint: &str, name: Option<&str>) -> Result<Restored, BackupError> {
-    let (header, mut state) = read(file)?;
-    let (cluster, index) = (name.unwrap_or(&header.cluster).to_owned(), header.index + SKIPPED);
-    data_dir::check_cluster(&cluster)?;
-    let from = contents(header, &state);
-    let (node, identity) = (NodeId(state.last_node().0 + 1), ClusterIdentity::random());
-    state.note_nodes([node]);
-    state.go_on_elsewhere(node, &rand::random());
-    let data = Bytes::from(state.snapshot());
-    data_dir::fill(folder, &cluster, node, |disk| {
-        let mut marks = restore::write(disk, node, endpoint, index, &data)?;
-        marks.push(participation::keep(identity));
-        Ok(marks)
-    })?;
-    Ok(Restored { node: node.0, cluster, identity: identity.to_string(), from })
+/// A new cluster that has its identity and no data directory yet.
+#[derive(Debug)]
+pub struct Restoration {
+    restored: Restored,
+    identity: ClusterIdentity,
+    state: StateMachine,
+    folder: PathBuf,
 }
 
-fn read(path: &Path) -> Result<(Header, StateMachine), BackupError> {
+impl Restoration {
+    /// Reads a file and checks that `folder` is unused. The cluster keeps its name unless another one is given.
+    pub fn prepare(file: &Path, folder: &Path, name: Option<&str>) -> Result<Self, BackupError> {
+        let (from, state) = read(file)?;
+        let cluster = name.unwrap_or(&from.cluster).to_owned();
+        data_dir::check_cluster(&cluster)?;
+        data_dir::check_unused(folder)?;
+        let identity = ClusterIdentity::random();
+        let restored = Restored { node: state.last_node().0 + 1, cluster, identity: identity.to_string(), from };
+        Ok(Restoration { restored, identity, state, folder: folder.to_owned() })
+    }
+
+    /// The cluster that [`Restoration::write`] creates.
+    pub fn cluster(&self) -> &Restored {
+        &self.restored
+    }
+
+    /// Creates the data directory of the first node, which others reach at `endpoint`, `host:port`.
+    pub fn write(self, endpoint: &str) -> Result<Restored, BackupError> {
+        let Restoration { restored, identity, mut state, folder } = self;
+        let node = NodeId(restored.node);
+        state.note_nodes([node]);
+        state.go_on_elsewhere(node, &rand::random());
+        let data = Bytes::from(state.snapshot());
+        data_dir::fill(&folder, &restored.cluster, node, |disk| {
+            let mut marks = restore::write(disk, node, endpoint, restored.from.index + SKIPPED, &data)?;
+            marks.push(participation::keep(identity));
+            Ok(marks)
+        })?;
+        Ok(restored)
+    }
+}
+
+fn read(path: &Path) -> Result<(Contents, StateMachine), BackupError> {
     let unusable = |reason| BackupError::File { path: path.to_owned(), reason };
-    let bytes = rekindle_files::read(path, LIMIT, Links::Followed).map_err(|error| unusable(error.to_string()))?;
-    decode(&bytes).map_err(unusable)
+    let bytes = read_state(path).map_err(|error| unusable(error.to_string()))?;
+    let (header, state) = decode(&bytes).map_err(unusable)?;
+    Ok((contents(header, &state, bytes.len() as u64), state))
+}
+
+/// The bytes of a file without its checkpoints, which may not fit into memory.
+fn read_state(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = rekindle_files::open(path, Links::Followed)?;
+    let mut bytes = Vec::new();
+    (&mut file).take(HEAD_BYTES).read_to_end(&mut bytes)?;
+    let end = state_end(&bytes).unwrap_or(LIMIT).min(LIMIT);
+    file.take((end + CHECKPOINTS.len() as u64).saturating_sub(bytes.len() as u64)).read_to_end(&mut bytes)?;
+    let end = usize::try_from(end).unwrap_or(usize::MAX);
+    if bytes.get(end..).is_some_and(|rest| rest.starts_with(CHECKPOINTS)) {
+        bytes.truncate(end);
+    }
+    Ok(bytes)
+}
+
+/// Where the state ends according to the header.
+fn state_end(head: &[u8]) -> Option<u64> {
+    let (length, _) = head.get(MAGIC.len()..)?.split_first_chunk::<LENGTH>()?;
+    let (header, _) = split(head)?.ok()?;
+    header.bytes.checked_add(u64::from(u32::from_le_bytes(*length)) + (MAGIC.len() + LENGTH + CHECKSUM) as u64)
 }
 
 fn decode(bytes: &[u8]) -> Result<(Header, StateMachine), String> {
@@ -167,9 +236,18 @@ fn split(bytes: &[u8]) -> Option<Result<(Header, &[u8]), String>> {
     Some(HEADER.decode::<Header>(header).map(|header| (header, state)).map_err(|error| error.to_string()))
 }
 
-fn contents(header: Header, state: &StateMachine) -> Contents {
+fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
     let live = || state.sessions().filter(|session| !session.has_ended());
+    let mut blobs = Vec::new();
+    for session in live() {
+        for (role, known) in (0..).zip(&session.roles) {
+            let stored = |&blob| StoredBlob { session: session.id.clone(), generation: session.generation, role, blob };
+            blobs.extend(known.checkpoint_blobs().map(stored));
+        }
+    }
     Contents {
+        blobs,
+        state_end,
         cluster: header.cluster,
         identity: header.identity.map(|identity| identity.to_string()).unwrap_or_default(),
         index: header.index,
@@ -195,6 +273,10 @@ mod tests {
 
     use super::*;
     use crate::NodeConfig;
+
+    fn restore(file: &Path, folder: &Path, endpoint: &str, name: Option<&str>) -> Result<Restored, BackupError> {
+        Restoration::prepare(file, folder, name)?.write(endpoint)
+    }
 
     fn saved() -> Vec<u8> {
         let identity = Some(ClusterIdentity::of_byte(7));

@@ -30,7 +30,7 @@ use crate::ids::{
 use crate::limits;
 use crate::outputs::Outputs;
 use crate::recovery::{Ending, Gathering, Opening, Record, Recovery, Restoring};
-use crate::saved::{BlobName, SavedRole, SavedState};
+use crate::saved::{Blob, BlobName, SavedRole, SavedState};
 use crate::shared::Shared;
 use crate::spec::SessionSpec;
 use crate::steps::Steps;
@@ -524,6 +524,11 @@ impl Role {
     /// Positions of its stored checkpoints, and their sizes in bytes.
     pub fn checkpoints(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.checkpoints.iter().map(|(&position, data)| (position, data.bytes()))
+    }
+
+    /// The blobs of its checkpoints, by position.
+    pub fn checkpoint_blobs(&self) -> impl Iterator<Item = &Blob> {
+        self.checkpoints.values().filter_map(|state| state.blob())
     }
 
     /// By position, the number of the last border before each checkpoint.

@@ -36,9 +36,10 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Whether somebody has made a store there.
-    pub(super) fn is_store(root: &Path) -> bool {
-        root.join(MARK).is_file()
+    /// Opens a store that exists.
+    pub(super) fn existing(root: &Path) -> io::Result<Self> {
+        let folder = Folder { root: root.to_owned() };
+        folder.id().map(|_| folder)
     }
 
     /// Of several hosts that do this at once, one makes the mark.

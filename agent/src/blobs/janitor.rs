@@ -22,13 +22,15 @@ use rekindle_statemachine::saved::BlobName;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Blobs, UNNAMED, name_of};
+use super::{Blobs, UNNAMED, describe, name_of};
 use crate::channel::carrier::Named;
 
 /// Between two looks through the whole store.
 const EVERY: Duration = Duration::from_secs(60 * 60);
 /// Before the next one if the cluster or the store did not answer.
 const SOON: Duration = Duration::from_secs(5 * 60);
+/// Between two checks whether a backup still holds the store.
+const HOLD_INTERVAL: Duration = Duration::from_secs(2);
 /// As long as this agent has not heard of a cluster.
 const AT_FIRST: Duration = Duration::from_secs(1);
 
@@ -91,7 +93,16 @@ impl Janitor {
     }
 
     async fn work(&self) {
-        let List { roles, over } = self.blobs.0.chores.take();
+        let List { mut roles, mut over } = self.blobs.0.chores.take();
+        if self.blobs.is_held().await {
+            // Newer instructions for a role replace these.
+            self.blobs.0.chores.change(|list| {
+                roles.append(&mut list.roles);
+                list.roles = roles;
+                list.over.append(&mut over);
+            });
+            return tokio::time::sleep(HOLD_INTERVAL).await;
+        }
         for ((session, generation, role), tidy) in roles {
             let path = self.blobs.of_role(&(session, generation), role);
             complain(&path, self.blobs.tidy_up(&path, &tidy).await);
@@ -127,6 +138,9 @@ impl Janitor {
             // Another one answers there now. What it does not know may be needed where these are from.
             return EVERY;
         }
+        if self.blobs.is_held().await {
+            return SOON;
+        }
         let live: HashSet<Named> = sessions.iter().filter(|session| lives(session)).map(named).collect();
         for session in found {
             if live.contains(&session) {
@@ -144,7 +158,7 @@ impl Janitor {
     async fn tidy_after_others(&self, session: &Named) {
         // What cannot be asked now is found again.
         let Ok(known) = self.cluster.get_session(&session.0.0, false).await else { return };
-        if known.summary.as_ref().is_none_or(|summary| named(summary) != *session) {
+        if known.summary.as_ref().is_none_or(|summary| named(summary) != *session) || self.blobs.is_held().await {
             return;
         }
         for (role, known) in (0u16..).map(RoleId).zip(&known.roles) {
@@ -201,6 +215,39 @@ fn named(session: &v1::SessionSummary) -> Named {
 /// What is not removed now is found again.
 fn complain(path: &str, removed: io::Result<()>) {
     if let Err(error) = removed {
-        tracing::warn!(path, %error, "blobs that nobody needs cannot be removed yet");
+        tracing::warn!(path, error = describe(&error), "cannot delete obsolete checkpoints; will retry");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rekindle_session::Source;
+
+    use super::*;
+    use crate::blobs::BlobStore;
+
+    #[tokio::test]
+    async fn nothing_is_deleted_while_a_backup_holds_the_store() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let root = directory.path().join("blobs");
+        let url = format!("file://{}", root.display());
+        let blobs = Blobs::open(&url, directory.path().join("fetched")).expect("a store");
+        let session = (SessionId("s".to_owned()), Generation(1));
+        let name = BlobName { incarnation: Incarnation(1), number: 1, position: 1 };
+        let saved = blobs.save(&session, RoleId(0), name, &Source::Json("1".into()), 1).await.expect("saved");
+        let janitor = Janitor::new(blobs.clone(), Client::connect(["127.0.0.1:1"]).expect("an endpoint"));
+        let backup = BlobStore::open(&url).expect("a store");
+        backup.hold().await.expect("held");
+        backup.hold().await.expect("renewed");
+        blobs.forget(session.clone());
+        janitor.work().await;
+        blobs.text(&session, RoleId(0), &saved).await.expect("it is held");
+
+        backup.release().await;
+        let expired = root.join("hold-1-0");
+        std::fs::write(&expired, "").expect("writable");
+        janitor.work().await;
+        blobs.text(&session, RoleId(0), &saved).await.expect_err("it is deleted");
+        assert!(!expired.exists());
     }
 }

@@ -10,10 +10,12 @@
 
 mod copy;
 mod directory;
-mod http;
+mod errors;
+mod hold;
 mod janitor;
 mod portable;
 mod s3;
+mod s3_settings;
 #[cfg(test)]
 mod tests;
 
@@ -34,6 +36,7 @@ use crate::blocking::blocking;
 use crate::channel::carrier::Named;
 use copy::{CopyError, Measure, copy};
 use directory::Folder;
+use errors::describe;
 use janitor::Chores;
 pub(crate) use janitor::Janitor;
 pub use portable::{BlobError, BlobStore, Owner};
@@ -124,6 +127,11 @@ impl Blobs {
         Blobs(Arc::new(Shared { url: url.to_owned(), place, fetched, cluster, chores }))
     }
 
+    /// The store's URL, as it was given.
+    pub(crate) fn url(&self) -> &str {
+        &self.0.url
+    }
+
     /// Says whose blobs these are, before there is any. Clusters may share a store.
     pub(crate) fn belong_to(&self, cluster: &[u8]) {
         self.0.cluster.get_or_init(|| name_of(cluster));
@@ -138,7 +146,7 @@ impl Blobs {
         source: &Source,
         limit: u64,
     ) -> Result<Blob, NotSaved> {
-        let failed = |error: io::Error| NotSaved::Failed(format!("{}: {}", self.0.url, first_line(&error)));
+        let failed = |error: io::Error| NotSaved::Failed(format!("{}: {}", self.0.url, describe(&error)));
         let store = self.0.place.id().await.map_err(failed)?;
         let (mut from, content): (Reader, Content) = match source {
             Source::Json(text) => (Box::new(io::Cursor::new(Arc::<[u8]>::from(Arc::clone(text)))), Content::Json),
@@ -206,19 +214,12 @@ impl Blobs {
         to: &mut (impl AsyncWrite + Unpin),
     ) -> Result<(), NotFetched> {
         let url = &self.0.url;
-        let failed = |error: io::Error| NotFetched::Failed(format!("{url}: {}", first_line(&error)));
-        if self.0.place.id().await.map_err(failed)? != blob.store {
-            return Err(NotFetched::Elsewhere(format!("its checkpoint is in another blob store than {url}")));
-        }
+        let failed = |error: io::Error| NotFetched::Failed(format!("{url}: {}", describe(&error)));
         let path = format!("{}/{}", self.of_role(session, role), blob.name);
         let mut from = match self.0.place.read(&path).await {
             Ok(from) => from,
-            Err(error) if error.kind() == ErrorKind::NotFound && blob.name.is_of_beginning() => {
-                let who = "the command with `--from` copies it there, and may be run again";
-                return Err(NotFetched::Failed(format!("the state with which it begins is not in {url} yet: {who}")));
-            }
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Err(NotFetched::Lost(format!("{url}/{path} is missing")));
+                return Err(self.absent(blob, format!("{url}/{path} is missing")).await);
             }
             Err(error) => return Err(failed(error)),
         };
@@ -226,6 +227,23 @@ impl Blobs {
             Ok(measure) if measure == (Measure { bytes: blob.bytes, hash: blob.hash }) => Ok(()),
             Ok(_) | Err(CopyError::TooLong) => Err(NotFetched::Lost(format!("{url}/{path} is damaged"))),
             Err(CopyError::From(error) | CopyError::To(error)) => Err(failed(error)),
+        }
+    }
+
+    /// Why a blob is not in this store. Only now does the store's id matter: a blob with the right hash is right in any store.
+    async fn absent(&self, blob: &Blob, missing: String) -> NotFetched {
+        let url = &self.0.url;
+        match self.0.place.recorded_id().await {
+            // The bucket does not exist, or the directory is not mounted.
+            Err(error) => NotFetched::Failed(format!("{url}: {}", describe(&error))),
+            Ok(id) if id != blob.store => {
+                NotFetched::Elsewhere(format!("its checkpoint is in another blob store than {url}"))
+            }
+            Ok(_) if blob.name.is_of_beginning() => {
+                let who = "the command with `--from` copies it there, and may be run again";
+                NotFetched::Failed(format!("the state with which it begins is not in {url} yet: {who}"))
+            }
+            Ok(_) => NotFetched::Lost(missing),
         }
     }
 
@@ -259,6 +277,14 @@ impl Place {
         match self {
             Place::Folder(folder) => folder.id(),
             Place::Bucket(bucket) => bucket.id().await,
+        }
+    }
+
+    /// The id as the store has it now. Creates nothing.
+    async fn recorded_id(&self) -> io::Result<StoreId> {
+        match self {
+            Place::Folder(folder) => folder.id(),
+            Place::Bucket(bucket) => bucket.recorded_id().await,
         }
     }
 
@@ -303,11 +329,6 @@ impl Place {
 async fn open(path: &Path) -> io::Result<tokio::fs::File> {
     let path = path.to_owned();
     blocking(move || rekindle_files::open(&path, Links::Refused)).await.map(tokio::fs::File::from_std)
-}
-
-/// What a service answers may be a whole document.
-fn first_line(error: &io::Error) -> String {
-    error.to_string().lines().next().unwrap_or_default().to_owned()
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -2,19 +2,26 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_session::{NotSaved, Source};
 use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 use rekindle_statemachine::saved::Blob;
+use tokio::io::AsyncReadExt;
 
+use super::copy::{CopyError, Measure};
 use super::directory::Folder;
-use super::{Blobs, NotFetched, Place, first_line};
+use super::{Blobs, NotFetched, Place, Reader, describe};
 use crate::blocking::blocking;
 
 /// The store of local supervisors, used by somebody else.
 #[derive(Debug)]
-pub struct BlobStore(Blobs);
+pub struct BlobStore {
+    blobs: Blobs,
+    /// The name of the hold that this process has placed.
+    hold: Mutex<Option<String>>,
+}
 
 /// The role whose state a blob is.
 #[derive(Clone, Debug)]
@@ -41,19 +48,70 @@ pub enum BlobError {
 impl BlobStore {
     /// Opens the one at `url`: `file:///FOLDER` or `s3://BUCKET/PREFIX`. It is for one cluster.
     pub fn open(url: &str) -> Result<Self, BlobError> {
-        // A local supervisor has made it; one that was made here would be that of a slip of the pen.
-        if url.strip_prefix("file://").is_some_and(|folder| !Folder::is_store(Path::new(folder))) {
-            return Err(BlobError::Failed(format!("{url} is no blob store: no local supervisor has used that folder")));
+        // An agent has created it. Creating it here would hide a mistyped path.
+        let Some(directory) = url.strip_prefix("file://") else { return Self::create(url) };
+        match Folder::existing(Path::new(directory)) {
+            Ok(folder) => Ok(Self::at(Place::Folder(folder), url)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Err(BlobError::Failed(format!("{url} is no blob store: no agent has used that directory on this host")))
+            }
+            Err(error) => Err(BlobError::Failed(format!("{url}: {error}"))),
         }
+    }
+
+    /// The same, but creates a directory that is not a store yet.
+    pub fn create(url: &str) -> Result<Self, BlobError> {
         let place = Place::open(url).map_err(|reason| BlobError::Failed(format!("{url}: {reason}")))?;
+        Ok(Self::at(place, url))
+    }
+
+    fn at(place: Place, url: &str) -> Self {
         // Nothing is fetched for workers.
-        Ok(BlobStore(Blobs::new(place, url, PathBuf::new())))
+        BlobStore { blobs: Blobs::new(place, url, PathBuf::new()), hold: Mutex::default() }
+    }
+
+    /// Keeps agents from deleting blobs until [`BlobStore::release`], or for 15 minutes. Call it again to extend that.
+    pub async fn hold(&self) -> Result<(), BlobError> {
+        // Nothing is written to a bucket that is not a store, as with other credentials or another endpoint than the agents'.
+        self.blobs.0.place.recorded_id().await.map_err(|error| self.failed(&error))?;
+        let name = self.blobs.hold().await.map_err(|error| self.failed(&error))?;
+        self.replace_hold(Some(name)).await;
+        Ok(())
+    }
+
+    /// Lets agents delete blobs again.
+    pub async fn release(&self) {
+        self.replace_hold(None).await;
+    }
+
+    async fn replace_hold(&self, new: Option<String>) {
+        let old = std::mem::replace(&mut *self.hold.lock().unwrap_or_else(PoisonError::into_inner), new);
+        if let Some(old) = old {
+            // A hold that stays expires.
+            drop(self.blobs.0.place.remove(&old).await);
+        }
+    }
+
+    fn failed(&self, error: &io::Error) -> BlobError {
+        BlobError::Failed(format!("{}: {}", self.blobs.url(), describe(error)))
+    }
+
+    /// Copies the next bytes of a file to where the cluster expects this blob.
+    pub async fn put_from(&self, owner: &Owner, blob: &Blob, file: std::fs::File) -> Result<(), BlobError> {
+        self.id().await?;
+        self.blobs.belong_to(&owner.cluster);
+        let path = format!("{}/{}", self.blobs.of_role(&owner.session, owner.role), blob.name);
+        let mut from: Reader = Box::new(tokio::fs::File::from_std(file).take(blob.bytes));
+        match self.blobs.0.place.write(&path, &mut from, blob.bytes).await {
+            Ok(measure) if measure == (Measure { bytes: blob.bytes, hash: blob.hash }) => Ok(()),
+            Ok(_) | Err(CopyError::TooLong) => Err(BlobError::Failed(format!("the copy of {path} is damaged"))),
+            Err(CopyError::From(error) | CopyError::To(error)) => Err(self.failed(&error)),
+        }
     }
 
     /// Which store it is.
     pub async fn id(&self) -> Result<StoreId, BlobError> {
-        let store = &self.0.0;
-        store.place.id().await.map_err(|error| BlobError::Failed(format!("{}: {}", store.url, first_line(&error))))
+        self.blobs.0.place.id().await.map_err(|error| self.failed(&error))
     }
 
     /// Copies a blob to a new file, which is synced and has its hash if this succeeds.
@@ -62,8 +120,8 @@ impl BlobStore {
         let new = to.to_owned();
         let mut file =
             tokio::fs::File::from_std(blocking(move || rekindle_files::create_new(&new)).await.map_err(failed)?);
-        self.0.belong_to(&owner.cluster);
-        match self.0.fetch(&owner.session, owner.role, blob, &mut file).await {
+        self.blobs.belong_to(&owner.cluster);
+        match self.blobs.fetch(&owner.session, owner.role, blob, &mut file).await {
             Ok(()) => file.sync_all().await.map_err(failed),
             Err(NotFetched::Lost(reason)) => Err(BlobError::Gone(reason)),
             Err(NotFetched::Elsewhere(reason) | NotFetched::Failed(reason)) => Err(BlobError::Failed(reason)),
@@ -72,9 +130,9 @@ impl BlobStore {
 
     /// Copies a file to where the cluster expects this blob. Whoever gets it from there checks its hash.
     pub async fn put_in(&self, owner: &Owner, blob: &Blob, from: &Path) -> Result<(), BlobError> {
-        self.0.belong_to(&owner.cluster);
+        self.blobs.belong_to(&owner.cluster);
         let source = Source::File(from.to_owned());
-        match self.0.save_patiently(&owner.session, owner.role, blob.name, &source, blob.bytes).await {
+        match self.blobs.save_patiently(&owner.session, owner.role, blob.name, &source, blob.bytes).await {
             Ok(_) => Ok(()),
             Err(NotSaved::Refused(reason) | NotSaved::Failed(reason)) => Err(BlobError::Failed(reason)),
         }

@@ -4,24 +4,23 @@
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
-use object_store::aws::AmazonS3Builder;
 use object_store::buffered::BufWriter;
 use object_store::path::Path;
-use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, RetryConfig};
+use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 use rekindle_statemachine::ids::StoreId;
 use tokio::io::AsyncWriteExt;
 use tokio::sync::OnceCell;
 use tokio_util::io::StreamReader;
 
-use super::Reader;
 use super::copy::{CopyError, Measure, copy};
-use super::http::Http;
+use super::{Reader, s3_settings};
 
 /// Says which store it is.
 const MARK: &str = "store";
+/// Parts that are uploaded at a time. Each must finish within the read timeout, and they share the bandwidth.
+const CONCURRENT_PARTS: usize = 4;
 
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
@@ -33,46 +32,62 @@ pub(super) struct Bucket {
 impl Bucket {
     /// The bucket and the prefix of `s3://BUCKET/PREFIX`. Nothing is asked of the service yet.
     pub(super) fn open(url: &str) -> Result<Self, String> {
-        Self::with(AmazonS3Builder::from_env(), url)
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        Self::with(std::env::vars_os().map(|(name, value)| (text(name), text(value))), url)
     }
 
-    pub(super) fn with(service: AmazonS3Builder, url: &str) -> Result<Self, String> {
+    pub(super) fn with(variables: impl IntoIterator<Item = (String, String)>, url: &str) -> Result<Self, String> {
         let address = url.trim_start_matches("s3://");
         let (bucket, prefix) = address.split_once('/').unwrap_or((address, ""));
-        let store = service
-            .with_http_connector(Http::new())
-            .with_retry(retries())
-            .with_bucket_name(bucket)
-            .build()
-            .map_err(|error| error.to_string())?;
+        let store = s3_settings::client(bucket, variables)?;
         let prefix = Path::parse(prefix.trim_matches('/')).map_err(|error| error.to_string())?;
         Ok(Bucket { store: Arc::new(store), prefix, id: OnceCell::new() })
     }
 
     fn at(&self, path: &str) -> Path {
-        path.split('/').fold(self.prefix.clone(), Path::join)
+        path.split('/').filter(|part| !part.is_empty()).fold(self.prefix.clone(), Path::join)
     }
 
-    /// Of several hosts that ask first, one names the store.
+    /// Reads the id, and creates it only if there is none: some servers ignore `If-None-Match` and would overwrite it.
     pub(super) async fn id(&self) -> io::Result<StoreId> {
         let id = self.id.get_or_try_init(|| async {
-            let mark = self.at(MARK);
-            let text = format!("{:016x}", rand::random_range(1..u64::MAX));
-            let new = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
-            match self.store.put_opts(&mark, PutPayload::from(text), new).await {
-                Ok(_) | Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => {}
-                Err(error) => return Err(error.into()),
+            match self.recorded_id().await {
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    self.create_id().await?;
+                    self.recorded_id().await
+                }
+                known => known,
             }
-            let text = self.store.get(&mark).await?.bytes().await?;
-            let id = std::str::from_utf8(&text).ok().and_then(|text| u64::from_str_radix(text, 16).ok());
-            id.map(StoreId)
-                .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("its object `{MARK}` is damaged")))
         });
         id.await.copied()
     }
 
+    pub(super) async fn recorded_id(&self) -> io::Result<StoreId> {
+        let text = self.store.get(&self.at(MARK)).await?.bytes().await?;
+        let id = std::str::from_utf8(&text).ok().and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
+        id.map(StoreId).ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("its object `{MARK}` is damaged")))
+    }
+
+    /// Of several hosts that do this at once, one wins.
+    async fn create_id(&self) -> io::Result<()> {
+        let (mark, id) = (self.at(MARK), PutPayload::from(format!("{:016x}", rand::random_range(1..u64::MAX))));
+        let new = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
+        match self.store.put_opts(&mark, id.clone(), new).await {
+            Ok(_) | Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => {}
+            // The server, or the client's configuration, has no conditional writes.
+            Err(error)
+                if matches!(error, Error::NotImplemented { .. })
+                    || error.to_string().contains("501 Not Implemented") =>
+            {
+                self.store.put(&mark, id).await?;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
     pub(super) async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<Measure, CopyError> {
-        let mut to = BufWriter::new(Arc::clone(&self.store), self.at(path));
+        let mut to = BufWriter::new(Arc::clone(&self.store), self.at(path)).with_max_concurrency(CONCURRENT_PARTS);
         match copy(from, &mut to, limit).await {
             Ok(measure) => {
                 to.shutdown().await.map_err(CopyError::To)?;
@@ -110,9 +125,4 @@ impl Bucket {
         self.store.delete_stream(below).try_for_each(|_| async { Ok(()) }).await?;
         Ok(())
     }
-}
-
-/// Whoever saves something tries again too, and tells that it did not work.
-fn retries() -> RetryConfig {
-    RetryConfig { max_retries: 3, retry_timeout: Duration::from_secs(30), ..RetryConfig::default() }
 }

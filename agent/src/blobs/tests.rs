@@ -1,12 +1,14 @@
 //! What holds for every blob store, on a folder and on a server that speaks like S3.
 
+mod s3_servers;
+
+use std::collections::HashMap;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use object_store::aws::AmazonS3Builder;
 use rekindle_proto::v1;
 use rekindle_session::Tidy;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
@@ -49,7 +51,8 @@ async fn keeps_what_it_is_given(blobs: &Blobs, folder: &Path) {
         let other = Blob { hash: [0; 32], ..saved };
         assert!(matches!(blobs.text(&s1, ROLE, &other).await, Err(NotFetched::Lost(why)) if why.ends_with("damaged")));
         let elsewhere = Blob { store: StoreId(1), ..saved };
-        assert!(matches!(blobs.text(&s1, ROLE, &elsewhere).await, Err(NotFetched::Elsewhere(_))));
+        blobs.text(&s1, ROLE, &elsewhere).await.expect("a copy from another store has the right hash");
+        assert!(matches!(blobs.text(&s1, RoleId(1), &elsewhere).await, Err(NotFetched::Elsewhere(_))));
     }
     let file = folder.join("state");
     fs::write(&file, vec![7; 12 << 20]).expect("writable");
@@ -155,6 +158,19 @@ async fn what_a_role_left_in_the_folder_of_another_host_goes_once_the_stable_lin
     assert!(left().is_empty());
 }
 
+/// Settings with which every request goes to this endpoint, whatever proxy the environment names.
+fn s3_variables(endpoint: &str) -> HashMap<String, String> {
+    let variables = [
+        ("AWS_ENDPOINT", endpoint),
+        ("AWS_REGION", "us-east-1"),
+        ("AWS_ACCESS_KEY_ID", "key"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ("AWS_PROXY_URL", "http://127.0.0.1:1"),
+        ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
+    ];
+    variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
 /// `pip install 'moto[server]'`.
 struct S3 {
     process: Child,
@@ -202,12 +218,7 @@ async fn s3_is_a_store() {
             .expect("stderr");
         return;
     };
-    let service = AmazonS3Builder::new()
-        .with_endpoint(format!("http://127.0.0.1:{}", server.port))
-        .with_allow_http(true)
-        .with_region("us-east-1")
-        .with_access_key_id("key")
-        .with_secret_access_key("secret");
+    let service = s3_variables(&format!("http://127.0.0.1:{}", server.port));
     let folder = tempfile::tempdir().expect("a folder");
     let url = "s3://checkpoints/below/here";
     let place = Place::Bucket(Bucket::with(service, url).expect("a bucket"));

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use rekindle_keeper::orders::since_boot;
+use rekindle_os::load::Load;
 use tokio::time::Instant;
 
 /// A leader that leaves a renewal unanswered for so long is left: another one leads by then, if one can.
@@ -41,6 +42,8 @@ pub(crate) struct Lease {
     renew_at: Option<Instant>,
     /// When anything was last heard on this stream.
     heard: Option<Instant>,
+    /// Of this host. Under overload a late answer says nothing about the leader, and reconnecting adds work.
+    pub(crate) load: Load,
 }
 
 impl Lease {
@@ -101,7 +104,7 @@ impl Lease {
     /// When the leader counts as hanging.
     pub(crate) fn overdue_at(&self) -> Option<Instant> {
         let (_, sent) = self.asked.front().filter(|(number, _)| *number > 0)?;
-        Some(self.heard.map_or(sent.at, |heard| heard.max(sent.at)) + RENEWAL_TIMEOUT)
+        Some(self.heard.map_or(sent.at, |heard| heard.max(sent.at)) + RENEWAL_TIMEOUT * self.load.slowdown())
     }
 }
 

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Approach;
+use rekindle_os::load::LoadMeter;
 use rekindle_proto::payload::{decode_order, decode_reply};
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as Say;
@@ -67,6 +68,7 @@ pub(crate) struct Link {
     leader: watch::Sender<Option<NodeId>>,
     hook: EventHook,
     lease: Lease,
+    load: LoadMeter,
     pending: Pending,
     roll_call: Option<RollCall>,
     /// Of an order that has not come whole.
@@ -149,6 +151,7 @@ impl Link {
             leader: setup.leader,
             hook: setup.hook,
             lease: Lease::default(),
+            load: LoadMeter::default(),
             pending: Pending::default(),
             roll_call: None,
             begun: Vec::new(),
@@ -173,6 +176,8 @@ impl Link {
                 capacity: self.capacity.map_or(0, NonZeroU32::get),
                 cluster: self.belonging.cluster().to_vec(),
                 highest_level: Level::HIGHEST.0,
+                load: self.measure_load(),
+                blobs: self.blobs.as_ref().map(Blobs::url).unwrap_or_default().to_owned(),
                 // A process that has held a lease has seen to its disk.
                 on_disk: if self.held.is_none() { self.store.reached().await } else { None },
             };
@@ -202,6 +207,11 @@ impl Link {
         }
     }
 
+    fn measure_load(&mut self) -> u32 {
+        self.lease.load = self.load.measure();
+        self.lease.load.0
+    }
+
     /// When the workers have to be stopped, if they are not.
     fn lapses_at(&self) -> Option<Instant> {
         self.lease.lapses_at().filter(|_| !self.sessions.said().suspended)
@@ -209,7 +219,9 @@ impl Link {
 
     /// Nobody has renewed the lease: the keeper stops the workers, and the cluster will say what becomes of them.
     async fn suspend(&mut self) {
-        tracing::warn!(agent = %self.agent, "no leader renewed the lease in time: the workers are stopped until one says that it stands");
+        let load = self.load.measure();
+        let cause = if load.is_overload() { format!(" (this host is overloaded: {load})") } else { String::new() };
+        tracing::warn!(agent = %self.agent, "no leader renewed the lease in time{cause}: the workers are stopped until it is renewed");
         self.keeper.wake();
         self.sessions.tell_all(Said { suspended: true, ..self.sessions.said() }).await;
         (self.hook)(&LocalEvent::Suspended);
@@ -272,7 +284,13 @@ impl Link {
             let talk = renew || (self.lease.is_granted() && self.pending.has_unsent());
             tokio::select! {
                 biased;
-                () = at(self.lapses_at()) => return Over::Lapsed,
+                () = at(self.lapses_at()) => {
+                    if !self.lease.load.is_overload() {
+                        return Over::Lapsed;
+                    }
+                    // The stream is probably intact, and a new one would repeat every directive.
+                    self.suspend().await;
+                }
                 message = hear.message() => match message {
                     Ok(Some(message)) => {
                         self.lease.heard(Instant::now());
@@ -311,7 +329,7 @@ impl Link {
             self.asked_about = kept.last().cloned();
             let named = |(session, generation): Named| v1::KeptSession { session: session.0, generation: generation.0 };
             let kept = kept.into_iter().map(named).collect();
-            Some(Say::Renew(v1::Renew { number: self.lease.renew(Moment::now()), kept }))
+            Some(Say::Renew(v1::Renew { number: self.lease.renew(Moment::now()), kept, load: self.measure_load() }))
         } else {
             self.pending.send_next(now.into_std()).map(Say::Command)
         };

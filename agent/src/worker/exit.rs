@@ -18,6 +18,10 @@ pub(super) fn exit(told: Told) -> Exit {
 
 /// The last words of a worker, with a line about what it took from its host.
 pub(super) fn account(words: String, told: Told) -> String {
+    if told.is_none() {
+        let cause = "[killed because the keeper process on its host exited; the agent's log has details]";
+        return cut_front(format!("{words}\n{cause}").trim_start());
+    }
     let Some((end, used)) = told.filter(|(_, used)| *used != Used::default()) else { return words };
     let mut line =
         format!("[it took at most {} of memory and {} of processor time", size(used.memory_bytes), time(used.cpu_ms));

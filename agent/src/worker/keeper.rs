@@ -250,7 +250,7 @@ impl Keeper {
             if self.0.stopping.load(Ordering::Acquire) {
                 return;
             }
-            tracing::error!("the keeper of the workers is gone, and they with it: another one is started");
+            tracing::error!("the keeper exited and its workers were killed with it; starting a new keeper");
             connection = loop {
                 match Connection::start(&self.0.command, self.0.held.as_ref(), &variables::ALL) {
                     Ok(connection) => break Arc::new(connection),

@@ -79,7 +79,7 @@ impl Records {
         let folder = data_dir.join("workers");
         rekindle_files::own_folder(&folder, &["key"], Links::Refused)?;
         let key = key(&data_dir.join("key"))?;
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned();
+        let boot = rekindle_os::read_proc("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned();
         Ok(Records { folder, boot, key })
     }
 

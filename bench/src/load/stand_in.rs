@@ -128,7 +128,10 @@ async fn greet(site: &Site, name: &str) -> Result<(mpsc::Sender<v1::AgentMessage
 async fn renew(say: mpsc::Sender<v1::AgentMessage>) {
     for number in 1.. {
         sleep(RENEW).await;
-        if say.send(v1::AgentMessage { kind: Some(Say::Renew(v1::Renew { number, kept: Vec::new() })) }).await.is_err()
+        if say
+            .send(v1::AgentMessage { kind: Some(Say::Renew(v1::Renew { number, ..v1::Renew::default() })) })
+            .await
+            .is_err()
         {
             return;
         }

@@ -138,7 +138,7 @@ fn nodes() -> impl Iterator<Item = u64> {
 
 /// Bytes of memory of a process.
 fn memory(process: &str) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
+    let status = rekindle_os::read_proc(format!("/proc/{process}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
     let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
     Ok(kib << 10)

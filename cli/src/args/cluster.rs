@@ -75,9 +75,17 @@ pub(crate) enum Cluster {
 #[derive(Subcommand, Debug)]
 pub(crate) enum SnapshotCommand {
     /// Write the state of the cluster to a file, readable by its owner only
+    ///
+    /// Large checkpoints are copied from the agents' blob stores into the same file, so this host needs access to those stores.
     Save {
         /// The file. What is there stays until the new one is whole
         file: PathBuf,
+        /// A blob store to read instead of those that the agents report; can be repeated
+        #[arg(long, value_name = "URL")]
+        blobs: Vec<String>,
+        /// Write the file even if a blob store is unreachable, without the checkpoints in that store
+        #[arg(long)]
+        allow_incomplete: bool,
     },
     /// Read a whole file, and say what is in it and whether anything in it has changed
     Verify {
@@ -96,6 +104,9 @@ pub(crate) enum SnapshotCommand {
         /// Where others will reach the new node, host:port
         #[arg(long, value_name = "ENDPOINT")]
         at: String,
+        /// The blob store of the new agents, to which large checkpoints are written; by default the stores that they came from
+        #[arg(long, value_name = "URL")]
+        blobs: Option<String>,
         /// Name of the new cluster; without it, that of the old one
         #[arg(long)]
         cluster: Option<String>,

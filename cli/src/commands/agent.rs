@@ -2,11 +2,10 @@
 
 mod counters;
 
-use std::net::TcpListener;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use rekindle_agent::{Agent as Supervisor, AgentConfig};
 use rekindle_client::terminal::output::{Output, columns, shown};
 use rekindle_client::terminal::stderr_log::say;
@@ -176,9 +175,8 @@ fn give_up(agent: &str, force: bool, global: &Global, output: &Output) -> Result
 }
 
 fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
-    let listener = TcpListener::bind(start.listen).with_context(|| {
-        format!("cannot listen on {}\nhint: is another supervisor or program using that port?", start.listen)
-    })?;
+    let listener = rekindle_net::server::bind(start.listen, "")?;
+    rekindle_os::priority::raise_session();
     let mut config = AgentConfig::new(AgentId(start.name), global.endpoints.clone(), workers::keeper());
     (config.secret, config.transport) = start.trust.settle(global, listener.local_addr()?)?;
     config.connections = descriptors::connections();

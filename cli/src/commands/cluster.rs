@@ -1,5 +1,6 @@
 //! `rekindle cluster …`
 
+mod checkpoints;
 mod level;
 pub(crate) mod members;
 mod snapshots;

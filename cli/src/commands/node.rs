@@ -76,6 +76,7 @@ fn check(start: &NodeStart) -> Result<()> {
 fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
     check(start)?;
     descriptors::raise();
+    rekindle_os::priority::raise_session();
     let listener = match start.embedded_in {
         Some(parent) => inherited_listener(parent)?,
         None => own_listener(start)?,
@@ -202,6 +203,5 @@ fn own_listener(start: &NodeStart) -> Result<TcpListener> {
         (None, Some((_, Some((_, endpoint))))) => endpoint.clone(),
         (None, None) => return Err(exit::usage("--join needs --listen")),
     };
-    TcpListener::bind(&address)
-        .with_context(|| format!("cannot listen on {address}\nhint: is another node or program using that port?"))
+    Ok(rekindle_net::server::bind(address, "")?)
 }

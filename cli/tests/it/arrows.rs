@@ -7,18 +7,20 @@ use std::process::Command;
 use serde_json::Value;
 
 /// What each crate may use of the workspace, in the built product.
-const ALLOWED: [(&str, &[&str]); 18] = [
+const ALLOWED: [(&str, &[&str]); 19] = [
     ("rekindle-files", &[]),
-    ("rekindle-keeper", &[]),
+    ("rekindle-os", &[]),
+    ("rekindle-keeper", &["rekindle-os"]),
     ("rekindle-protocol", &[]),
     ("rekindle-statemachine", &["rekindle-protocol"]),
     ("rekindle-net", &["rekindle-files", "rekindle-statemachine"]),
     ("rekindle-proto", &["rekindle-files", "rekindle-net", "rekindle-protocol", "rekindle-statemachine"]),
-    ("rekindle-node", &["rekindle-files", "rekindle-net", "rekindle-proto", "rekindle-statemachine"]),
+    ("rekindle-node", &["rekindle-os", "rekindle-files", "rekindle-net", "rekindle-proto", "rekindle-statemachine"]),
     ("rekindle-session", &["rekindle-protocol", "rekindle-statemachine"]),
     (
         "rekindle-agent",
         &[
+            "rekindle-os",
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-net",
@@ -30,7 +32,14 @@ const ALLOWED: [(&str, &[&str]); 18] = [
     ),
     (
         "rekindle-client",
-        &["rekindle-files", "rekindle-protocol", "rekindle-statemachine", "rekindle-proto", "rekindle-agent"],
+        &[
+            "rekindle-os",
+            "rekindle-files",
+            "rekindle-protocol",
+            "rekindle-statemachine",
+            "rekindle-proto",
+            "rekindle-agent",
+        ],
     ),
     (
         "rekindle-local",
@@ -49,6 +58,7 @@ const ALLOWED: [(&str, &[&str]); 18] = [
     (
         "rekindle-bench",
         &[
+            "rekindle-os",
             "rekindle-keeper",
             "rekindle-protocol",
             "rekindle-statemachine",
@@ -61,6 +71,7 @@ const ALLOWED: [(&str, &[&str]); 18] = [
     (
         "rekindle",
         &[
+            "rekindle-os",
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-protocol",

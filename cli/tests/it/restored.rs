@@ -125,3 +125,84 @@ fn a_file_that_was_changed_anywhere_is_refused() {
     assert_eq!(nobody.status.code(), Some(4), "{}", said(&nobody));
     assert_eq!(fs::read(&file).expect("it is there"), bytes[..last], "what is there stays until the new one is whole");
 }
+
+/// Saves 100 KB at every border, and notes when it resumes from such a checkpoint. `B` answers each item.
+const SAVER: &str = r#"
+import json, sys
+
+def ask(answer, **line):
+    print(json.dumps(line), flush=True)
+    return read(answer)
+
+def read(kind):
+    while (line := json.loads(sys.stdin.readline() or sys.exit(1)))["type"] != kind:
+        pass
+    return line
+
+start = read("start")
+if start["checkpoint"] == "x" * 100_000:
+    open("resumed." + start["role"], "w").close()
+while True:
+    if ask("border", type="border")["save"]:
+        ask("stored", type="checkpoint", data="x" * 100_000)
+    if start["role"] == "A":
+        print(json.dumps({"type": "send", "to": "B", "label": "item"}))
+        ask("message", type="receive")
+    else:
+        ask("message", type="receive")
+        print(json.dumps({"type": "send", "to": "A", "label": "ok"}), flush=True)
+"#;
+
+#[test]
+fn a_backup_contains_the_checkpoints_of_the_blob_store() {
+    let role = |name| format!("roles.{name} = {{ command = ['python3', 'a.sh'], recovery = 'checkpoint' }}\n");
+    let mut site = Site::with(&format!("protocol = 'stream.scr'\n{}{}", role("A"), role("B")), SAVER, "");
+    let text = |name: &str| site.path(name).to_str().expect("UTF-8").to_owned();
+    let [file, data, store, other] = ["saved", "new", "blobs", "other"].map(text);
+    let [url, other] = [&store, &other].map(|path| format!("file://{path}"));
+    let agents = ["east", "west"].map(|name| site.agent_with(name, &["--blobs", &url]));
+    site.run();
+    wait_for("a stable line", || {
+        site.session().is_some_and(|session| session["roles"][0]["stable"].as_u64() > Some(0))
+    });
+
+    let save = |flags: &[&str]| {
+        finish(site.client(&["cluster", "snapshot", "save", &file, "-o", "json", "--timeout", "60s"]).args(flags))
+    };
+    let refused = save(&["--blobs", &other]);
+    assert!(!refused.status.success() && said(&refused).contains("--allow-incomplete"), "{}", said(&refused));
+    assert!(last_json(&save(&["--blobs", &other, "--allow-incomplete"]))["missing_checkpoints"].as_u64() > Some(0));
+    let saved = save(&[]);
+    assert_eq!(last_json(&saved)["missing_checkpoints"], 0, "{}", said(&saved));
+    drop(agents);
+    site.node.kill();
+    fs::remove_dir_all(&store).expect("the store is lost too");
+
+    let (bytes, changed) = (fs::read(&file).expect("it is there"), site.path("changed"));
+    let mut flipped = bytes.clone();
+    flipped[bytes.len() - 50_000] ^= 1;
+    for damaged in [&flipped, &bytes[..bytes.len() - 50_000]] {
+        fs::write(&changed, damaged).expect("writable");
+        assert!(said(&finish(rekindle(["cluster", "snapshot", "verify"]).arg(&changed))).contains("cannot be used"));
+    }
+
+    site.endpoint = format!("127.0.0.1:{}", free_port());
+    let restored =
+        finish(&mut rekindle(["cluster", "snapshot", "restore", &file, "--data-dir", &data, "--at", &site.endpoint]));
+    assert!(restored.status.success(), "{}", said(&restored));
+    site.node = node(&site, "new", &["--id", "2", "--peers", &format!("2={}", site.endpoint)]);
+    let _agent = site.agent_with("north", &["--blobs", &url]);
+    wait_for("both roles to resume from their checkpoints", || {
+        ["resumed.A", "resumed.B"].iter().all(|name| site.path(name).exists())
+    });
+}
+
+#[test]
+fn a_wiped_node_that_joins_at_the_address_of_a_voter_exits_with_status_10() {
+    let site = Site::start(DEPLOYMENT, RECEIVES);
+    wait_for("a leader", || finish(&mut site.client(&["cluster", "status"])).status.success());
+    let listen = format!("127.0.0.1:{}", free_port());
+    let mut wiped =
+        node(&site, "wiped", &["--join", &site.endpoint, "--listen", &listen, "--advertise", &site.endpoint]);
+    assert_eq!(wiped.ended().code(), Some(10), "{}", site.log("wiped"));
+}

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join;
 use rekindle_net::backoff::Backoff;
+use rekindle_os::load::{Load, LoadMeter};
 use rekindle_statemachine::agents::Owed;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::effect::Effect;
@@ -23,6 +24,7 @@ use crate::leases::timer::Looks;
 use crate::leases::{Holder, Leases, millis};
 use crate::membership::feature_level::Levels;
 use crate::raft::consensus::{Consensus, Leadership};
+use crate::runtime::simulation::is_simulated;
 use crate::state::hub::Hub;
 use crate::state::replica::Replica;
 
@@ -116,6 +118,7 @@ impl Leader {
         let look = (self.leases.ttl() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         let (mut debts, mut looks, mut alone_since) = (Debts::new(), Looks::default(), None);
         let mut useless = Useless::default();
+        let mut meter = (!is_simulated()).then(LoadMeter::default);
         loop {
             let (agents, page) = {
                 let state = self.replica.state();
@@ -123,7 +126,9 @@ impl Leader {
             };
             let now = Instant::now();
             let holders = || agents.agents().map(|agent| (agent.id.clone(), agent.instance)).collect();
-            let silent: HashSet<Holder> = looks.silent(&self.leases, now, holders).into_iter().collect();
+            let load = meter.as_mut().map(LoadMeter::measure).unwrap_or_default();
+            let mut silent: HashSet<Holder> = looks.silent(&self.leases, now, holders).into_iter().collect();
+            silent.retain(|holder| !self.leases.is_slow(holder, load, now));
             // Entries would copy what it holds.
             drop(agents);
             // Not since the look before, which a busy machine may have made long ago.
@@ -132,7 +137,7 @@ impl Leader {
             } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after {
                 self.hub.refuse_all();
             }
-            let late = debts.take(page, now, |debt| self.patience(debt, silent.contains(&debt.holder)));
+            let late = debts.take(page, now, |debt| self.patience(debt, silent.contains(&debt.holder), load));
             let (lost, late): (Vec<Debt>, Vec<Debt>) = late.into_iter().partition(|debt| silent.contains(&debt.holder));
             let mut ended = useless.among(&silent, now, &self.replica);
             ended.extend(silent.iter().filter(|holder| self.leases.is_revoked(holder)).cloned());
@@ -185,11 +190,12 @@ impl Leader {
     }
 
     /// How long something may be owed. Whoever is silent may be lost.
-    fn patience(&self, debt: &Debt, silent: bool) -> Duration {
+    fn patience(&self, debt: &Debt, silent: bool, own_load: Load) -> Duration {
+        let slowdown = self.leases.load(&debt.holder).max(own_load).slowdown();
         match debt.what {
             _ if silent => debt.lost_after,
-            Owed::Positions | Owed::LettingGo => self.position_timeout,
-            Owed::Acknowledgements => self.restore_timeout,
+            Owed::Positions | Owed::LettingGo => self.position_timeout * slowdown,
+            Owed::Acknowledgements => self.restore_timeout * slowdown,
         }
     }
 

@@ -16,8 +16,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rekindle_os::load::Load;
 use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::time::Instant;
+
+const MAX_URL_BYTES: usize = 4 << 10;
 
 /// A run of an agent.
 pub(crate) type Holder = (AgentId, AgentInstance);
@@ -33,11 +36,15 @@ struct Lease {
     end: Instant,
     /// It is not renewed any more.
     revoked: bool,
+    /// Of its host, as last reported.
+    load: Load,
+    /// URL of its blob store.
+    blobs: String,
 }
 
 impl Lease {
     fn new(end: Instant) -> Self {
-        Lease { end, revoked: false }
+        Lease { end, revoked: false, load: Load::default(), blobs: String::new() }
     }
 }
 
@@ -78,6 +85,38 @@ impl Leases {
             lease.end = end;
         }
         !lease.revoked
+    }
+
+    /// Records the load that a holder reports.
+    pub(crate) fn note_load(&self, holder: &Holder, load: Load) {
+        if let Some(lease) = self.leases().get_mut(holder) {
+            lease.load = load;
+        }
+    }
+
+    /// The load of a holder's host.
+    pub(crate) fn load(&self, holder: &Holder) -> Load {
+        self.leases().get(holder).map(|lease| lease.load).unwrap_or_default()
+    }
+
+    /// Whether overload of the holder's host, or of the leader's, explains the holder's silence so far.
+    ///
+    /// Its workers are frozen by now, so waiting is safe. Expiring the lease would restart them all, which adds load.
+    pub(crate) fn is_slow(&self, holder: &Holder, own_load: Load, now: Instant) -> bool {
+        let grace = |lease: &Lease| self.ttl() * (lease.load.max(own_load).slowdown() - 1);
+        self.leases().get(holder).is_some_and(|lease| !lease.revoked && now < lease.end + grace(lease))
+    }
+
+    /// Records the URL of a holder's blob store, unless it is longer than a path can be.
+    pub(crate) fn note_blobs(&self, holder: &Holder, url: String) {
+        if let Some(lease) = self.leases().get_mut(holder).filter(|_| url.len() <= MAX_URL_BYTES) {
+            lease.blobs = url;
+        }
+    }
+
+    /// The URL of a holder's blob store; empty if none is known.
+    pub(crate) fn blobs(&self, holder: &Holder) -> String {
+        self.leases().get(holder).map(|lease| lease.blobs.clone()).unwrap_or_default()
     }
 
     /// The lease is not renewed any more. It runs to its end: so long its holder may believe in it.
@@ -195,5 +234,21 @@ mod tests {
         leases.clear();
         assert!(leases.over(&[holder("a")], start + ttl).is_empty());
         assert_eq!(leases.over(&[holder("a")], start + ttl * 2), [holder("a")]);
+    }
+
+    #[test]
+    fn overload_on_either_side_explains_silence_for_a_bounded_time() {
+        let ttl = Duration::from_secs(3);
+        let (leases, start) = (Leases::new(ttl), Instant::now());
+        let (calm, busy) = (holder("calm"), holder("busy"));
+        assert!(leases.renew(calm.clone(), start) && leases.renew(busy.clone(), start));
+        leases.note_load(&calm, Load(2));
+        leases.note_load(&busy, Load(20));
+        assert!(!leases.is_slow(&calm, Load(2), start + ttl));
+        assert!(leases.is_slow(&calm, Load(20), start + ttl * 9));
+        assert!(leases.is_slow(&busy, Load(0), start + ttl * 9));
+        assert!(!leases.is_slow(&busy, Load(1_000), start + ttl * 10));
+        leases.revoke(busy.clone(), start);
+        assert!(!leases.is_slow(&busy, Load(0), start + ttl));
     }
 }

@@ -96,7 +96,7 @@ pub fn end(ending: Ending, why: &str) -> ! {
         // There is nobody left to tell.
         let _ = file.write_all_at(&page, 0);
     }
-    process::exit(i32::from(ending.exit_status()))
+    rekindle_os::exit(ending.exit_status())
 }
 
 /// One write, if standard error takes it at once.

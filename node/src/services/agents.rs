@@ -15,6 +15,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use rekindle_net::log_throttle::Complaints;
 use rekindle_net::secret::same;
+use rekindle_os::load::Load;
 use rekindle_proto::convert::disk;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
@@ -142,6 +143,8 @@ impl AgentsService {
         if !self.leases.renew((agent.clone(), instance), Instant::now()) {
             return Ok(dismissed(None));
         }
+        self.leases.note_load(&(agent.clone(), instance), Load(hello.load));
+        self.leases.note_blobs(&(agent.clone(), instance), hello.blobs);
         let Opened { outlet, granted, standing, later } = self.open(&agent, instance)?;
         let (replica, orders_of) = (Arc::clone(&self.replica), agent.clone());
         let news = move |session: &SessionId| {

@@ -92,8 +92,12 @@ pub(super) fn agent(
 
 fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) -> v1::Agent {
     // Only the leader hears of them.
-    let live = !service.leases.is_over(&(agent.id.clone(), agent.instance), now);
-    view::agent(agent, state.load(&agent.id), live, state.duty(&agent.id))
+    let holder = (agent.id.clone(), agent.instance);
+    let live = !service.leases.is_over(&holder, now);
+    v1::Agent {
+        blobs: service.leases.blobs(&holder),
+        ..view::agent(agent, state.load(&agent.id), live, state.duty(&agent.id))
+    }
 }
 
 fn hex(bytes: &[u8]) -> String {

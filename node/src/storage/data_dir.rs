@@ -74,9 +74,7 @@ pub(crate) fn fill(
 ) -> Result<(), StartError> {
     let io = |source| StartError::DataDir { path: folder.to_owned(), source };
     let database = folder.join(DATABASE);
-    if folder.join(IDENTITY).exists() || database.exists() {
-        return Err(StartError::InUse { path: folder.to_owned() });
-    }
+    check_unused(folder)?;
     claim(folder).map_err(io)?;
     let limits = Limits::of(rekindle_files::volume(folder).map_err(io)?.total, None);
     let disk = RocksDisk::open(&database, Create::IfMissing, limits).map_err(|error| refused(folder, error))?;
@@ -90,6 +88,16 @@ pub(crate) fn fill(
     disk.write(&last, Durability::Synced).map_err(io)?;
     drop(disk);
     write_identity(folder, &text(cluster, id)).map_err(io)
+}
+
+/// Refuses a directory that holds data of a node.
+pub(crate) fn check_unused(folder: &Path) -> Result<(), StartError> {
+    let has =
+        |name| folder.join(name).try_exists().map_err(|source| StartError::DataDir { path: folder.to_owned(), source });
+    if has(IDENTITY)? || has(DATABASE)? {
+        return Err(StartError::InUse { path: folder.to_owned() });
+    }
+    Ok(())
 }
 
 /// Refuses what is no name of a cluster.

@@ -81,7 +81,7 @@ async fn an_agent_is_given_orders_and_reports() {
     replies.sort();
     assert_eq!(replies, [vec![0; 16], vec![1; 16]]);
     assert_eq!(running.expect("an order").goal, Goal::Run);
-    agent.say(Say::Renew(v1::Renew { number: 7, kept: Vec::new() })).await;
+    agent.say(Say::Renew(v1::Renew { number: 7, ..v1::Renew::default() })).await;
     assert_eq!(agent.granted().await.number, 7);
 }
 
@@ -173,7 +173,7 @@ async fn a_lease_is_not_taken_over_without_its_folder() {
         assert!(refused.message().contains("another local supervisor named `west` holds a lease"), "{refused}");
     }
     assert_eq!(log_end(&cluster).await, end, "nothing is stored");
-    holder.say(Say::Renew(v1::Renew { number: 1, kept: Vec::new() })).await;
+    holder.say(Say::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
     assert_eq!(holder.granted().await.number, 1, "the holder has noticed nothing");
     // The name is free when the lease has ended.
     drop(holder);
@@ -266,7 +266,7 @@ async fn the_log_stands_still_while_agents_only_keep_their_leases() {
     let end = log_end(&cluster).await;
     for number in 1..=50 {
         for agent in [&mut west, &mut east] {
-            agent.say(Say::Renew(v1::Renew { number, kept: Vec::new() })).await;
+            agent.say(Say::Renew(v1::Renew { number, ..v1::Renew::default() })).await;
             assert_eq!(agent.granted().await.number, number);
         }
     }
@@ -314,7 +314,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
     let mut east = Agent::greet(leader.channel, hello).await.expect("a stream");
     let is_in_the_east = |order: &Order| order.places.iter().all(|place| place.agent.0 == "east");
     let order = order_with(&mut east, is_in_the_east).await;
-    agent.say(Say::Renew(v1::Renew { number: 1, kept: Vec::new() })).await;
+    agent.say(Say::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
     while !matches!(agent.hear().await, Ok(Some(Heard::Granted(_)))) {}
     // Its messages cannot be had there, so its word is needed.
     let failure = Command::ReportFailure {
@@ -404,7 +404,7 @@ async fn a_follower_sends_agents_to_the_leader() {
 async fn a_cluster_of_one_grants_leases() {
     let cluster = Cluster::start(1, |config| config);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
-    agent.say(Say::Renew(v1::Renew { number: 1, kept: Vec::new() })).await;
+    agent.say(Say::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
     assert_eq!(agent.granted().await.number, 1);
 }
 
@@ -439,7 +439,7 @@ async fn agents_are_asked_what_workers_said_until_the_session_is_forgotten() {
     let renew = |number| {
         // It also knows a session that this node has not come to yet.
         let kept = vec![kept(generation), kept(1 << 40)];
-        Say::Renew(v1::Renew { number, kept })
+        Say::Renew(v1::Renew { number, kept, load: 0 })
     };
     agent.say(renew(1)).await;
     assert_eq!(agent.granted().await.forgotten, []);

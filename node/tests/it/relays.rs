@@ -136,6 +136,6 @@ async fn a_local_supervisor_holds_its_lease_through_another_node() {
     let mut agent = Agent::greet(channel(&cluster, follower).await, west(1)).await.expect("attached");
     let granted = agent.granted().await;
     assert_ne!(granted.node_id, follower, "the leader grants it");
-    agent.say(v1::agent_message::Kind::Renew(v1::Renew { number: 1, kept: Vec::new() })).await;
+    agent.say(v1::agent_message::Kind::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
     assert_eq!(agent.granted().await.number, 1);
 }

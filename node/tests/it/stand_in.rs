@@ -67,7 +67,7 @@ impl Agent {
         loop {
             tokio::select! {
                 _ = renewing.tick() => {
-                    let renew = v1::Renew { number: 0, kept: Vec::new() };
+                    let renew = v1::Renew { number: 0, ..v1::Renew::default() };
                     if self.say.send(v1::AgentMessage { kind: Some(Say::Renew(renew)) }).await.is_err() {
                         return;
                     }

@@ -36,6 +36,7 @@ pub fn agent(agent: &Agent, roles: u64, live: bool, duty: Duty) -> v1::Agent {
         roles: u32::try_from(roles).unwrap_or(u32::MAX),
         labels: agent.traits.labels.iter().cloned().collect(),
         capacity: agent.traits.capacity.unwrap_or(0),
+        blobs: String::new(),
     }
 }
 

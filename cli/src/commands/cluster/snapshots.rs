@@ -1,96 +1,188 @@
 //! `rekindle cluster snapshot …`
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use rekindle_client::terminal::output::{Output, shell_word};
+use rekindle_client::terminal::stderr_log;
 use rekindle_files::Draft;
-use rekindle_node::backup::{self, Contents, Restored};
-use rekindle_proto::client::normalise;
+use rekindle_net::backoff::Backoff;
+use rekindle_node::backup::{self, Contents, Restoration, Restored};
+use rekindle_proto::client::{Client, normalise};
+use rekindle_proto::v1;
 use serde::Serialize;
 use tokio::time::timeout;
 
+use super::checkpoints::{self, Missing, Stores};
 use crate::args::{Global, SnapshotCommand};
 use crate::commands::{block_on, client};
 
+/// An agent of an earlier release ignores holds, and may delete a checkpoint before it is copied.
+const ATTEMPTS: u32 = 3;
+const FIRST_RETRY: Duration = Duration::from_millis(500);
+const LAST_RETRY: Duration = Duration::from_secs(2);
+
 pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {
-        SnapshotCommand::Save { file } => save(file, global, output),
-        SnapshotCommand::Verify { file } => {
-            say(file, backup::verify(file)?, output)?;
-            Ok(ExitCode::SUCCESS)
+        SnapshotCommand::Save { file, blobs, allow_incomplete } => {
+            let (contents, missing) = block_on(save(file, blobs, *allow_incomplete, global))?;
+            report(file, &contents, missing, output)?;
         }
-        SnapshotCommand::Restore { file, data_dir, at, cluster } => {
-            restore(file, data_dir, at, cluster.as_deref(), output)
+        SnapshotCommand::Verify { file } => {
+            let contents = backup::verify(file)?;
+            let missing = contents.blobs.len() - checkpoints::verify(file, &contents)?.len();
+            report(file, &contents, missing, output)?;
+        }
+        SnapshotCommand::Restore { file, data_dir, at, blobs, cluster } => {
+            let endpoint = normalise(at)?;
+            let restoration = Restoration::prepare(file, data_dir, cluster.as_deref())?;
+            // First, so that the command can be repeated after a failure.
+            let (stores, missing) = block_on(restore_checkpoints(file, restoration.cluster(), blobs.as_deref()))?;
+            let restored = restoration.write(&endpoint)?;
+            let notes = about_checkpoints(&restored, &stores, missing);
+            output.value(&restored, |restored| how_it_begins(restored, data_dir, &endpoint) + &notes)?;
         }
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 #[derive(Serialize)]
 struct Saved<'a> {
     file: &'a Path,
     #[serde(flatten)]
-    contents: Contents,
+    contents: &'a Contents,
+    /// Large checkpoints that the file contains.
+    checkpoints: usize,
+    /// Those that the state refers to and the file does not contain.
+    missing_checkpoints: usize,
 }
 
-fn say(file: &Path, contents: Contents, output: &Output) -> Result<()> {
-    output.value(&Saved { file, contents }, |saved| {
-        let Contents { cluster, index, sessions, protocols, release, .. } = &saved.contents;
+fn report(file: &Path, contents: &Contents, missing: usize, output: &Output) -> Result<()> {
+    let checkpoints = contents.blobs.len() - missing;
+    output.value(&Saved { file, contents, checkpoints, missing_checkpoints: missing }, |_| {
+        let Contents { cluster, index, sessions, protocols, release, .. } = contents;
+        let state = if missing == 0 { "is whole".to_owned() } else { format!("lacks {missing} large checkpoints, and is otherwise intact") };
         format!(
-            "{} is whole: cluster `{cluster}` up to entry {index}, with {sessions} sessions that go on and {protocols} protocols, \
-             written by version {release}",
+            "{} {state}: cluster `{cluster}` up to entry {index}, with {sessions} unfinished sessions, {protocols} protocols and \
+             {checkpoints} large checkpoints, written by version {release}",
             file.display()
         )
     })
 }
 
-fn save(file: &Path, global: &Global, output: &Output) -> Result<ExitCode> {
-    let unwritten = || format!("cannot write {}", file.display());
-    let mut draft = Draft::begin(file).with_context(unwritten)?;
-    block_on(async {
-        let mut pieces = client(global)?.save_cluster().await?;
-        loop {
-            let next = timeout(global.timeout, pieces.message()).await;
-            let next = next.context("the cluster sends no more\nhint: a large state takes a longer --timeout")?;
-            let next = next.map_err(|status| anyhow!("the cluster sends no more: {}", status.message()));
-            let Some(piece) = next? else { return Ok(()) };
-            draft.write_all(&piece.data).with_context(unwritten)?;
+/// Returns what was saved, and how many checkpoints are missing.
+async fn save(file: &Path, blobs: &[String], allow_incomplete: bool, global: &Global) -> Result<(Contents, usize)> {
+    let client = client(global)?;
+    // Without large checkpoints no store is contacted. With them, the state is read again once the stores are held.
+    let mut draft = Draft::begin(file).with_context(|| unwritten(file))?;
+    let contents = download(&client, &mut draft, file, global).await?;
+    if contents.blobs.is_empty() {
+        draft.finish().with_context(|| unwritten(file))?;
+        return Ok((contents, 0));
+    }
+    drop(draft);
+    let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut urls: BTreeSet<String> = blobs.iter().cloned().collect();
+    let (mut attempt, mut backoff) = (1, Backoff::new(FIRST_RETRY, LAST_RETRY));
+    loop {
+        let mut draft = Draft::begin(file).with_context(|| unwritten(file))?;
+        if blobs.is_empty() {
+            let agents = client.get_status(v1::GetStatusRequest::default()).await?.agents;
+            urls.extend(agents.into_iter().map(|agent| agent.blobs).filter(|url| !url.is_empty()));
         }
-    })?;
-    let contents = backup::verify(draft.path())?;
-    draft.finish().with_context(unwritten)?;
-    say(file, contents, output)?;
-    Ok(ExitCode::SUCCESS)
+        let stores = Stores::open(urls.clone());
+        let copy = async {
+            let contents = download(&client, &mut draft, file, global).await?;
+            let missing = stores.append(&contents, &mut draft, directory).await.with_context(|| unwritten(file))?;
+            anyhow::Ok((contents, missing))
+        };
+        let (contents, missing) = stores.while_held(copy).await?;
+        if !missing.is_empty() && attempt < ATTEMPTS {
+            attempt += 1;
+            // After an election, agents need a moment to report their stores to the new leader.
+            tokio::time::sleep(backoff.next_wait()).await;
+            continue;
+        }
+        // A checkpoint that the running cluster has lost too must not prevent every backup.
+        if let Some(Missing { message, .. }) = missing.iter().find(|missing| !missing.is_gone && !allow_incomplete) {
+            bail!(
+                "{message}\nhint: run this command on a host that can read the blob store, or name the store with --blobs URL; \
+                 --allow-incomplete saves everything else"
+            );
+        }
+        for Missing { message, .. } in &missing {
+            stderr_log::say(&format!("warning: {message}"));
+        }
+        draft.finish().with_context(|| unwritten(file))?;
+        return Ok((contents, missing.len()));
+    }
 }
 
-fn restore(file: &Path, folder: &Path, at: &str, cluster: Option<&str>, output: &Output) -> Result<ExitCode> {
-    let endpoint = normalise(at)?;
-    let restored = backup::restore(file, folder, &endpoint, cluster)?;
-    output.value(&restored, |restored| how_it_begins(restored, folder, &endpoint))?;
-    Ok(ExitCode::SUCCESS)
+async fn download(client: &Client, draft: &mut Draft, file: &Path, global: &Global) -> Result<Contents> {
+    let mut pieces = client.save_cluster().await?;
+    loop {
+        let next = timeout(global.timeout, pieces.message()).await;
+        let next = next.context("the cluster sends no more\nhint: a large state takes a longer --timeout")?;
+        let next = next.map_err(|status| anyhow!("the cluster sends no more: {}", status.message()));
+        let Some(piece) = next? else { break };
+        draft.write_all(&piece.data).with_context(|| unwritten(file))?;
+    }
+    Ok(backup::verify(draft.path())?)
+}
+
+fn unwritten(file: &Path) -> String {
+    format!("cannot write {}", file.display())
+}
+
+/// Returns the stores that were written to, and how many checkpoints the file lacks.
+async fn restore_checkpoints(file: &Path, new: &Restored, blobs: Option<&str>) -> Result<(Vec<String>, usize)> {
+    let included = checkpoints::verify(file, &new.from)?;
+    let urls: BTreeSet<&str> = included.iter().map(|checkpoint| blobs.unwrap_or(&checkpoint.url)).collect();
+    for url in &urls {
+        let theirs: Vec<_> = included.iter().filter(|checkpoint| blobs.is_some() || checkpoint.url == *url).collect();
+        checkpoints::restore(file, &theirs, &new.identity, url).await.with_context(|| {
+            format!(
+                "cannot write the checkpoints to {url}\nhint: name the blob store of the new agents with --blobs URL"
+            )
+        })?;
+    }
+    Ok((urls.into_iter().map(str::to_owned).collect(), new.from.blobs.len() - included.len()))
+}
+
+fn about_checkpoints(restored: &Restored, stores: &[String], missing: usize) -> String {
+    let mut text = String::new();
+    for url in stores {
+        let _ = writeln!(
+            text,
+            "Large checkpoints were written to {url}: start the agents with --blobs {}",
+            shell_word(Path::new(url))
+        );
+    }
+    if missing > 0 {
+        let old = if restored.from.identity.is_empty() { "unnamed" } else { &restored.from.identity };
+        let _ = writeln!(
+            text,
+            "{missing} checkpoints are only in the old blob store: first copy what is below {old}/ there to {}/",
+            restored.identity
+        );
+    }
+    text
 }
 
 fn how_it_begins(restored: &Restored, folder: &Path, endpoint: &str) -> String {
-    let Restored { node, cluster, identity, from } = restored;
+    let Restored { node, cluster, from, .. } = restored;
     let name = if cluster == "rekindle" { String::new() } else { format!(" --cluster {cluster}") };
     let folder = shell_word(folder);
-    let mut text = format!(
+    format!(
         "{folder} is that of node {node}, which begins a new cluster `{cluster}` with {} sessions that go on. Start it:\n  \
          rekindle node start --id {node} --peers {node}={endpoint}{name} --data-dir {folder}\n\
          then others, with empty folders:\n  rekindle node start --join {endpoint} --listen HOST:PORT --data-dir FOLDER\n\
          and local supervisors, with empty folders too. No node and no local supervisor of the old cluster may run any more\n",
         from.sessions
-    );
-    if from.sessions_with_blobs > 0 {
-        let old = if from.identity.is_empty() { "unnamed" } else { &from.identity };
-        let _ = writeln!(
-            text,
-            "{} sessions have checkpoints in a blob store: first copy what is below {old}/ there to {identity}/",
-            from.sessions_with_blobs
-        );
-    }
-    text
+    )
 }

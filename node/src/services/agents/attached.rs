@@ -7,6 +7,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use rekindle_net::backoff::Backoff;
+use rekindle_os::load::Load;
 use rekindle_proto::convert::request;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1::agent_message::Kind as FromAgent;
@@ -163,8 +164,9 @@ impl Attached {
     }
 
     /// Grants the lease again; silent if this node may not lead any more, or if the lease is over.
-    async fn renew(&self, v1::Renew { number, kept }: v1::Renew) -> bool {
+    async fn renew(&self, v1::Renew { number, kept, load }: v1::Renew) -> bool {
         let service = &self.service;
+        service.leases.note_load(&(self.agent.clone(), self.instance), Load(load));
         if service.consensus.is_confirmed().await
             && service.holds_lease(&self.agent, self.instance)
             && service.leases.renew((self.agent.clone(), self.instance), Instant::now())

@@ -1,0 +1,45 @@
+//! Holds: while a backup copies blobs out of a store, agents delete none.
+//!
+//! A hold is an empty object `hold-EXPIRY-RANDOM` at the top of the store. It expires, so that a backup that was killed does not stop
+//! garbage collection for ever.
+//!
+//! Invariant: a backup places its hold before it reads the cluster's state, and an agent checks for holds after it has learned what is
+//! garbage. So an agent that sees no hold deletes only blobs that the backup's state does not refer to.
+
+use std::io;
+use std::time::{Duration, SystemTime};
+
+use super::copy::CopyError;
+use super::{Blobs, Reader};
+
+const PREFIX: &str = "hold-";
+/// Far longer than the interval at which a backup renews it, and than the clocks of two hosts differ.
+const LIFETIME: Duration = Duration::from_mins(15);
+
+impl Blobs {
+    /// Places a hold and returns its name.
+    pub(super) async fn hold(&self) -> io::Result<String> {
+        let name = format!("{PREFIX}{}-{:016x}", (now() + LIFETIME).as_secs(), rand::random::<u64>());
+        let mut empty: Reader = Box::new(tokio::io::empty());
+        match self.0.place.write(&name, &mut empty, 0).await {
+            Err(CopyError::From(error) | CopyError::To(error)) => Err(error),
+            Ok(_) | Err(CopyError::TooLong) => Ok(name),
+        }
+    }
+
+    /// Whether a backup is in progress. Removes an expired hold.
+    pub(super) async fn is_held(&self) -> bool {
+        // A store that cannot be listed fails the deletion too, which is reported.
+        let names = self.0.place.below("").await.unwrap_or_default();
+        let expiry =
+            |name: &String| name.strip_prefix(PREFIX)?.split_once('-')?.0.parse().ok().map(Duration::from_secs);
+        if let Some(expired) = names.iter().find(|name| expiry(name).is_some_and(|expiry| expiry <= now())) {
+            drop(self.0.place.remove(expired).await);
+        }
+        names.iter().filter_map(expiry).any(|expiry| expiry > now())
+    }
+}
+
+fn now() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}

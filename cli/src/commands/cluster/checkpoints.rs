@@ -1,0 +1,215 @@
+//! The checkpoints of a cluster backup that are too large for the log. They follow the cluster's state in the same file.
+//!
+//! Layout: [`CHECKPOINTS`]; for each blob that the state refers to, in its order, the length of the store's URL (2 bytes, little-endian),
+//! the URL and the blob; then BLAKE3 of all that. A blob that could not be copied has an empty URL and no data. A state without blobs
+//! is followed by nothing.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use blake3::Hasher;
+use futures::future::join_all;
+use rekindle_agent::{BlobError, BlobStore, Owner};
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_files::Links;
+use rekindle_node::backup::{CHECKPOINTS, Contents, StoredBlob};
+
+/// A small part of a hold's lifetime.
+const RENEW_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The blob stores that a backup reads.
+pub(super) struct Stores {
+    open: Vec<(String, BlobStore)>,
+    /// Why the others cannot be used.
+    unusable: Vec<String>,
+}
+
+/// Why a checkpoint is not in a backup.
+pub(super) struct Missing {
+    pub(super) message: String,
+    /// Its store does not have it, as opposed to being unreachable.
+    pub(super) is_gone: bool,
+}
+
+impl Stores {
+    pub(super) fn open(urls: BTreeSet<String>) -> Self {
+        let mut stores = Stores { open: Vec::new(), unusable: Vec::new() };
+        for url in urls {
+            match BlobStore::open(&url) {
+                Ok(store) => stores.open.push((url, store)),
+                Err(error) => stores.unusable.push(error.to_string()),
+            }
+        }
+        stores
+    }
+
+    /// Runs `work` while agents delete nothing in these stores.
+    pub(super) async fn while_held<T>(&self, work: impl Future<Output = T>) -> T {
+        self.hold().await;
+        let outcome = tokio::select! {
+            outcome = work => outcome,
+            never = self.renew() => match never {},
+        };
+        join_all(self.open.iter().map(|(_, store)| store.release())).await;
+        outcome
+    }
+
+    async fn renew(&self) -> std::convert::Infallible {
+        loop {
+            tokio::time::sleep(RENEW_INTERVAL).await;
+            self.hold().await;
+        }
+    }
+
+    async fn hold(&self) {
+        for error in join_all(self.open.iter().map(|(_, store)| store.hold())).await.into_iter().filter_map(Result::err)
+        {
+            say(&format!("warning: cannot suspend the deletion of checkpoints during the backup: {error}"));
+        }
+    }
+
+    /// Appends the checkpoints of a state to its file, using `scratch` for one of them at a time. Returns those that are missing.
+    pub(super) async fn append(&self, contents: &Contents, file: impl Write, scratch: &Path) -> Result<Vec<Missing>> {
+        let mut missing = Vec::new();
+        if contents.blobs.is_empty() {
+            return Ok(missing);
+        }
+        let mut file = Hashed::new(file);
+        file.write_all(CHECKPOINTS)?;
+        for stored in &contents.blobs {
+            let directory = tempfile::tempdir_in(scratch)?;
+            let copy = directory.path().join("checkpoint");
+            match self.fetch(&owner(&contents.identity, stored), stored, &copy).await {
+                Ok(url) => {
+                    file.write_all(&u16::try_from(url.len())?.to_le_bytes())?;
+                    file.write_all(url.as_bytes())?;
+                    io::copy(&mut File::open(copy)?, &mut file)?;
+                }
+                Err(reason) => {
+                    file.write_all(&[0; 2])?;
+                    missing.push(reason);
+                }
+            }
+        }
+        let checksum = file.hasher.finalize();
+        file.write_all(checksum.as_bytes())?;
+        Ok(missing)
+    }
+
+    /// Copies a blob from the store that has it, and returns that store's URL.
+    async fn fetch(&self, owner: &Owner, stored: &StoredBlob, to: &Path) -> Result<&str, Missing> {
+        let (mut reasons, mut is_gone) = (self.unusable.clone(), false);
+        for (url, store) in &self.open {
+            let Err(error) = store.take_out(owner, &stored.blob, to).await else { return Ok(url) };
+            drop(std::fs::remove_file(to));
+            is_gone |= matches!(error, BlobError::Gone(_));
+            reasons.push(error.to_string());
+        }
+        let reasons =
+            if reasons.is_empty() { "no connected agent has a blob store".to_owned() } else { reasons.join("; ") };
+        Err(Missing {
+            message: format!("cannot copy a checkpoint of session `{}`: {reasons}", stored.session),
+            is_gone,
+        })
+    }
+}
+
+/// A checkpoint in a backup file.
+pub(super) struct Included<'a> {
+    stored: &'a StoredBlob,
+    /// The store that it was copied from.
+    pub(super) url: String,
+    offset: u64,
+}
+
+/// Reads all checkpoints of a file and checks that no byte has changed.
+pub(super) fn verify<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
+    read(path, contents).with_context(|| format!("{} cannot be used", path.display()))
+}
+
+fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
+    const CUT: &str = "it is cut: its checkpoints are incomplete";
+    let mut file = rekindle_files::open(path, Links::Followed)?;
+    let mut included = Vec::new();
+    if file.metadata()?.len() == contents.state_end {
+        return Ok(included);
+    }
+    file.seek(SeekFrom::Start(contents.state_end))?;
+    let mut file = Hashed::new(BufReader::new(file));
+    file.read_exact(&mut [0; CHECKPOINTS.len()]).context(CUT)?;
+    for stored in &contents.blobs {
+        let mut length = [0; 2];
+        file.read_exact(&mut length).context(CUT)?;
+        let mut url = vec![0; u16::from_le_bytes(length).into()];
+        file.read_exact(&mut url).context(CUT)?;
+        if !url.is_empty() {
+            let offset = contents.state_end + file.hasher.count();
+            ensure!(io::copy(&mut (&mut file).take(stored.blob.bytes), &mut io::sink())? == stored.blob.bytes, CUT);
+            included.push(Included { stored, url: String::from_utf8_lossy(&url).into_owned(), offset });
+        }
+    }
+    let mut checksum = Vec::new();
+    file.inner.take(blake3::OUT_LEN as u64 + 1).read_to_end(&mut checksum)?;
+    if file.hasher.finalize() != *checksum {
+        bail!("it is damaged: its checkpoints are not the bytes that were written");
+    }
+    Ok(included)
+}
+
+/// Writes checkpoints for the cluster with this identity to the store at `url`.
+pub(super) async fn restore(path: &Path, included: &[&Included<'_>], identity: &str, url: &str) -> Result<()> {
+    let store = BlobStore::create(url)?;
+    for Included { stored, offset, .. } in included {
+        let mut file = rekindle_files::open(path, Links::Followed)?;
+        file.seek(SeekFrom::Start(*offset))?;
+        store.put_from(&owner(identity, stored), &stored.blob, file).await?;
+    }
+    Ok(())
+}
+
+/// `identity` is in hexadecimal digits.
+fn owner(identity: &str, stored: &StoredBlob) -> Owner {
+    let byte = |at| u8::from_str_radix(identity.get(at..at + 2)?, 16).ok();
+    let cluster = (0..identity.len()).step_by(2).filter_map(byte).collect();
+    Owner {
+        cluster,
+        session: (stored.session.clone(), stored.generation),
+        role: rekindle_protocol::image::RoleId(stored.role),
+    }
+}
+
+/// Hashes all bytes that pass through.
+struct Hashed<T> {
+    inner: T,
+    hasher: Hasher,
+}
+
+impl<T> Hashed<T> {
+    fn new(inner: T) -> Self {
+        Hashed { inner, hasher: Hasher::new() }
+    }
+}
+
+impl<T: Read> Read for Hashed<T> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.inner.read(buffer)?;
+        self.hasher.update(&buffer[..count]);
+        Ok(count)
+    }
+}
+
+impl<T: Write> Write for Hashed<T> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let count = self.inner.write(bytes)?;
+        self.hasher.update(&bytes[..count]);
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
