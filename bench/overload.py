@@ -1,0 +1,214 @@
+#!/usr/bin/env python3
+"""Run concurrent six-role Python sessions on a host whose CPUs are saturated by other processes.
+
+Starts three nodes and two agents on loopback with default timings, and replaces each session when it ends. No fault is
+injected, so every worker that starts twice was killed by Rekindle. Exits with status 1 if a worker was killed, a
+session did not complete, or a full minute passed in which no session completed.
+
+    python3 bench/overload.py --rekindle target/release/rekindle --seconds 600
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import itertools
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+ROLES = "ABCDEF"
+NODES = 3
+AGENTS = 2
+ENDED = ("completed", "failed", "cancelled")
+LIBRARY = Path(__file__).resolve().parent.parent / "clients" / "python"
+
+WORKER = f"""
+import os
+from rekindle_worker import DONE, Role
+
+ROLE = os.environ["REKINDLE_ROLE"]
+NEXT = "{ROLES + ROLES[0]}"["{ROLES}".index(ROLE) + 1]
+with open("starts", "a") as starts:
+    starts.write(os.environ["REKINDLE_SESSION"] + "/" + ROLE + "\\n")
+
+class Relay(Role):
+    state = {{"rounds": 0}}
+
+    def round(self):
+        if ROLE == "A":
+            label = "go" if self.state["rounds"] < int(os.environ["ROUNDS"]) else "end"
+            self.state["rounds"] += 1
+            self.send(NEXT, label)
+            self.receive()
+        else:
+            label = self.receive().label
+            self.send(NEXT, label)
+        return DONE if label == "end" else None
+
+Relay.play()
+"""
+
+
+@dataclass
+class Cluster:
+    """A cluster on loopback."""
+
+    binary: Path
+    directory: Path
+    environment: dict[str, str]
+
+    def command(self, *arguments: str) -> list[str]:
+        """Return the command line of a client call."""
+        return [str(self.binary), "--timeout", "120s", "-o", "json", *arguments]
+
+    def call(self, *arguments: str) -> Any:
+        """Run a client command and return its JSON output."""
+        output = subprocess.check_output(self.command(*arguments), env=self.environment, start_new_session=True)
+        return json.loads(output)
+
+
+@contextlib.contextmanager
+def running(command: list[str], environment: dict[str, str], log: Path) -> Iterator[None]:
+    """Run a process in its own process session, and kill it on exit."""
+    with log.open("ab") as output:
+        process = subprocess.Popen(
+            command, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
+        )
+    try:
+        yield
+    finally:
+        process.kill()
+        process.wait()
+
+
+def free_addresses(count: int) -> list[str]:
+    """Return loopback addresses that are unused at this moment."""
+    with contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{listener.getsockname()[1]}" for listener in sockets]
+
+
+def start_cluster(binary: Path, directory: Path, stack: contextlib.ExitStack) -> Cluster:
+    """Start the nodes and agents, and wait until all agents are registered."""
+    addresses = free_addresses(NODES + AGENTS)
+    peers = ",".join(f"{number}={address}" for number, address in enumerate(addresses[:NODES], 1))
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("REKINDLE_")}
+    environment.update(REKINDLE_ENDPOINTS=",".join(addresses[:NODES]), PYTHONPATH=str(LIBRARY))
+    servers = {f"node-{n}": ["node", "start", "--id", str(n), "--peers", peers] for n in range(1, NODES + 1)}
+    for number, address in enumerate(addresses[NODES:], 1):
+        servers[f"agent-{number}"] = ["agent", "start", "--name", f"agent-{number}", "--listen", address]
+    for name, arguments in servers.items():
+        command = [str(binary), "--log", "info", *arguments, "--data-dir", str(directory / name)]
+        stack.enter_context(running(command, environment, directory / f"{name}.log"))
+    cluster = Cluster(binary, directory, environment)
+    deadline = time.monotonic() + 60
+    while len(cluster.call("cluster", "status")["agents"]) < AGENTS:
+        if time.monotonic() > deadline:
+            raise TimeoutError("the agents did not register within 60 s")
+        time.sleep(0.2)
+    return cluster
+
+
+def write_job(directory: Path, rounds: int) -> Path:
+    """Write a protocol that passes a token around a ring, its worker and its deployment file."""
+
+    def ring(label: str) -> str:
+        return " ".join(f"{label}() from {a} to {b};" for a, b in zip(ROLES, ROLES[1:] + ROLES[0], strict=True))
+
+    roles = ", ".join(f"role {role}" for role in ROLES)
+    body = f"rec L {{ choice at A {{ {ring('go')} continue L; }} or {{ {ring('end')} }} }}"
+    (directory / "ring.scr").write_text(f"module ring;\nglobal protocol Ring({roles}) {{ {body} }}\n")
+    (directory / "worker.py").write_text(WORKER)
+    command = json.dumps([os.path.realpath(sys.executable), "-S", "worker.py"])
+    settings = f'recovery = "checkpoint"\ncommand = {command}\nenv = {{ ROUNDS = "{rounds}" }}\n'
+    job = directory / "ring.toml"
+    job.write_text('protocol = "ring.scr"\n' + "".join(f"[roles.{role}]\n{settings}" for role in ROLES))
+    return job
+
+
+def keep_running(cluster: Cluster, job: Path, sessions: int, seconds: float) -> list[tuple[float, str]]:
+    """Keep this many sessions running. Return the time and phase of each one that ended."""
+    begin = time.monotonic()
+    names = (f"s{number}" for number in itertools.count())
+    active: set[str] = set()
+    ended: list[tuple[float, str]] = []
+    while time.monotonic() - begin < seconds:
+        new = list(itertools.islice(names, sessions - len(active)))
+        commands = [cluster.command("session", "start", str(job), "--session", name) for name in new]
+        clients = [
+            subprocess.Popen(command, env=cluster.environment, stdout=subprocess.DEVNULL, start_new_session=True)
+            for command in commands
+        ]
+        if any([client.wait() for client in clients]):  # noqa: C419 - every client must be waited for
+            raise RuntimeError("a session could not be started")
+        active.update(new)
+        time.sleep(1)
+        for session in cluster.call("session", "list")["sessions"]:
+            if session["session"] in active and session["phase"] in (*ENDED, "paused"):
+                active.remove(session["session"])
+                ended.append((time.monotonic() - begin, session["phase"]))
+    return ended
+
+
+def report(directory: Path, ended: list[tuple[float, str]], seconds: float) -> bool:
+    """Print the results, and return whether they meet the goal."""
+    starts_file = directory / "starts"
+    starts = starts_file.read_text().split() if starts_file.exists() else []
+    killed = len(starts) - len(set(starts))
+    completed = [at for at, phase in ended if phase == "completed" and at <= seconds]
+    unsuccessful = sum(phase != "completed" for _, phase in ended)
+    per_minute = [sum(at // 60 == minute for at in completed) for minute in range(int(seconds // 60))]
+    logs = "".join(log.read_text(errors="replace") for log in directory.glob("agent-*.log"))
+    # A worker that is killed while it starts may not have recorded its start.
+    mass_kills = logs.count("every worker is killed") + logs.count("starting a new keeper")
+    print(f"workers started:               {len(starts)}")
+    print(f"workers killed by Rekindle:    {killed}")
+    print(f"leases or keepers lost:        {mass_kills}")
+    print(f"sessions failed or paused:     {unsuccessful}")
+    print(f"sessions completed:            {len(completed)}")
+    print(f"sessions completed per minute: {len(completed) * 60 / seconds:.1f} (each full minute: {per_minute})")
+    return killed == mass_kills == unsuccessful == 0 and bool(completed) and all(per_minute)
+
+
+def main() -> int:
+    """Run the benchmark."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rekindle", type=Path, default=Path("target/debug/rekindle"), help="the binary to measure")
+    parser.add_argument("--seconds", type=float, default=600, help="duration (default: 600)")
+    parser.add_argument("--sessions", type=int, default=30, help="concurrent sessions (default: 30)")
+    parser.add_argument("--busy", type=int, default=40, help="busy processes (default: 40)")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds per session (default: 3)")
+    parser.add_argument("--keep", type=Path, help="a new directory in which to keep data and logs")
+    options = parser.parse_args()
+    if options.seconds <= 0 or options.sessions <= 0:
+        parser.error("--seconds and --sessions must be positive")
+    if not os.access(options.rekindle, os.X_OK):
+        parser.error(f"{options.rekindle} is not executable: build it, or name the binary with --rekindle")
+    # The busy processes are in other sessions, so only this process can end them.
+    for ending in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(ending, lambda number, _: sys.exit(128 + number))
+    with contextlib.ExitStack() as stack:
+        if options.keep:
+            options.keep.mkdir(parents=True)
+        directory = (options.keep or Path(stack.enter_context(tempfile.TemporaryDirectory()))).resolve()
+        cluster = start_cluster(options.rekindle.resolve(), directory, stack)
+        job = write_job(directory, options.rounds)
+        with contextlib.ExitStack() as busy:
+            for _ in range(options.busy):
+                busy.enter_context(running(["sh", "-c", "while :; do :; done"], dict(os.environ), Path(os.devnull)))
+            ended = keep_running(cluster, job, options.sessions, options.seconds)
+        return 0 if report(directory, ended, options.seconds) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
