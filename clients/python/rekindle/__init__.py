@@ -1,0 +1,96 @@
+"""Durable applications whose roles follow a checked protocol.
+
+Declare roles on an `App`, call the cluster through their `Context`, and start sessions with a `Client`.
+"""
+
+from __future__ import annotations
+
+import os as _os
+import sys as _sys
+from importlib import import_module as _import_module
+from typing import TYPE_CHECKING
+
+if _sys.hexversion < 0x030A0000:
+    raise ImportError("the `rekindle` package needs Python 3.10 or later")
+
+from .app import App
+from .context import Context
+from .errors import (
+    AppError,
+    ClientError,
+    Forbidden,
+    HistoryFull,
+    InvalidRequest,
+    LimitExceeded,
+    NotPaused,
+    OutcomeUnknown,
+    PayloadError,
+    PayloadTooLarge,
+    ProtocolError,
+    QueueFull,
+    RekindleError,
+    SessionCancelled,
+    SessionEnded,
+    SessionError,
+    SessionExists,
+    SessionFailed,
+    SessionLives,
+    SessionPaused,
+    SessionTerminated,
+    SessionTimedOut,
+    StaleQuestion,
+    StepError,
+    StepTimeout,
+    TerminalError,
+    Timeout,
+    Unauthenticated,
+    Unavailable,
+    UnknownApp,
+    UnknownSession,
+    UsageError,
+)
+from .message import Message
+from .retry import Retry
+from .worker.steps import idempotency_key
+
+__version__ = "0.1.0"
+
+# Stubs that users generate from the .proto files form the package `rekindle.v1`, which this package would otherwise hide.
+__path__ += [_os.path.join(_p, "rekindle") for _p in _sys.path if _os.path.isdir(_os.path.join(_p, "rekindle", "v1"))]
+
+# Workers must start without importing gRPC.
+_LAZY = {
+    "AsyncClient": ".client.aio",
+    "AsyncHandle": ".client.aio",
+    "Client": ".client.sync",
+    "Handle": ".client.sync",
+    "Question": ".client.models",
+    "SessionInfo": ".client.models",
+    "Status": ".client.models",
+    "StreamEvent": ".client.models",
+}
+
+if TYPE_CHECKING:
+    from . import testing as testing
+    from .client.aio import AsyncClient, AsyncHandle
+    from .client.models import Question, SessionInfo, Status, StreamEvent
+    from .client.sync import Client, Handle
+else:
+
+    def __getattr__(name):
+        if name == "testing":
+            return _import_module(".testing", __name__)
+        if name not in _LAZY:
+            raise AttributeError(f"module 'rekindle' has no attribute {name!r}")
+        value = globals()[name] = getattr(_import_module(_LAZY[name], __name__), name)
+        return value
+
+
+__all__ = [
+    "App", "AppError", "AsyncClient", "AsyncHandle", "Client", "ClientError", "Context", "Forbidden", "Handle", "HistoryFull",
+    "InvalidRequest", "LimitExceeded", "Message", "NotPaused", "OutcomeUnknown", "PayloadError", "PayloadTooLarge",
+    "ProtocolError", "Question", "QueueFull", "RekindleError", "Retry", "SessionCancelled", "SessionEnded", "SessionError",
+    "SessionExists", "SessionFailed", "SessionInfo", "SessionLives", "SessionPaused", "SessionTerminated", "SessionTimedOut",
+    "StaleQuestion", "Status", "StepError", "StepTimeout", "StreamEvent", "TerminalError", "Timeout", "Unauthenticated",
+    "Unavailable", "UnknownApp", "UnknownSession", "UsageError", "idempotency_key",
+]  # fmt: skip

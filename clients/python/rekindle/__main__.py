@@ -1,0 +1,115 @@
+"""`python -m rekindle`: the commands that the `rekindle` binary runs for an app file."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import sys
+import traceback
+from collections.abc import Iterator
+
+from . import codecs
+from .errors import PayloadError, RekindleError
+from .loader import load
+
+
+def main(arguments: list[str]) -> int:
+    """Runs a command and returns the exit status."""
+    try:
+        # Workers skip argparse to start sooner.
+        if len(arguments) == 2 and arguments[0] == "worker" and not arguments[1].startswith("-"):
+            _worker(arguments[1])
+        else:
+            _dispatch(arguments)
+    except RekindleError as error:
+        if error.__cause__ is not None:
+            traceback.print_exception(error.__cause__)
+        print(f"error: {error}", file=sys.stderr)
+        return 1
+    return 0
+
+
+def _dispatch(arguments: list[str]) -> None:
+    import argparse
+
+    parser = argparse.ArgumentParser(prog="python -m rekindle")
+    commands = parser.add_subparsers(dest="command", required=True)
+    describe = commands.add_parser("describe", help="print the manifest of an app")
+    describe.add_argument("file")
+    describe.add_argument("--out", metavar="PATH", help="write to this file instead of standard output")
+    commands.add_parser("worker", help="host the roles of an app; agents run this").add_argument("file")
+    test = commands.add_parser("test", help="run an app in this process and crash each role at each event")
+    test.add_argument("file")
+    test.add_argument("--input", metavar="JSON", help="the session's input, or @FILE")
+    test.add_argument(
+        "--signal", metavar="ROLE:LABEL[:JSON]", action="append", default=[], help="a message of an external role"
+    )
+    test.add_argument("--crash", choices=["everywhere", "nowhere"], default="everywhere")
+    options = parser.parse_args(arguments)
+
+    if options.command == "describe":
+        with _stdout_to_stderr():
+            manifest = load(options.file).manifest(options.file)
+        _write(json.dumps(manifest, indent=2) + "\n", options.out)
+    elif options.command == "test":
+        _test(options.file, options.input, options.signal, options.crash)
+    else:
+        _worker(options.file)
+
+
+def _worker(file: str) -> None:
+    from .worker.process import serve
+
+    serve(file)
+
+
+def _test(file: str, input: str | None, signals: list[str], crash: str) -> None:
+    from . import testing
+
+    scripted = []
+    for signal in signals:
+        role, label, payload = [*signal.split(":", 2), "", ""][:3]
+        scripted.append(testing.Signal(role, label, _json("--signal", payload)))
+    report = testing.simulate(load(file), _json("--input", input), crash=crash, signals=scripted)
+    content_type, body = codecs.join(codecs.encode(report.result))
+    print(body.decode() if content_type == codecs.JSON else "null" if report.result is None else repr(report.result))
+    print(f"ok: the same result and outputs after each of {report.crashes} crashes", file=sys.stderr)
+
+
+def _json(option: str, text: str | None) -> object:
+    try:
+        if text and text.startswith("@"):
+            with open(text[1:], encoding="utf-8") as file:
+                text = file.read()
+        return json.loads(text) if text else None
+    except (OSError, ValueError) as error:
+        raise PayloadError(f"{option} is neither JSON nor a readable @FILE with JSON: {error}") from None
+
+
+def _write(text: str, path: str | None) -> None:
+    if path is None:
+        sys.stdout.write(text)
+        return
+    try:
+        with open(path, "w", encoding="utf-8") as file:
+            file.write(text)
+    except OSError as error:
+        raise RekindleError(f"cannot write {path}: {error.strerror}") from None
+
+
+@contextlib.contextmanager
+def _stdout_to_stderr() -> Iterator[None]:
+    """Redirects the descriptor, so that it also covers C extensions and child processes."""
+    original = os.dup(1)
+    os.dup2(2, 1)
+    try:
+        yield
+    finally:
+        sys.stdout.flush()
+        os.dup2(original, 1)
+        os.close(original)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,247 @@
+"""The declaration of an app: its protocol, roles and schedules."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import os
+import re
+import sys
+from collections.abc import Awaitable, Callable, Mapping
+from functools import cached_property
+from types import SimpleNamespace
+from typing import Any, Literal, TypeVar, get_type_hints
+
+from . import codecs
+from .durations import Duration, milliseconds
+from .errors import AppError
+
+RoleFunction = TypeVar("RoleFunction", bound=Callable[..., Awaitable[Any]])
+Hosting = Literal["shared", "process"]
+
+
+class Role:
+    """A role that has code."""
+
+    def __init__(
+        self, name: str, function: Callable[..., Awaitable[Any]], checkpoint_every: int | None, names: dict[str, Any]
+    ):
+        if not inspect.iscoroutinefunction(function):
+            raise AppError(f"role `{name}` must be a coroutine function: declare it with `async def`")
+        parameters = list(inspect.signature(function).parameters.values())
+        positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+        required = [p for p in parameters if p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
+        if not positional or any(p not in positional[:2] for p in required):
+            raise AppError(
+                f"role `{name}` must take the context and optionally the input: `async def {name}(ctx, input)`"
+            )
+        self.name = name
+        self.function: Callable[..., Awaitable[Any]] = function
+        self.checkpoint_every = checkpoint_every
+        self._input = positional[1] if len(positional) > 1 else None
+        self._names = names
+
+    @cached_property
+    def input_type(self) -> Any:
+        """The annotation of the input; None without one."""
+        return self._resolve(self._input.annotation) if self._input else None
+
+    @cached_property
+    def result_type(self) -> Any:
+        """The return annotation; None without one."""
+        return self._resolve(inspect.signature(self.function).return_annotation)
+
+    def arguments(self, content_type: str, body: codecs.Body) -> tuple[Any, ...]:
+        """Decodes the session's input to the arguments that follow the context."""
+        if self._input is None or (not content_type and self._input.default is not self._input.empty):
+            return ()
+        return (codecs.decode(content_type, body, self.input_type),)
+
+    def _resolve(self, annotation: Any) -> Any:
+        if annotation is inspect.Parameter.empty or annotation is None:
+            return None
+        holder = SimpleNamespace(__annotations__={"value": annotation})
+        try:
+            return get_type_hints(holder, inspect.unwrap(self.function).__globals__, self._names, include_extras=True)[
+                "value"
+            ]
+        except (NameError, AttributeError) as error:
+            raise AppError(f"role `{self.name}`: cannot resolve the annotation {annotation!r}: {error}") from None
+
+
+class App:
+    """A protocol and the code of its roles.
+
+    Args:
+        name: 1 to 64 letters, digits, `-`, `_` or `.`.
+        protocol: The Scribble file, relative to the file that creates the app. Default: the name plus `.scr`.
+        global_protocol: Which global protocol of that file, if it has several.
+        timeout: Cancels a session that has not finished in this time.
+        keep: How long finished sessions are kept. Default: 7 days.
+        max_concurrent: Further sessions are queued.
+        max_queued: Further starts are rejected with `QueueFull`.
+        max_restarts: Restarts of a role without progress before the session pauses.
+        evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
+        abort_timeout: A worker that cannot stop an instance in this time is killed.
+        durable_messages: Store each message in the Raft log before it is delivered.
+        environment: Variables for the workers.
+        hosting: The default for `role`.
+        processes: The default for `role`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        protocol: str | os.PathLike[str] | None = None,
+        *,
+        global_protocol: str | None = None,
+        timeout: Duration | None = None,
+        keep: Duration | None = None,
+        max_concurrent: int | None = None,
+        max_queued: int | None = None,
+        max_restarts: int | None = None,
+        evict_after: Duration | None = None,
+        abort_timeout: Duration | None = None,
+        durable_messages: bool | None = None,
+        environment: Mapping[str, str] | None = None,
+        hosting: Hosting | None = None,
+        processes: int | None = None,
+    ) -> None:
+        if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_.-]{1,64}", name):
+            raise AppError(f"{name!r} is not an app name: use 1 to 64 letters, digits, `-`, `_` or `.`")
+        self.name = name
+        source = sys._getframe(1).f_globals.get("__file__")
+        directory = os.path.dirname(os.path.abspath(source)) if source else os.getcwd()
+        self.protocol = os.path.normpath(os.path.join(directory, protocol or f"{name}.scr"))
+        self.roles: dict[str, Role] = {}
+        self.externals: list[str] = []
+        durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
+        self.settings = _present(
+            global_protocol=global_protocol,
+            max_concurrent=_count("max_concurrent", max_concurrent),
+            max_queued=_count("max_queued", max_queued, least=0),
+            max_restarts=_count("max_restarts", max_restarts, least=0),
+            durable_messages=durable_messages,
+            # A fixed hash seed makes a set of strings iterate in the same order when another process replays the role.
+            environment={"PYTHONHASHSEED": "0", **(environment or {})},
+            **{f"{key}_ms": milliseconds(value, key) for key, value in durations.items() if value is not None},
+        )
+        self._role_defaults = _role_settings(hosting, processes, None)
+        self._role_settings: dict[str, dict[str, Any]] = {}
+        self._schedules: list[dict[str, Any]] = []
+
+    def role(
+        self,
+        name: str | None = None,
+        *,
+        processes: int | None = None,
+        hosting: Hosting | None = None,
+        max_concurrent: int | None = None,
+        checkpoint_every: int | None = None,
+    ) -> Callable[[RoleFunction], RoleFunction]:
+        """Declares `async def role(ctx, input)` as the code of a role. The first declared role returns the session's result.
+
+        Args:
+            name: The role in the protocol. Default: the function's name.
+            processes: The size of the role's pool on each agent.
+            hosting: "process" gives each instance its own process.
+            max_concurrent: Further sessions are queued.
+            checkpoint_every: Also save at every n-th call of `ctx.checkpoint`, not only when the agent asks for it.
+        """
+        if name is not None and not isinstance(name, str):
+            raise AppError('`app.role` needs parentheses: write `@app.role("name")`')
+        settings = self._role_defaults | _role_settings(hosting, processes, max_concurrent)
+        caller = sys._getframe(1)
+        names = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
+
+        def declare(function: RoleFunction) -> RoleFunction:
+            role = Role(name or function.__name__, function, _count("checkpoint_every", checkpoint_every), names)
+            self._declare(role.name, settings)
+            self.roles[role.name] = role
+            return function
+
+        return declare
+
+    def external(self, name: str) -> None:
+        """Declares a role without code. Clients send its messages with `signal`."""
+        self._declare(name, {"external": True})
+        self.externals.append(name)
+
+    def schedule(
+        self,
+        cron: str,
+        *,
+        timezone: object = "UTC",
+        input: Any = None,
+        overlap: Literal["skip", "allow"] = "skip",
+        name: str | None = None,
+    ) -> None:
+        """Starts a session at each tick.
+
+        Args:
+            cron: Five fields, or six with seconds first.
+            timezone: An IANA name or a `ZoneInfo`.
+            input: The sessions' input; it must encode as JSON.
+            overlap: Whether to skip a tick while the previous session has not finished.
+            name: Identifies the schedule across revisions. Default: its position.
+        """
+        if overlap not in ("skip", "allow"):
+            raise AppError(f'schedule {cron!r}: `overlap` must be "skip" or "allow", but is {overlap!r}')
+        content_type, body = codecs.join(codecs.encode(input))
+        if content_type not in ("", codecs.JSON):
+            raise AppError(f"schedule {cron!r}: the input must be JSON, without bytes, arrays or non-finite numbers")
+        name = name or f"schedule-{len(self._schedules) + 1}"
+        value = json.loads(body) if body else None
+        self._schedules.append(_present(name=name, cron=cron, timezone=str(timezone), input=value, overlap=overlap))
+
+    @property
+    def first_role(self) -> Role:
+        """The role whose return value is the session's result."""
+        if not self.roles:
+            raise AppError(f'app `{self.name}` has no role: declare one with `@app.role("name")`')
+        return next(iter(self.roles.values()))
+
+    def manifest(self, file: str | os.PathLike[str]) -> dict[str, Any]:
+        """Describes the app for the cluster. `file` is the Python file that workers load."""
+        directory, filename = os.path.split(os.path.abspath(file))
+        if not os.path.isfile(self.protocol):
+            raise AppError(f"app `{self.name}`: the protocol file {self.protocol} does not exist")
+        for role in self.roles.values():
+            role.input_type  # noqa: B018 - An unresolvable annotation must fail the deployment, not each session.
+        return {
+            "name": self.name,
+            "protocol": os.path.relpath(self.protocol, directory),
+            "command": [sys.executable, "-m", "rekindle", "worker", filename],
+            "result_role": self.first_role.name,
+            **self.settings,
+            "roles": self._role_settings,
+            "schedules": self._schedules,
+        }
+
+    def _declare(self, name: str, settings: dict[str, Any]) -> None:
+        if name in self._role_settings:
+            raise AppError(f"app `{self.name}` declares the role `{name}` twice")
+        self._role_settings[name] = settings
+
+    def __repr__(self) -> str:
+        return f"App({self.name!r})"
+
+
+def _present(**settings: Any) -> dict[str, Any]:
+    return {key: value for key, value in settings.items() if value is not None}
+
+
+def _count(name: str, value: int | None, least: int = 1) -> int | None:
+    if value is not None and (type(value) is not int or value < least):
+        raise AppError(f"`{name}` must be an integer of at least {least}, but is {value!r}")
+    return value
+
+
+def _role_settings(hosting: str | None, processes: int | None, max_concurrent: int | None) -> dict[str, Any]:
+    if hosting not in (None, "shared", "process"):
+        raise AppError(f'`hosting` must be "shared" or "process", but is {hosting!r}')
+    return _present(
+        hosting=hosting,
+        processes=_count("processes", processes),
+        max_concurrent=_count("max_concurrent", max_concurrent),
+    )

@@ -1,0 +1,223 @@
+"""The asyncio client."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Generator, Iterable, Mapping, Sequence
+from datetime import datetime
+from typing import Any, Generic, TypeVar, overload
+
+import grpc
+
+from ..app import App
+from ..durations import Duration, seconds
+from ..errors import Timeout
+from . import apps_pb2 as pb
+from . import feeds, messages, settings
+from .models import LogLine, Question, SessionInfo, StreamEvent
+from .routing import Attempts, Router
+from .settings import File
+
+T = TypeVar("T")
+
+
+class Items(Generic[T]):
+    """The items of a call: iterate with `async for`, or `await` them all as a list."""
+
+    def __init__(self, items: AsyncGenerator[T, None]) -> None:
+        self._items = items
+
+    def __aiter__(self) -> Items[T]:
+        return self
+
+    async def __anext__(self) -> T:
+        return await anext(self._items)
+
+    def __await__(self) -> Generator[Any, None, list[T]]:
+        return self._collect().__await__()
+
+    async def aclose(self) -> None:
+        """Ends the call early."""
+        await self._items.aclose()
+
+    async def _collect(self) -> list[T]:
+        return [item async for item in self._items]
+
+
+class AsyncClient:
+    """`Client` for asyncio, with the same arguments and methods. Use it in one event loop."""
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        timeout: Duration | None = None,
+        token: str | None = None,
+        token_file: File | None = None,
+        secret_file: File | None = None,
+        tls_dir: File | None = None,
+    ) -> None:
+        self._router = Router(settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir), grpc.aio)
+
+    async def start(
+        self,
+        app: App | str,
+        input: Any = None,
+        *,
+        id: object = None,
+        sizes: Mapping[str, int] | None = None,
+        timeout: Duration | None = None,
+        delay: Duration | None = None,
+        labels: Mapping[str, object] | None = None,
+    ) -> AsyncHandle:
+        """Starts a session, or returns the one that already has this id, running or finished."""
+        request = messages.start(app, input, id, sizes, timeout, delay, labels)
+        annotation = messages.result_type(app)
+        reply = await _call(Attempts(self._router), "Start", request)
+        return AsyncHandle(self._router, request.id, annotation, reply.created)
+
+    def session(self, id: object, app: App | None = None) -> AsyncHandle:
+        """Returns the handle of a session without contacting the cluster. `app` decodes the result."""
+        return AsyncHandle(self._router, str(id), messages.result_type(app), False)
+
+    def list(
+        self,
+        app: App | str | None = None,
+        *,
+        status: str | Iterable[str] | None = None,
+        labels: Mapping[str, object] | None = None,
+        since: datetime | Duration | None = None,
+        page_size: int = 200,
+    ) -> Items[SessionInfo]:
+        """Yields the sessions that match all filters, newest first. `since` is a time or an age. Pages are fetched on demand."""
+        return Items(_pages(self._router, messages.listing(app, status, labels, since, page_size)))
+
+    async def close(self) -> None:
+        """Closes the connections. Sessions continue."""
+        for channel in self._router.close():
+            await channel.close()
+
+    async def __aenter__(self) -> AsyncClient:
+        return self
+
+    async def __aexit__(self, *_exception: object) -> None:
+        await self.close()
+
+
+class AsyncHandle:
+    """`Handle` for asyncio, with the same attributes and methods."""
+
+    def __init__(self, router: Router, id: str, annotation: Any, created: bool) -> None:
+        self._router = router
+        self._annotation = annotation
+        self.id = id
+        self.created = created
+
+    @overload
+    async def result(self, timeout: Duration | None = None, *, type: type[T], or_paused: bool = False) -> T: ...
+    @overload
+    async def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any: ...
+    async def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any:
+        """Waits until the session has finished and returns its result, decoded by `type`."""
+        limit = None if timeout is None else seconds(timeout)
+        if limit is not None and limit <= 0:
+            session = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
+            if not session.finished_ms and not (or_paused and session.status == pb.APP_STATUS_PAUSED):
+                raise Timeout(f"session `{self.id}` has not finished")
+        else:
+            request = pb.AppWaitRequest(id=self.id, or_paused=or_paused)
+            session = await _call(Attempts(self._router, waits=True, timeout=limit), "Wait", request)
+        return messages.result(session, self._annotation if type is None else type)
+
+    async def status(self) -> SessionInfo:
+        """Returns the session's state, with its steps, recoveries and open questions."""
+        return messages.session_info(await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id)))
+
+    async def signal(
+        self, role: str, label: str, payload: Any = None, *, question: Question | int | None = None
+    ) -> None:
+        """Sends a message as an external role. It is buffered until the protocol allows it, unless it answers a `question`."""
+        await _call(Attempts(self._router), "Signal", messages.signal(self.id, role, label, payload, question))
+
+    def outputs(self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0) -> Items[Any]:
+        """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those so far."""
+        return Items(_follow(self._router, feeds.Outputs(self.id, role, type, follow, after)))
+
+    def stream(self, role: str | None = None, *, type: Any = None) -> Items[StreamEvent]:
+        """Yields the provisional output of a role, or of all roles, and its retractions until the session has finished."""
+        return Items(_follow(self._router, feeds.Stream(self.id, role, type)))
+
+    def logs(self, *, follow: bool = False) -> Items[LogLine]:
+        """Yields the session's log; with `follow`, until the session has finished."""
+        return Items(_follow(self._router, feeds.Logs(self.id, follow)))
+
+    async def cancel(self, reason: str = "") -> None:
+        """Raises `asyncio.CancelledError` in every role and then runs the compensations. Does not wait for them."""
+        await self._control("CANCEL", reason)
+
+    async def terminate(self, reason: str = "") -> None:
+        """Stops the session at once, without cleanup or compensations."""
+        await self._control("TERMINATE", reason)
+
+    async def pause(self, reason: str = "") -> None:
+        """Stops running the session until `resume`."""
+        await self._control("PAUSE", reason)
+
+    async def resume(self) -> None:
+        """Continues a paused session."""
+        await self._control("RESUME")
+
+    async def upgrade(self) -> None:
+        """Moves a paused, waiting or queued session to the latest revision, which must have the same protocol."""
+        await self._control("UPGRADE")
+
+    async def delete(self) -> None:
+        """Removes a finished session from the history, which frees its id."""
+        await self._control("DELETE")
+
+    async def _control(self, action: str, reason: str = "") -> None:
+        await _call(Attempts(self._router), "Control", messages.control(self.id, action, reason))
+
+    def __await__(self) -> Generator[Any, None, AsyncHandle]:
+        """Allows `await client.session(id)`, like the client's other methods."""
+        return asyncio.sleep(0, self).__await__()
+
+    def __repr__(self) -> str:
+        return f"AsyncHandle({self.id!r})"
+
+
+async def _call(attempts: Attempts, method: str, request: Any) -> Any:
+    while True:
+        try:
+            with attempts.next(method) as call:
+                return await call(request)
+        except grpc.RpcError as failure:
+            await asyncio.sleep(attempts.failed(failure))
+
+
+async def _pages(router: Router, request: pb.AppListRequest) -> AsyncGenerator[SessionInfo, None]:
+    while True:
+        page = await _call(Attempts(router), "List", request)
+        for session in page.sessions:
+            yield messages.session_info(session)
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+
+
+async def _follow(router: Router, feed: feeds.Feed[T]) -> AsyncGenerator[T, None]:
+    attempts = Attempts(router, waits=True)
+    while True:
+        try:
+            with attempts.next(feed.method) as call:
+                replies = call(feed.request)
+                try:
+                    async for reply in replies:
+                        for item in feed.read(reply):
+                            yield item
+                        attempts.progressed()
+                    return
+                finally:
+                    replies.cancel()
+        except grpc.RpcError as failure:
+            await asyncio.sleep(attempts.failed(failure))

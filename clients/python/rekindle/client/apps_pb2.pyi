@@ -1,0 +1,429 @@
+# mypy: ignore-errors
+# ruff: noqa
+# fmt: off
+from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class AppStatus(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    APP_STATUS_UNSPECIFIED: _ClassVar[AppStatus]
+    APP_STATUS_DELAYED: _ClassVar[AppStatus]
+    APP_STATUS_QUEUED: _ClassVar[AppStatus]
+    APP_STATUS_RUNNING: _ClassVar[AppStatus]
+    APP_STATUS_WAITING: _ClassVar[AppStatus]
+    APP_STATUS_PAUSED: _ClassVar[AppStatus]
+    APP_STATUS_COMPLETED: _ClassVar[AppStatus]
+    APP_STATUS_FAILED: _ClassVar[AppStatus]
+    APP_STATUS_CANCELLED: _ClassVar[AppStatus]
+    APP_STATUS_TIMED_OUT: _ClassVar[AppStatus]
+    APP_STATUS_TERMINATED: _ClassVar[AppStatus]
+
+class AppAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    APP_ACTION_UNSPECIFIED: _ClassVar[AppAction]
+    APP_ACTION_CANCEL: _ClassVar[AppAction]
+    APP_ACTION_TERMINATE: _ClassVar[AppAction]
+    APP_ACTION_PAUSE: _ClassVar[AppAction]
+    APP_ACTION_RESUME: _ClassVar[AppAction]
+    APP_ACTION_UPGRADE: _ClassVar[AppAction]
+    APP_ACTION_DELETE: _ClassVar[AppAction]
+APP_STATUS_UNSPECIFIED: AppStatus
+APP_STATUS_DELAYED: AppStatus
+APP_STATUS_QUEUED: AppStatus
+APP_STATUS_RUNNING: AppStatus
+APP_STATUS_WAITING: AppStatus
+APP_STATUS_PAUSED: AppStatus
+APP_STATUS_COMPLETED: AppStatus
+APP_STATUS_FAILED: AppStatus
+APP_STATUS_CANCELLED: AppStatus
+APP_STATUS_TIMED_OUT: AppStatus
+APP_STATUS_TERMINATED: AppStatus
+APP_ACTION_UNSPECIFIED: AppAction
+APP_ACTION_CANCEL: AppAction
+APP_ACTION_TERMINATE: AppAction
+APP_ACTION_PAUSE: AppAction
+APP_ACTION_RESUME: AppAction
+APP_ACTION_UPGRADE: AppAction
+APP_ACTION_DELETE: AppAction
+
+class Payload(_message.Message):
+    __slots__ = ("content_type", "data")
+    CONTENT_TYPE_FIELD_NUMBER: _ClassVar[int]
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    content_type: str
+    data: bytes
+    def __init__(self, content_type: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
+
+class DeployRequest(_message.Message):
+    __slots__ = ("manifest", "sources", "bundle", "directory")
+    class SourcesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    MANIFEST_FIELD_NUMBER: _ClassVar[int]
+    SOURCES_FIELD_NUMBER: _ClassVar[int]
+    BUNDLE_FIELD_NUMBER: _ClassVar[int]
+    DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    manifest: str
+    sources: _containers.ScalarMap[str, str]
+    bundle: bytes
+    directory: str
+    def __init__(self, manifest: _Optional[str] = ..., sources: _Optional[_Mapping[str, str]] = ..., bundle: _Optional[bytes] = ..., directory: _Optional[str] = ...) -> None: ...
+
+class DeployReply(_message.Message):
+    __slots__ = ("app", "revision", "created")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    revision: int
+    created: bool
+    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ...) -> None: ...
+
+class ListAppsRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ListAppsReply(_message.Message):
+    __slots__ = ("apps",)
+    APPS_FIELD_NUMBER: _ClassVar[int]
+    apps: _containers.RepeatedCompositeFieldContainer[AppInfo]
+    def __init__(self, apps: _Optional[_Iterable[_Union[AppInfo, _Mapping]]] = ...) -> None: ...
+
+class AppInfo(_message.Message):
+    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    REVISIONS_FIELD_NUMBER: _ClassVar[int]
+    ACTIVE_FIELD_NUMBER: _ClassVar[int]
+    QUEUED_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULES_FIELD_NUMBER: _ClassVar[int]
+    DELETED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    revisions: _containers.RepeatedCompositeFieldContainer[AppRevision]
+    active: int
+    queued: int
+    schedules: _containers.RepeatedCompositeFieldContainer[AppSchedule]
+    deleted: bool
+    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ...) -> None: ...
+
+class AppRevision(_message.Message):
+    __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    DEPLOYED_MS_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    deployed_ms: int
+    sessions: int
+    protocol: str
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, number: _Optional[int] = ..., deployed_ms: _Optional[int] = ..., sessions: _Optional[int] = ..., protocol: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class AppSchedule(_message.Message):
+    __slots__ = ("name", "cron", "timezone", "next_ms")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CRON_FIELD_NUMBER: _ClassVar[int]
+    TIMEZONE_FIELD_NUMBER: _ClassVar[int]
+    NEXT_MS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    cron: str
+    timezone: str
+    next_ms: int
+    def __init__(self, name: _Optional[str] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., next_ms: _Optional[int] = ...) -> None: ...
+
+class DeleteAppRequest(_message.Message):
+    __slots__ = ("app",)
+    APP_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    def __init__(self, app: _Optional[str] = ...) -> None: ...
+
+class DeleteAppReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class AppStartRequest(_message.Message):
+    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    APP_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    INPUT_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    DELAY_MS_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    id: str
+    input: Payload
+    timeout_ms: int
+    delay_ms: int
+    labels: _containers.ScalarMap[str, str]
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ...) -> None: ...
+
+class AppStartReply(_message.Message):
+    __slots__ = ("created",)
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    created: bool
+    def __init__(self, created: _Optional[bool] = ...) -> None: ...
+
+class AppGetRequest(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
+
+class AppWaitRequest(_message.Message):
+    __slots__ = ("id", "or_paused", "details")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    OR_PAUSED_FIELD_NUMBER: _ClassVar[int]
+    DETAILS_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    or_paused: bool
+    details: bool
+    def __init__(self, id: _Optional[str] = ..., or_paused: _Optional[bool] = ..., details: _Optional[bool] = ...) -> None: ...
+
+class AppSession(_message.Message):
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "result", "input", "roles", "steps", "recoveries")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    ID_FIELD_NUMBER: _ClassVar[int]
+    APP_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    STARTED_MS_FIELD_NUMBER: _ClassVar[int]
+    FINISHED_MS_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    AGENT_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    INPUT_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    STEPS_FIELD_NUMBER: _ClassVar[int]
+    RECOVERIES_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    app: str
+    revision: int
+    status: AppStatus
+    reason: str
+    started_ms: int
+    finished_ms: int
+    labels: _containers.ScalarMap[str, str]
+    agent: str
+    result: Payload
+    input: Payload
+    roles: _containers.RepeatedCompositeFieldContainer[AppRole]
+    steps: _containers.RepeatedCompositeFieldContainer[AppStep]
+    recoveries: _containers.RepeatedCompositeFieldContainer[AppRecovery]
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ...) -> None: ...
+
+class AppRole(_message.Message):
+    __slots__ = ("name", "external", "outputs", "question")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    EXTERNAL_FIELD_NUMBER: _ClassVar[int]
+    OUTPUTS_FIELD_NUMBER: _ClassVar[int]
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    external: bool
+    outputs: int
+    question: AppQuestion
+    def __init__(self, name: _Optional[str] = ..., external: _Optional[bool] = ..., outputs: _Optional[int] = ..., question: _Optional[_Union[AppQuestion, _Mapping]] = ...) -> None: ...
+
+class AppQuestion(_message.Message):
+    __slots__ = ("number", "sender", "label", "payload", "answers")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    LABEL_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    sender: str
+    label: str
+    payload: Payload
+    answers: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, number: _Optional[int] = ..., sender: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., answers: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class AppStep(_message.Message):
+    __slots__ = ("role", "name", "attempts", "succeeded", "running", "errors", "time_ms")
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
+    RUNNING_FIELD_NUMBER: _ClassVar[int]
+    ERRORS_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    role: str
+    name: str
+    attempts: int
+    succeeded: bool
+    running: bool
+    errors: _containers.RepeatedScalarFieldContainer[str]
+    time_ms: int
+    def __init__(self, role: _Optional[str] = ..., name: _Optional[str] = ..., attempts: _Optional[int] = ..., succeeded: _Optional[bool] = ..., running: _Optional[bool] = ..., errors: _Optional[_Iterable[str]] = ..., time_ms: _Optional[int] = ...) -> None: ...
+
+class AppRecovery(_message.Message):
+    __slots__ = ("time_ms", "cause", "restarted", "unaffected")
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    RESTARTED_FIELD_NUMBER: _ClassVar[int]
+    UNAFFECTED_FIELD_NUMBER: _ClassVar[int]
+    time_ms: int
+    cause: str
+    restarted: _containers.RepeatedScalarFieldContainer[str]
+    unaffected: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, time_ms: _Optional[int] = ..., cause: _Optional[str] = ..., restarted: _Optional[_Iterable[str]] = ..., unaffected: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class AppListRequest(_message.Message):
+    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    APP_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    status: _containers.RepeatedScalarFieldContainer[AppStatus]
+    labels: _containers.ScalarMap[str, str]
+    since_ms: int
+    limit: int
+    page_token: str
+    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+
+class AppListReply(_message.Message):
+    __slots__ = ("sessions", "next_page_token")
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    sessions: _containers.RepeatedCompositeFieldContainer[AppSession]
+    next_page_token: str
+    def __init__(self, sessions: _Optional[_Iterable[_Union[AppSession, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
+class AppSignalRequest(_message.Message):
+    __slots__ = ("request_id", "id", "role", "label", "payload", "question")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    LABEL_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    id: str
+    role: str
+    label: str
+    payload: Payload
+    question: int
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., question: _Optional[int] = ...) -> None: ...
+
+class AppSignalReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class AppControlRequest(_message.Message):
+    __slots__ = ("request_id", "id", "action", "reason")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    id: str
+    action: AppAction
+    reason: str
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ...) -> None: ...
+
+class AppControlReply(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class AppOutputsRequest(_message.Message):
+    __slots__ = ("id", "role", "after", "follow")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    FOLLOW_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    role: str
+    after: int
+    follow: bool
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[str] = ..., after: _Optional[int] = ..., follow: _Optional[bool] = ...) -> None: ...
+
+class AppOutput(_message.Message):
+    __slots__ = ("number", "payload")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    payload: Payload
+    def __init__(self, number: _Optional[int] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ...) -> None: ...
+
+class AppStreamRequest(_message.Message):
+    __slots__ = ("id", "role", "after")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    role: str
+    after: int
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[str] = ..., after: _Optional[int] = ...) -> None: ...
+
+class AppStreamEvent(_message.Message):
+    __slots__ = ("cursor", "role", "scope", "index", "payload", "retracted")
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    SCOPE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    RETRACTED_FIELD_NUMBER: _ClassVar[int]
+    cursor: int
+    role: str
+    scope: str
+    index: int
+    payload: Payload
+    retracted: bool
+    def __init__(self, cursor: _Optional[int] = ..., role: _Optional[str] = ..., scope: _Optional[str] = ..., index: _Optional[int] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., retracted: _Optional[bool] = ...) -> None: ...
+
+class AppLogsRequest(_message.Message):
+    __slots__ = ("id", "after", "follow")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    FOLLOW_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    after: int
+    follow: bool
+    def __init__(self, id: _Optional[str] = ..., after: _Optional[int] = ..., follow: _Optional[bool] = ...) -> None: ...
+
+class AppLogLine(_message.Message):
+    __slots__ = ("number", "time_ms", "role", "level", "text")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    LEVEL_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    time_ms: int
+    role: str
+    level: str
+    text: str
+    def __init__(self, number: _Optional[int] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., level: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...

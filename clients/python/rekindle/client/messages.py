@@ -1,0 +1,168 @@
+"""Converts between the clients' arguments and results and the messages of the gRPC service."""
+
+from __future__ import annotations
+
+import os
+import uuid
+from collections.abc import Iterable, Mapping
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from .. import codecs
+from ..app import App
+from ..durations import Duration, milliseconds, seconds
+from ..errors import (
+    InvalidRequest,
+    SessionCancelled,
+    SessionError,
+    SessionFailed,
+    SessionPaused,
+    SessionTerminated,
+    SessionTimedOut,
+)
+from . import apps_pb2 as pb
+from .models import Question, Recovery, SessionInfo, Status, StepInfo
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_ENDINGS: dict[Status, tuple[type[SessionError], str]] = {
+    Status.FAILED: (SessionFailed, "failed"),
+    Status.CANCELLED: (SessionCancelled, "was cancelled"),
+    Status.TIMED_OUT: (SessionTimedOut, "timed out"),
+    Status.TERMINATED: (SessionTerminated, "was terminated"),
+    Status.PAUSED: (SessionPaused, "is paused"),
+}
+
+
+def start(
+    app: App | str,
+    input: Any,
+    id: object,
+    sizes: Mapping[str, int] | None,
+    timeout: Duration | None,
+    delay: Duration | None,
+    labels: Mapping[str, object] | None,
+) -> pb.AppStartRequest:
+    """Builds the request of `start`."""
+    if sizes:
+        raise InvalidRequest("`sizes` is not supported: the roles of an app have one instance each")
+    return pb.AppStartRequest(
+        app=app.name if isinstance(app, App) else app,
+        id=str(uuid.uuid4() if id is None else id),
+        input=_payload(input, "the input"),
+        timeout_ms=0 if timeout is None else max(1, milliseconds(timeout, "timeout")),
+        delay_ms=0 if delay is None else milliseconds(max(0, seconds(delay)), "delay"),
+        labels=_labels(labels),
+    )
+
+
+def listing(
+    app: App | str | None,
+    status: str | Iterable[str] | None,
+    labels: Mapping[str, object] | None,
+    since: datetime | Duration | None,
+    page_size: int,
+) -> pb.AppListRequest:
+    """Builds the request for the first page of `list`."""
+    names = [status] if isinstance(status, str) else list(status or ())
+    try:
+        statuses = [f"APP_STATUS_{Status(name.lower().replace('-', '_')).name}" for name in names]
+    except ValueError:
+        raise InvalidRequest(f"{status!r} is not a status: use {', '.join(Status)}") from None
+    if since is not None and not isinstance(since, datetime):
+        # No session is 30 years old, so a larger number is a Unix time.
+        age = seconds(since)
+        since = _EPOCH + timedelta(seconds=age) if age > 1e9 else datetime.now(timezone.utc) - timedelta(seconds=age)
+    return pb.AppListRequest(
+        app=app.name if isinstance(app, App) else app,
+        status=statuses,
+        labels=_labels(labels),
+        since_ms=max(0, int(since.timestamp() * 1000)) if since else 0,
+        limit=page_size,
+    )
+
+
+def signal(id: str, role: str, label: str, payload: Any, question: Question | int | None) -> pb.AppSignalRequest:
+    """Builds the request of `signal`."""
+    number = question.number if isinstance(question, Question) else question
+    return pb.AppSignalRequest(
+        request_id=os.urandom(16),
+        id=id,
+        role=role,
+        label=label,
+        payload=_payload(payload, "the signal"),
+        question=number,
+    )
+
+
+def control(id: str, action: str, reason: str = "") -> pb.AppControlRequest:
+    """Builds the request of `cancel`, `pause` and the like."""
+    return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=f"APP_ACTION_{action}", reason=reason)
+
+
+def result_type(app: App | str | None) -> Any:
+    """The annotation that decodes a session's result, if it is known."""
+    return app.first_role.result_type if isinstance(app, App) else None
+
+
+def result(session: pb.AppSession, annotation: Any) -> Any:
+    """Returns the result of a session, or raises the reason why it has none."""
+    if session.status == pb.APP_STATUS_COMPLETED:
+        return value(session.result, annotation)
+    info = session_info(session)
+    error, ending = _ENDINGS.get(info.status, (SessionError, f"is {info.status}"))
+    raise error(f"session `{info.id}` {ending}" + (f": {info.reason}" if info.reason else ""), info.reason, info)
+
+
+def session_info(session: pb.AppSession) -> SessionInfo:
+    """Converts a session."""
+    questions = [(role.name, role.question) for role in session.roles if role.HasField("question")]
+    return SessionInfo(
+        id=session.id,
+        app=session.app,
+        revision=session.revision,
+        status=Status[pb.AppStatus.Name(session.status).removeprefix("APP_STATUS_")],
+        reason=session.reason,
+        started=moment(session.started_ms),
+        finished=moment(session.finished_ms) if session.finished_ms else None,
+        labels=dict(session.labels),
+        agent=session.agent or None,
+        input=_displayed(session.input),
+        result=_displayed(session.result),
+        steps=[
+            StepInfo(s.role, s.name, s.attempts, s.succeeded, s.running, list(s.errors), moment(s.time_ms))
+            for s in session.steps
+        ],
+        recoveries=[
+            Recovery(moment(r.time_ms), r.cause, list(r.restarted), list(r.unaffected)) for r in session.recoveries
+        ],
+        questions=[
+            Question(role, q.number, q.sender, q.label, _displayed(q.payload), list(q.answers)) for role, q in questions
+        ],
+    )
+
+
+def value(payload: pb.Payload, annotation: Any) -> Any:
+    """Decodes a payload."""
+    return codecs.decode(payload.content_type, payload.data, annotation) if payload.content_type else None
+
+
+def moment(unix_ms: int) -> datetime:
+    """Converts a time of the cluster."""
+    return _EPOCH + timedelta(milliseconds=unix_ms)
+
+
+def _displayed(payload: pb.Payload) -> Any:
+    """A malformed input must not hide the status that reports it."""
+    try:
+        return value(payload, None)
+    except ValueError:
+        return payload.data
+
+
+def _payload(value: Any, what: str) -> pb.Payload:
+    content_type, data = codecs.join(codecs.check_size(codecs.encode(value), what))
+    return pb.Payload(content_type=content_type, data=data)
+
+
+def _labels(labels: Mapping[str, object] | None) -> dict[str, str]:
+    return {key: str(text) for key, text in (labels or {}).items()}

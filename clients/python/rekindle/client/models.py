@@ -1,0 +1,119 @@
+"""What the cluster reports about sessions."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from enum import Enum
+from typing import Any
+
+
+class Status(str, Enum):
+    """The state of a session. Members equal their lower-case names."""
+
+    DELAYED = "delayed"
+    QUEUED = "queued"
+    RUNNING = "running"
+    WAITING = "waiting"
+    """It waits for a timer or signal, and occupies no worker."""
+    PAUSED = "paused"
+    COMPLETED = "completed"
+    FAILED = "failed"
+    CANCELLED = "cancelled"
+    TIMED_OUT = "timed_out"
+    TERMINATED = "terminated"
+
+    def __str__(self) -> str:
+        return self.value
+
+
+@dataclass(frozen=True)
+class Question:
+    """The last message that an external role received, until it is answered."""
+
+    role: str
+    number: int
+    sender: str
+    label: str
+    payload: Any
+    answers: list[str]
+    """The labels that may answer it."""
+
+
+@dataclass(frozen=True)
+class StepInfo:
+    """The attempts of a step."""
+
+    role: str
+    name: str
+    attempts: int
+    succeeded: bool
+    running: bool
+    errors: list[str]
+    time: datetime
+
+
+@dataclass(frozen=True)
+class Recovery:
+    """A failure, and the roles that were restarted because of it."""
+
+    time: datetime
+    cause: str
+    restarted: list[str]
+    unaffected: list[str]
+
+
+@dataclass(frozen=True)
+class SessionInfo:
+    """A session at one moment. It equals the name of its status. `list` leaves out the fields from `input` on."""
+
+    id: str
+    app: str
+    revision: int
+    status: Status
+    reason: str
+    """Why it is queued, paused or stopping, or did not complete."""
+    started: datetime
+    finished: datetime | None
+    labels: dict[str, str]
+    agent: str | None
+    input: Any = field(repr=False)
+    result: Any = field(repr=False)
+    steps: list[StepInfo]
+    recoveries: list[Recovery]
+    questions: list[Question]
+
+    @property
+    def state(self) -> Status:
+        """The same as `status`."""
+        return self.status
+
+    def __eq__(self, other: object) -> bool:
+        if isinstance(other, str):
+            return self.status == other
+        return isinstance(other, SessionInfo) and vars(self) == vars(other)
+
+
+@dataclass(frozen=True)
+class StreamEvent:
+    """A streamed value or, if `retracted`, the notice that the values of this role and scope from `index` on are void."""
+
+    value: Any
+    retracted: bool
+    role: str
+    scope: str
+    """The step attempt that emitted the value; empty outside steps."""
+    index: int
+
+
+@dataclass(frozen=True)
+class LogLine:
+    """A record that a role or step wrote with `logging`."""
+
+    time: datetime
+    role: str
+    level: str
+    text: str
+
+    def __str__(self) -> str:
+        return f"{self.time:%Y-%m-%d %H:%M:%S} {self.level} {self.role}: {self.text}"

@@ -1,0 +1,167 @@
+"""Chooses the node and the connection for each attempt of a call, and decides whether to retry."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import grpc
+
+from ..errors import Timeout, Unavailable, UsageError
+from . import apps_pb2, rejections
+from .settings import Settings
+
+_SERVICE = apps_pb2.DESCRIPTOR.services_by_name["Applications"]
+# A node allows 1,024 streams per connection, and each wait holds one.
+_CALLS_PER_CHANNEL = 900
+_ATTEMPT_TIMEOUT = 10.0
+_MESSAGE_BYTES = 16 << 20
+_OPTIONS = [
+    ("grpc.max_receive_message_length", _MESSAGE_BYTES),
+    ("grpc.max_send_message_length", _MESSAGE_BYTES),
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.enable_retries", 0),
+    ("grpc.enable_http_proxy", 0),
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 1000),
+    # Pings end a wait on a node that has frozen or lost its network.
+    ("grpc.keepalive_time_ms", 10_000),
+    ("grpc.keepalive_timeout_ms", 10_000),
+    ("grpc.http2.ping_timeout_ms", 10_000),
+    ("grpc.http2.max_pings_without_data", 0),
+]
+
+
+class _Channel:
+    def __init__(self, channel: Any) -> None:
+        self.channel = channel
+        self.calls = 0
+        self._methods: dict[str, Any] = {}
+
+    def method(self, name: str) -> Any:
+        if name not in self._methods:
+            method = _SERVICE.methods_by_name[name]
+            bind = self.channel.unary_stream if method.server_streaming else self.channel.unary_unary
+            request, reply = getattr(apps_pb2, method.input_type.name), getattr(apps_pb2, method.output_type.name)
+            self._methods[name] = bind(f"/{_SERVICE.full_name}/{name}", request.SerializeToString, reply.FromString)
+        return self._methods[name]
+
+
+class Router:
+    """The connections of one client. `api` is `grpc` or `grpc.aio`."""
+
+    def __init__(self, settings: Settings, api: Any) -> None:
+        self.settings = settings
+        self.endpoint = settings.endpoints[0]
+        self._api = api
+        self._channels: dict[str, list[_Channel]] = {}
+        self._next = 0
+        self._closed = False
+        # Reentrant, because the garbage collector may close an abandoned stream at any point.
+        self._lock = threading.RLock()
+
+    @contextlib.contextmanager
+    def method(self, endpoint: str, name: str) -> Iterator[Any]:
+        """Reserves a stream on a connection to `endpoint`."""
+        with self._lock:
+            if self._closed:
+                raise UsageError("the client is closed")
+            channels = self._channels.setdefault(endpoint, [])
+            channel = next((channel for channel in channels if channel.calls < _CALLS_PER_CHANNEL), None)
+            if channel is None:
+                channel = self._connect(endpoint)
+                channels.append(channel)
+            channel.calls += 1
+        try:
+            yield channel.method(name)
+        finally:
+            with self._lock:
+                channel.calls -= 1
+
+    def leave(self, endpoint: str, leader: str | None) -> None:
+        """Moves away from a node that failed a call, unless another call has done so."""
+        with self._lock:
+            if self.endpoint != endpoint:
+                return
+            endpoints = self.settings.endpoints
+            if leader and leader != endpoint:
+                self.endpoint = leader
+            else:
+                self._next = (self._next + 1) % len(endpoints)
+                self.endpoint = endpoints[self._next]
+
+    def close(self) -> list[Any]:
+        """Rejects further calls and returns the channels to close."""
+        with self._lock:
+            self._closed = True
+            channels, self._channels = self._channels, {}
+        return [channel.channel for group in channels.values() for channel in group]
+
+    def _connect(self, endpoint: str) -> _Channel:
+        if self.settings.tls is None:
+            return _Channel(self._api.insecure_channel(endpoint, _OPTIONS))
+        return _Channel(self._api.secure_channel(endpoint, self.settings.tls, _OPTIONS))
+
+
+class Attempts:
+    """The attempts of one call.
+
+    A call fails when the cluster has been unreachable for the client's timeout. A call that `waits` for a session has no other
+    limit; if it has a `timeout` of its own, only that applies.
+    """
+
+    def __init__(self, router: Router, waits: bool = False, timeout: float | None = None) -> None:
+        self._router = router
+        self._waits = waits
+        self._timeout = timeout
+        self._started = time.monotonic()
+        self._deadline = self._started + (router.settings.timeout if timeout is None else timeout)
+        self._failures = 0
+        self._endpoint = router.endpoint
+
+    @contextlib.contextmanager
+    def next(self, name: str) -> Iterator[Callable[[Any], Any]]:
+        """Yields the function that makes the next attempt."""
+        self._endpoint, self._started = self._router.endpoint, time.monotonic()
+        remaining = max(self._deadline - self._started, 0.001)
+        limit = min(remaining, _ATTEMPT_TIMEOUT) if not self._waits else None if self._timeout is None else remaining
+        with self._router.method(self._endpoint, name) as method:
+            yield lambda request: method(request, timeout=limit, metadata=self._router.settings.metadata)
+
+    def progressed(self) -> None:
+        """Notes that the cluster was reachable just now."""
+        self._failures = 0
+        if self._timeout is None:
+            self._deadline = time.monotonic() + self._router.settings.timeout
+
+    def failed(self, failure: grpc.RpcError) -> float:
+        """Returns the seconds to wait before the next attempt, or raises the error for the caller."""
+        rejection = rejections.parse(failure)
+        if not rejection.transient:
+            raise rejection.error() from None
+        if self._waits and time.monotonic() - self._started > _ATTEMPT_TIMEOUT / 2 and not rejection.never_connected:
+            self.progressed()
+        remaining = self._deadline - time.monotonic()
+        if self._timeout is not None and (remaining <= 0 or rejection.deadline_exceeded):
+            cause = "" if rejection.deadline_exceeded else f"; the last attempt failed: {rejection.message}"
+            raise Timeout(f"the session did not finish within {self._timeout:g} s{cause}") from None
+        if not rejection.throttled:
+            self._router.leave(self._endpoint, rejection.leader)
+        if remaining <= 0:
+            if rejection.throttled:
+                raise rejection.error() from None
+            settings = self._router.settings
+            raise Unavailable(
+                f"no leader answered at {', '.join(settings.endpoints)} within {settings.timeout:g} s: {rejection.message}; "
+                "check REKINDLE_ENDPOINTS, the TLS settings, and that the cluster is running"
+            ) from None
+        self._failures += 1
+        backoff = min(0.005 * 2.0 ** min(self._failures, 10), 0.5) * _jitter.uniform(0.5, 1)
+        return min(max(backoff, rejection.retry_after or 0), remaining)
+
+
+_jitter = random.Random()

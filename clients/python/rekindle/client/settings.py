@@ -1,0 +1,85 @@
+"""Where the cluster is and how to authenticate, from arguments or the environment variables of the CLI."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import grpc
+
+from ..durations import Duration, seconds
+from ..errors import InvalidRequest
+
+File = str | os.PathLike[str]
+
+_DEFAULT_ENDPOINTS = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
+
+
+@dataclass(frozen=True)
+class Settings:
+    """The resolved settings of a client."""
+
+    endpoints: list[str]
+    timeout: float
+    metadata: tuple[tuple[str, str], ...] = field(repr=False)
+    tls: grpc.ChannelCredentials | None
+
+
+def resolve(
+    endpoints: str | Sequence[str] | None,
+    timeout: Duration | None,
+    token: str | None,
+    token_file: File | None,
+    secret_file: File | None,
+    tls_dir: File | None,
+) -> Settings:
+    """Arguments take precedence over the environment."""
+    endpoints = endpoints or os.environ.get("REKINDLE_ENDPOINTS") or _DEFAULT_ENDPOINTS
+    listed = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+    addresses = [address.strip().rpartition("://")[2] for address in listed if address.strip()]
+    if not addresses or not all(address.rpartition(":")[2].isdigit() and ":" in address for address in addresses):
+        raise InvalidRequest(f"{endpoints!r} are not endpoints: use host:port, separated by commas")
+    if not (token or token_file or secret_file):
+        token_file, secret_file = os.environ.get("REKINDLE_TOKEN_FILE"), os.environ.get("REKINDLE_SECRET_FILE")
+    metadata: tuple[tuple[str, str], ...] = ()
+    if token:
+        metadata = (("authorization", f"Bearer {_credential(token.encode(), '`token`')}"),)
+    elif token_file:
+        metadata = (("authorization", f"Bearer {_credential(_read(token_file), token_file)}"),)
+    elif secret_file:
+        metadata = (("rekindle-secret", _credential(_read(secret_file), secret_file)),)
+    limit = timeout if timeout is not None else os.environ.get("REKINDLE_TIMEOUT") or 30
+    return Settings(addresses, seconds(limit), metadata, _tls(tls_dir))
+
+
+def _tls(directory: File | None) -> grpc.ChannelCredentials | None:
+    directory = directory or os.environ.get("REKINDLE_TLS_DIR")
+    ca, cert, key = (
+        os.environ.get(f"REKINDLE_TLS_{name.upper()}") or (directory and Path(directory, f"{name}.pem"))
+        for name in ("ca", "cert", "key")
+    )
+    if ca and cert and key:
+        return grpc.ssl_channel_credentials(_read(ca), _read(key), _read(cert))
+    if ca or cert or key:
+        raise InvalidRequest(
+            "TLS needs REKINDLE_TLS_DIR, or all of REKINDLE_TLS_CA, REKINDLE_TLS_CERT and REKINDLE_TLS_KEY"
+        )
+    return None
+
+
+def _credential(content: bytes, source: File) -> str:
+    text = content.strip().decode(errors="replace")
+    if not (text and text.isascii() and text.isprintable()):
+        raise InvalidRequest(
+            f"{source} does not hold a token or secret: create one with `rekindle cluster token create`"
+        )
+    return text
+
+
+def _read(path: File) -> bytes:
+    try:
+        return Path(path).read_bytes()
+    except OSError as error:
+        raise InvalidRequest(f"cannot read {path}: {error.strerror}") from None

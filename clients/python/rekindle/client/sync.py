@@ -1,0 +1,232 @@
+"""The blocking client."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+from typing import Any, TypeVar, overload
+
+import grpc
+
+from ..app import App
+from ..durations import Duration, seconds
+from ..errors import Timeout
+from . import apps_pb2 as pb
+from . import feeds, messages, settings
+from .models import LogLine, Question, SessionInfo, StreamEvent
+from .routing import Attempts, Router
+from .settings import File
+
+T = TypeVar("T")
+
+
+class Client:
+    """Starts and finds sessions. It is thread-safe, connects on first use, and retries across changes of leader.
+
+    Args:
+        endpoints: `host:port` of any nodes. Default: `REKINDLE_ENDPOINTS`, else 127.0.0.1:7101 to 7103.
+        timeout: How long a call tries to reach a leader. Default: `REKINDLE_TIMEOUT`, else 30 seconds.
+        token: An access token.
+        token_file: A file with a token. Default: `REKINDLE_TOKEN_FILE`.
+        secret_file: A file with the cluster's secret. Default: `REKINDLE_SECRET_FILE`.
+        tls_dir: A directory with `ca.pem`, `cert.pem` and `key.pem`. Default: `REKINDLE_TLS_DIR`.
+    """
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        timeout: Duration | None = None,
+        token: str | None = None,
+        token_file: File | None = None,
+        secret_file: File | None = None,
+        tls_dir: File | None = None,
+    ) -> None:
+        self._router = Router(settings.resolve(endpoints, timeout, token, token_file, secret_file, tls_dir), grpc)
+
+    def start(
+        self,
+        app: App | str,
+        input: Any = None,
+        *,
+        id: object = None,
+        sizes: Mapping[str, int] | None = None,
+        timeout: Duration | None = None,
+        delay: Duration | None = None,
+        labels: Mapping[str, object] | None = None,
+    ) -> Handle:
+        """Starts a session, or returns the one that already has this id, running or finished.
+
+        Args:
+            app: A deployed app's name, or the `App`, whose first role's return annotation then decodes the result.
+            input: The session's input.
+            id: Up to 256 bytes. Default: a random UUID.
+            sizes: Reserved for protocols with families of roles.
+            timeout: Cancels the session if it has not finished in this time after the delay.
+            delay: The session starts after this time.
+            labels: For filtering in `list`.
+
+        Raises:
+            UnknownApp: The app is not deployed.
+            QueueFull: Too many sessions are queued; see `retry_after`.
+        """
+        request = messages.start(app, input, id, sizes, timeout, delay, labels)
+        annotation = messages.result_type(app)
+        return Handle(self._router, request.id, annotation, _call(Attempts(self._router), "Start", request).created)
+
+    def session(self, id: object, app: App | None = None) -> Handle:
+        """Returns the handle of a session without contacting the cluster. `app` decodes the result."""
+        return Handle(self._router, str(id), messages.result_type(app), False)
+
+    def list(
+        self,
+        app: App | str | None = None,
+        *,
+        status: str | Iterable[str] | None = None,
+        labels: Mapping[str, object] | None = None,
+        since: datetime | Duration | None = None,
+        page_size: int = 200,
+    ) -> Iterator[SessionInfo]:
+        """Yields the sessions that match all filters, newest first. `since` is a time or an age. Pages are fetched on demand."""
+        return _pages(self._router, messages.listing(app, status, labels, since, page_size))
+
+    def close(self) -> None:
+        """Closes the connections. Sessions continue."""
+        for channel in self._router.close():
+            channel.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        self.close()
+
+
+class Handle:
+    """A session. Calls raise `UnknownSession` if it does not exist.
+
+    Attributes:
+        id: The session's id.
+        created: Whether the `start` that returned this handle created the session.
+    """
+
+    def __init__(self, router: Router, id: str, annotation: Any, created: bool) -> None:
+        self._router = router
+        self._annotation = annotation
+        self.id = id
+        self.created = created
+
+    @overload
+    def result(self, timeout: Duration | None = None, *, type: type[T], or_paused: bool = False) -> T: ...
+    @overload
+    def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any: ...
+    def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any:
+        """Waits until the session has finished and returns its result, decoded by `type`.
+
+        Raises:
+            Timeout: It has not finished within `timeout`. It continues.
+            SessionError: It failed, was cancelled or terminated, or timed out; with `or_paused`, also if it is paused.
+        """
+        limit = None if timeout is None else seconds(timeout)
+        if limit is not None and limit <= 0:
+            session = _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
+            if not session.finished_ms and not (or_paused and session.status == pb.APP_STATUS_PAUSED):
+                raise Timeout(f"session `{self.id}` has not finished")
+        else:
+            request = pb.AppWaitRequest(id=self.id, or_paused=or_paused)
+            session = _call(Attempts(self._router, waits=True, timeout=limit), "Wait", request)
+        return messages.result(session, self._annotation if type is None else type)
+
+    def status(self) -> SessionInfo:
+        """Returns the session's state, with its steps, recoveries and open questions."""
+        return messages.session_info(_call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id)))
+
+    def signal(self, role: str, label: str, payload: Any = None, *, question: Question | int | None = None) -> None:
+        """Sends a message as an external role. It is buffered until the protocol allows it, unless it answers a `question`.
+
+        Raises:
+            StaleQuestion: `question` is no longer open.
+            ProtocolError: The role never sends this label.
+            SessionEnded: The session has finished.
+        """
+        _call(Attempts(self._router), "Signal", messages.signal(self.id, role, label, payload, question))
+
+    def outputs(
+        self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0
+    ) -> Iterator[Any]:
+        """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those so far."""
+        return _follow(self._router, feeds.Outputs(self.id, role, type, follow, after))
+
+    def stream(self, role: str | None = None, *, type: Any = None) -> Iterator[StreamEvent]:
+        """Yields the provisional output of a role, or of all roles, and its retractions until the session has finished."""
+        return _follow(self._router, feeds.Stream(self.id, role, type))
+
+    def logs(self, *, follow: bool = False) -> Iterator[LogLine]:
+        """Yields the session's log; with `follow`, until the session has finished."""
+        return _follow(self._router, feeds.Logs(self.id, follow))
+
+    def cancel(self, reason: str = "") -> None:
+        """Raises `asyncio.CancelledError` in every role and then runs the compensations. Does not wait for them."""
+        self._control("CANCEL", reason)
+
+    def terminate(self, reason: str = "") -> None:
+        """Stops the session at once, without cleanup or compensations."""
+        self._control("TERMINATE", reason)
+
+    def pause(self, reason: str = "") -> None:
+        """Stops running the session until `resume`."""
+        self._control("PAUSE", reason)
+
+    def resume(self) -> None:
+        """Continues a paused session."""
+        self._control("RESUME")
+
+    def upgrade(self) -> None:
+        """Moves a paused, waiting or queued session to the latest revision, which must have the same protocol."""
+        self._control("UPGRADE")
+
+    def delete(self) -> None:
+        """Removes a finished session from the history, which frees its id."""
+        self._control("DELETE")
+
+    def _control(self, action: str, reason: str = "") -> None:
+        _call(Attempts(self._router), "Control", messages.control(self.id, action, reason))
+
+    def __repr__(self) -> str:
+        return f"Handle({self.id!r})"
+
+
+def _call(attempts: Attempts, method: str, request: Any) -> Any:
+    while True:
+        try:
+            with attempts.next(method) as call:
+                return call(request)
+        except grpc.RpcError as failure:
+            time.sleep(attempts.failed(failure))
+
+
+def _pages(router: Router, request: pb.AppListRequest) -> Iterator[SessionInfo]:
+    while True:
+        page = _call(Attempts(router), "List", request)
+        yield from map(messages.session_info, page.sessions)
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+
+
+def _follow(router: Router, feed: feeds.Feed[T]) -> Iterator[T]:
+    attempts = Attempts(router, waits=True)
+    while True:
+        try:
+            with attempts.next(feed.method) as call:
+                replies = call(feed.request)
+                try:
+                    for reply in replies:
+                        yield from feed.read(reply)
+                        attempts.progressed()
+                    return
+                finally:
+                    replies.cancel()
+        except grpc.RpcError as failure:
+            time.sleep(attempts.failed(failure))

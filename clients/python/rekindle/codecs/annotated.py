@@ -1,0 +1,329 @@
+"""Builds values from parsed JSON according to a type annotation. pydantic decodes its own types."""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+import json
+import reprlib
+import types
+import typing
+from collections import abc
+from collections.abc import Callable
+from datetime import date, time, timedelta
+from enum import Enum
+from functools import cache, lru_cache
+from typing import Any, get_args, get_origin
+
+from ..durations import seconds
+from ..errors import PayloadError, summary
+from .plain import TEXT_TYPES, lineage
+
+Decoder = Callable[[Any], Any]
+
+_COLLECTIONS: dict[Any, Any] = {
+    **{cls: cls for cls in (list, set, frozenset, collections.deque)},
+    **dict.fromkeys((abc.Sequence, abc.MutableSequence, abc.Iterable, abc.Collection), list),
+    **dict.fromkeys((abc.Set, abc.MutableSet), set),
+}
+_MAPPINGS: dict[Any, Any] = {
+    **{cls: cls for cls in (dict, collections.OrderedDict, collections.Counter)},
+    **dict.fromkeys((abc.Mapping, abc.MutableMapping), dict),
+    collections.defaultdict: lambda items: collections.defaultdict(None, items),
+}
+
+
+class _Mismatch(Exception):
+    def __init__(self, problem: str) -> None:
+        self.problem = problem
+        self.path = ""
+
+
+def convert(value: Any, annotation: Any) -> Any:
+    """Converts parsed JSON to `annotation`, or raises a `PayloadError` that names the offending field."""
+    try:
+        return _decoder(annotation, False)(value)
+    except _Mismatch as mismatch:
+        where = f"`{mismatch.path.lstrip('.')}`: " if mismatch.path else ""
+        raise PayloadError(where + mismatch.problem) from None
+    except RecursionError:
+        raise PayloadError("the value is nested too deeply") from None
+
+
+def _decoder(annotation: Any, strict: bool) -> Decoder:
+    """A strict decoder rejects unknown fields and coercions. Unions try those first, to find the closest member."""
+    try:
+        hash(annotation)
+    except TypeError:
+        return _build(annotation, strict)
+    # Unions are equal regardless of the order of their members, so the arguments are part of the key.
+    return _cached(annotation, getattr(annotation, "__args__", None), strict)
+
+
+@lru_cache(maxsize=2048)
+def _cached(annotation: Any, _arguments: object, strict: bool) -> Decoder:
+    return _build(annotation, strict)
+
+
+def _build(annotation: Any, strict: bool) -> Decoder:
+    if annotation is Any or annotation is object or isinstance(annotation, typing.TypeVar):
+        return lambda value: value
+    if annotation is None:
+        annotation = type(None)
+    origin, arguments = get_origin(annotation) or annotation, get_args(annotation)
+    if origin is typing.Annotated:
+        if any(type(extra).__module__.startswith(("pydantic", "annotated_types")) for extra in arguments[1:]):
+            return _pydantic(annotation)
+        return _decoder(arguments[0], strict)
+    if origin is typing.Union or origin is types.UnionType:
+        return _union(annotation, strict)
+    if origin is typing.Literal:
+        return _literal(annotation)
+    if getattr(origin, "_name", None) in ("Required", "NotRequired", "ReadOnly", "Final"):
+        return _decoder(arguments[0] if arguments else Any, strict)
+    if isinstance(annotation, dataclasses.InitVar):
+        return _decoder(annotation.type, strict)
+    if hasattr(origin, "__supertype__"):
+        return _decoder(origin.__supertype__, strict)
+    if type(origin).__name__ == "TypeAliasType":
+        bound = dict(zip(origin.__type_params__, arguments, strict=False))
+        target = cache(lambda: _decoder(_substitute(origin.__value__, bound), strict))
+        return lambda value: target()(value)
+    if not isinstance(origin, type):
+        raise PayloadError(f"cannot decode to {annotation!r}, which is not a type")
+    if hasattr(origin, "__get_pydantic_core_schema__") or hasattr(origin, "__pydantic_validator__"):
+        return _pydantic(annotation)
+    if dataclasses.is_dataclass(origin) or hasattr(origin, "__required_keys__") or hasattr(origin, "_fields"):
+        return _record(origin, arguments, strict)
+    if origin is tuple:
+        return _tuple(arguments, strict)
+    if origin in _COLLECTIONS:
+        return _collection(_COLLECTIONS[origin], arguments[0] if arguments else Any, strict)
+    if origin in _MAPPINGS:
+        key, item = (*arguments, Any, Any)[:2]
+        return _mapping(_MAPPINGS[origin], key, item, strict)
+    return _scalar(origin, strict)
+
+
+def _name(annotation: Any) -> str:
+    if annotation is type(None):
+        return "null"
+    return annotation.__name__ if isinstance(annotation, type) else str(annotation).replace("typing.", "")
+
+
+def _expected(what: str, value: Any) -> _Mismatch:
+    return _Mismatch(f"expected {what}, got {'no value' if value is None else reprlib.repr(value)}")
+
+
+def _at(place: str | int, decode: Decoder, value: Any) -> Any:
+    try:
+        return decode(value)
+    except _Mismatch as mismatch:
+        mismatch.path = (f"[{place}]" if isinstance(place, int) else f".{place}") + mismatch.path
+        raise
+
+
+def _scalar(cls: Any, strict: bool) -> Decoder:
+    names = lineage(cls)
+    accepted: tuple[type, ...] = ()
+    build: Decoder = cls
+    if issubclass(cls, Enum):
+        accepted, build = (str, int, float, bool, list), lambda value: _member(cls, value)
+    elif issubclass(cls, date | time):
+        accepted, build = (str,), lambda text: cls.fromisoformat(text.replace("Z", "+00:00"))
+    elif issubclass(cls, timedelta):
+        accepted, build = (int, float, str), lambda value: timedelta(seconds=seconds(value))
+    elif names & TEXT_TYPES:
+        numeric = not strict and hasattr(cls, "__abs__")
+        accepted, build = (str, int, float) if numeric else (str,), lambda value: cls(str(value))
+    elif issubclass(cls, bytes | bytearray):
+        accepted, build = (
+            (bytes,) if strict else (bytes, str),
+            lambda data: cls(data.encode() if type(data) is str else data),
+        )
+    elif "numpy.ndarray" in names:
+        import numpy
+
+        accepted, build = () if strict else (list,), numpy.array
+    elif "numpy.generic" in names:
+        accepted = (bool, int, float, str)
+    elif issubclass(cls, float):
+        accepted = (float,) if strict else (float, int)
+    elif cls is not bool:
+        accepted = tuple(base for base in (int, str, list, dict) if issubclass(cls, base))
+
+    def decode(value: Any) -> Any:
+        if type(value) is cls:
+            return value
+        if type(value) in accepted:
+            try:
+                return build(value)
+            except (ValueError, TypeError, ArithmeticError):
+                pass
+        raise _expected(_name(cls), value)
+
+    return decode
+
+
+def _member(cls: type[Enum], value: Any) -> Enum:
+    return cls(tuple(value) if type(value) is list else value)
+
+
+def _literal(annotation: Any) -> Decoder:
+    choices = [(choice.value if isinstance(choice, Enum) else choice, choice) for choice in get_args(annotation)]
+
+    def decode(value: Any) -> Any:
+        for encoded, choice in choices:
+            if type(value) is type(encoded) and value == encoded:
+                return choice
+        raise _expected(" or ".join(repr(encoded) for encoded, _ in choices), value)
+
+    return decode
+
+
+def _union(annotation: Any, strict: bool) -> Decoder:
+    members = [member for member in get_args(annotation) if member is not type(None)]
+    optional = len(members) < len(get_args(annotation))
+    if len(members) == 1:
+        only = _decoder(members[0], strict)
+        return lambda value: None if value is None else only(value)
+    decoders = [_decoder(member, mode) for mode in ((True,) if strict else (True, False)) for member in members]
+
+    def decode(value: Any) -> Any:
+        if value is None and optional:
+            return None
+        for candidate in decoders:
+            try:
+                return candidate(value)
+            except _Mismatch:
+                continue
+        raise _expected(" or ".join(map(_name, members)), value)
+
+    return decode
+
+
+def _collection(build: Decoder, item_type: Any, strict: bool) -> Decoder:
+    item = _decoder(item_type, strict)
+
+    def decode(value: Any) -> Any:
+        if type(value) is not list:
+            raise _expected("a list", value)
+        items = [_at(index, item, element) for index, element in enumerate(value)]
+        try:
+            return items if build is list else build(items)
+        except TypeError:
+            raise _expected("hashable items", value) from None
+
+    return decode
+
+
+def _tuple(arguments: tuple[Any, ...], strict: bool) -> Decoder:
+    if not arguments or arguments[-1] is ...:
+        return _collection(tuple, arguments[0] if arguments else Any, strict)
+    items = [_decoder(argument, strict) for argument in arguments]
+
+    def decode(value: Any) -> Any:
+        if type(value) is not list or len(value) != len(items):
+            raise _expected(f"a list of {len(items)} items", value)
+        return tuple(_at(index, items[index], element) for index, element in enumerate(value))
+
+    return decode
+
+
+def _mapping(build: Decoder, key_type: Any, item_type: Any, strict: bool) -> Decoder:
+    key, item = _decoder(key_type, strict), _decoder(item_type, strict)
+
+    def decode_key(text: str) -> Any:
+        try:
+            return key(text)
+        except _Mismatch as mismatch:
+            try:
+                return key(json.loads(text))
+            except ValueError:
+                raise mismatch from None
+
+    def decode(value: Any) -> Any:
+        if type(value) is not dict:
+            raise _expected("an object", value)
+        return build({_at(name, decode_key, name): _at(name, item, element) for name, element in value.items()})
+
+    return decode
+
+
+def _substitute(annotation: Any, bound: dict[Any, Any]) -> Any:
+    if isinstance(annotation, typing.TypeVar):
+        return bound.get(annotation, Any)
+    if bound and get_origin(annotation) and (parameters := getattr(annotation, "__parameters__", ())):
+        return annotation[tuple(bound.get(parameter, Any) for parameter in parameters)]
+    return annotation
+
+
+def _record(cls: Any, arguments: tuple[Any, ...], strict: bool) -> Decoder:
+    """Decodes a dataclass, a TypedDict or a named tuple."""
+    positional: tuple[str, ...] = cls._fields if issubclass(cls, tuple) else ()
+    computed: list[str] = []
+
+    # Resolved on first use, because a type may refer to itself.
+    @cache
+    def layout() -> tuple[dict[str, Decoder], list[str]]:
+        try:
+            hints = typing.get_type_hints(cls, include_extras=True)
+        except NameError as error:
+            raise PayloadError(f"cannot resolve the annotations of `{cls.__qualname__}`: {error}") from None
+        hints = {name: hint for name, hint in hints.items() if typing.ClassVar not in (hint, get_origin(hint))}
+        if positional:
+            hints = {name: hints.get(name, Any) for name in positional}
+            required = [name for name in positional if name not in cls._field_defaults]
+        elif hasattr(cls, "__dataclass_fields__"):
+            fields = [field for name, field in cls.__dataclass_fields__.items() if name in hints]
+            hints = {field.name: hints[field.name] for field in fields}
+            computed.extend(field.name for field in fields if not field.init)
+            missing = dataclasses.MISSING
+            required = [
+                field.name for field in fields if field.init and field.default is missing is field.default_factory
+            ]
+        else:
+            optional = {
+                name for name, hint in hints.items() if getattr(get_origin(hint), "_name", None) == "NotRequired"
+            }
+            required = sorted(cls.__required_keys__ - optional)
+        bound = dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))
+        return {name: _decoder(_substitute(hint, bound), strict) for name, hint in hints.items()}, required
+
+    def decode(value: Any) -> Any:
+        decoders, required = layout()
+        if type(value) is list and positional and len(value) <= len(positional):
+            value = dict(zip(positional, value, strict=False))
+        if type(value) is not dict or (strict and not value.keys() <= decoders.keys()):
+            raise _expected(f"an object for {cls.__name__}", value)
+        for name in required:
+            if name not in value:
+                raise _Mismatch(f"the field `{name}` of {cls.__name__} is missing")
+        fields = {name: _at(name, decoders[name], item) for name, item in value.items() if name in decoders}
+        later = [(name, fields.pop(name)) for name in computed if name in fields]
+        try:
+            record = cls(**fields)
+        except Exception as error:
+            raise _Mismatch(f"{cls.__name__} rejects the value: {summary(error)}") from None
+        for name, item in later:
+            object.__setattr__(record, name, item)
+        return record
+
+    return decode
+
+
+def _pydantic(annotation: Any) -> Decoder:
+    from pydantic import TypeAdapter, ValidationError
+
+    adapter = TypeAdapter(annotation)
+
+    def decode(value: Any) -> Any:
+        try:
+            return adapter.validate_python(value, strict=False)
+        except ValidationError as error:
+            problems = (
+                f"`{'.'.join(map(str, e['loc'])) or _name(annotation)}`: {e['msg']}" for e in error.errors()[:5]
+            )
+            raise _Mismatch("; ".join(problems)) from None
+
+    return decode

@@ -1,0 +1,133 @@
+"""A JSON document followed by raw buffers, for values that JSON cannot hold.
+
+Layout: the document's length (4 bytes, big-endian), the document, and the buffers, each aligned to 16 bytes. In the document, an
+object `{"$rk": [kind, ...]}` stands for a value of that kind.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from ..errors import PayloadError
+
+JSON = "application/json"
+TAG = "$rk"
+
+Body = bytes | bytearray
+Part = bytes | bytearray | memoryview
+Encoded = tuple[str, Sequence[Part]]
+"""A content type and the pieces of the body. The pieces may share memory with the encoded value."""
+
+_ALIGNMENT = 16
+
+
+def size(encoded: Encoded) -> int:
+    """The length of the body."""
+    parts = encoded[1]
+    return len(parts[0]) if len(parts) == 1 else sum(map(len, parts))
+
+
+def join(encoded: Encoded) -> tuple[str, bytes]:
+    """Copies the body into one piece."""
+    return encoded[0], b"".join(encoded[1])
+
+
+def dump(document: Any, default: Callable[[Any], Any] | None = None) -> bytes:
+    """Serialises compact UTF-8 JSON."""
+    text = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default).encode(
+        document
+    )
+    # For a lone surrogate, Python's escape is also JSON's.
+    return text.encode(errors="backslashreplace")
+
+
+class Writer:
+    """Collects the buffers of one envelope."""
+
+    def __init__(self) -> None:
+        self.tags = 0
+        self._parts: list[Part] = []
+        self._length = 0
+
+    def tag(self, kind: str, *fields: Any) -> dict[str, Any]:
+        """Returns the placeholder for a value."""
+        self.tags += 1
+        return {TAG: [kind, *fields]}
+
+    def buffer(self, kind: str, data: Part, *fields: Any) -> dict[str, Any]:
+        """Appends `data` without copying it."""
+        if padding := -self._length % _ALIGNMENT:
+            self._parts.append(bytes(padding))
+        offset = self._length + padding
+        self._parts.append(data)
+        self._length = offset + len(data)
+        return self.tag(kind, offset, len(data), *fields)
+
+    def array(self, array: Any, kind: str = "ndarray") -> dict[str, Any]:
+        """Appends a numpy array. Only an array that is not C-contiguous is copied."""
+        import numpy
+        from numpy.lib.format import dtype_to_descr
+
+        if array.dtype.hasobject:
+            raise PayloadError(f"cannot encode a numpy array of dtype {array.dtype}: convert it with `.tolist()`")
+        data = numpy.ascontiguousarray(array).reshape(-1).view(numpy.uint8).data if array.nbytes else b""
+        return self.buffer(kind, data, repr(dtype_to_descr(array.dtype)), list(array.shape))
+
+    def number(self, value: float) -> Any:
+        """Returns an int or float, or a placeholder if JSON parsers would reject it."""
+        if isinstance(value, int):
+            return value if value.bit_length() < 2000 else self.tag("int", hex(value))
+        return value if math.isfinite(value) else self.tag("float", float.__repr__(value))
+
+    def finish(self, content_type: str, document: bytes) -> Encoded:
+        """Returns the envelope, or plain JSON if the document has no placeholders."""
+        if not self.tags:
+            return JSON, (document,)
+        padding = bytes(-(4 + len(document)) % _ALIGNMENT)
+        return content_type, [len(document).to_bytes(4, "big") + document + padding, *self._parts]
+
+
+def read(body: Body, kinds: Mapping[str, Callable[..., Any]]) -> Any:
+    """Parses an envelope. `kinds` builds values from the fields of placeholders other than buffers and numbers."""
+    end = 4 + int.from_bytes(body[:4], "big")
+    buffers = memoryview(body)[end + -end % _ALIGNMENT :]
+
+    def build(document: dict[str, Any]) -> Any:
+        if TAG not in document:
+            return document
+        kind, *fields = document[TAG]
+        if kind in _NUMBERS:
+            return _NUMBERS[kind](*fields)
+        if kind not in _BUFFERS:
+            return kinds[kind](*fields)
+        offset, length, *rest = fields
+        data = buffers[offset : offset + length]
+        if len(data) != length:
+            raise ValueError("a buffer is truncated")
+        return _BUFFERS[kind](data, *rest)
+
+    return json.loads(body[4:end], object_hook=build)
+
+
+def _array(data: memoryview, description: str, shape: list[int]) -> Any:
+    from ast import literal_eval
+
+    import numpy
+    from numpy.lib.format import descr_to_dtype
+
+    dtype = descr_to_dtype(literal_eval(description))
+    if dtype.hasobject:
+        raise ValueError("arrays of objects are not supported")
+    return numpy.ndarray(shape, dtype, bytearray(data) if data.readonly else data)
+
+
+_NUMBERS: dict[str, Callable[..., Any]] = {"int": lambda text: int(text, 16), "float": float}
+_BUFFERS: dict[str, Callable[..., Any]] = {
+    "bytes": bytes,
+    "bytearray": bytearray,
+    "ndarray": _array,
+    "numpy-scalar": lambda *fields: _array(*fields)[()],
+}

@@ -1,0 +1,233 @@
+"""The exact encoding: a value comes back equal and of the same type, or is refused when it is encoded.
+
+Decoding imports the classes that a value names, so it is only used for values that the same role encoded.
+"""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+import json
+import types
+from collections.abc import Callable, Iterable
+from datetime import date, datetime, time, timedelta, timezone
+from enum import Enum
+from functools import lru_cache, partial
+from typing import Any
+
+from ..errors import PayloadError, summary
+from . import envelope
+from .envelope import JSON, TAG, Body, Encoded, Writer
+from .plain import TEXT_TYPES, lineage, unsupported
+from .references import name_of, resolve, variable_of
+
+EXACT = "application/vnd.rekindle.exact"
+
+Encoder = Callable[[Any, Writer], Any]
+
+
+def encode(value: Any) -> Encoded:
+    """Encodes a value with its types.
+
+    Raises:
+        PayloadError: It would not come back equal and of the same type.
+    """
+    if value is None:
+        return "", ()
+    writer = Writer()
+    try:
+        return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
+    except RecursionError:
+        raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
+    except PayloadError:
+        raise
+    except Exception as error:
+        raise PayloadError(f"cannot encode a value of type `{type(value).__qualname__}`: {summary(error)}") from None
+
+
+def decode(content_type: str, body: Body) -> Any:
+    """The inverse of `encode`."""
+    if not content_type:
+        return None
+    try:
+        return json.loads(body.decode()) if content_type == JSON else envelope.read(body, _KINDS)
+    except PayloadError:
+        raise
+    except Exception as error:
+        raise PayloadError(f"a recorded value does not decode: {summary(error)}") from error
+
+
+def _walk(value: Any, writer: Writer) -> Any:
+    cls: type = type(value)
+    if cls is str or cls is bool or value is None:
+        return value
+    if cls is int or cls is float:
+        return writer.number(value)
+    if cls is list:
+        return [_walk(item, writer) for item in value]
+    if cls is dict:
+        if TAG not in value and all(type(key) is str for key in value):
+            return {key: _walk(item, writer) for key, item in value.items()}
+        return writer.tag("dict", [[_walk(key, writer), _walk(item, writer)] for key, item in value.items()])
+    return _encoder(cls)(value, writer)
+
+
+def _call(arguments: Callable[[Any], Iterable[Any]]) -> Encoder:
+    """Encodes a value as a call of its class."""
+    return lambda value, writer: writer.tag("call", name_of(type(value)), _walk(list(arguments(value)), writer))
+
+
+def _tagged(kind: str, fields: Callable[[Any], Iterable[Any]]) -> Encoder:
+    return lambda value, writer: writer.tag(kind, *_walk(list(fields(value)), writer))
+
+
+def _reference(value: Any, writer: Writer) -> Any:
+    return writer.tag("name", name_of(value))
+
+
+def _method(value: Any, writer: Writer) -> Any:
+    variable = variable_of(value.__self__)
+    owner = writer.tag("name", variable) if variable else _walk(value.__self__, writer)
+    return writer.tag("attribute", owner, value.__name__)
+
+
+def _moment(value: datetime | time) -> Iterable[Any]:
+    return name_of(type(value)), value.replace(tzinfo=None).isoformat(), value.tzinfo, value.fold
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    names = [field.name for field in dataclasses.fields(value)]
+    return {name: getattr(value, name) for name in names if hasattr(value, name)} | getattr(value, "__dict__", {})
+
+
+def _exception(error: BaseException, writer: Writer) -> Any:
+    """Keeps the type, the arguments, and the attributes that can be encoded."""
+    # OSError keeps its file names outside `args`.
+    arguments = OSError.__reduce__(error)[1] if isinstance(error, OSError) else error.args
+    if hasattr(error, "exceptions") and "builtins.BaseExceptionGroup" in lineage(type(error)):
+        arguments = (arguments[0], list(error.exceptions))
+    attributes = {}
+    for name, value in vars(error).items():
+        try:
+            encode(value)
+        except PayloadError:
+            continue
+        attributes[name] = value
+    return writer.tag("exception", name_of(type(error)), _walk(list(arguments), writer), _walk(attributes, writer))
+
+
+def _pydantic_value(value: Any, writer: Writer) -> Any:
+    from pydantic_core import to_jsonable_python
+
+    fields = name_of(type(value)), to_jsonable_python(value)
+    if _validate(*fields) != value:
+        raise unsupported(type(value))
+    return writer.tag("validate", *fields)
+
+
+_ENCODERS: dict[type, Encoder] = {
+    bytes: lambda value, writer: writer.buffer("bytes", value),
+    bytearray: lambda value, writer: writer.buffer("bytearray", bytes(value)),
+    tuple: _tagged("tuple", iter),
+    set: _call(lambda value: [list(value)]),
+    frozenset: _call(lambda value: [list(value)]),
+    range: _call(lambda value: (value.start, value.stop, value.step)),
+    collections.deque: _call(lambda value: (list(value), value.maxlen)),
+    collections.Counter: _call(lambda value: [dict(value)]),
+    collections.OrderedDict: _call(lambda value: [dict(value.items())]),
+    collections.defaultdict: _call(lambda value: (value.default_factory, dict(value))),
+    date: _call(lambda value: (value.year, value.month, value.day)),
+    timedelta: _call(lambda value: (value.days, value.seconds, value.microseconds)),
+    timezone: _call(lambda value: value.__getinitargs__()),
+    datetime: _tagged("moment", _moment),
+    time: _tagged("moment", _moment),
+    types.SimpleNamespace: _tagged("object", lambda value: (name_of(type(value)), vars(value))),
+    types.FunctionType: _reference,
+    types.BuiltinFunctionType: _reference,
+    types.MethodType: _method,
+    partial: _tagged("partial", lambda value: (value.func, list(value.args), value.keywords)),
+}
+
+
+@lru_cache(maxsize=1024)
+def _encoder(cls: type) -> Encoder:
+    if cls in _ENCODERS:
+        return _ENCODERS[cls]
+    names = lineage(cls)
+    package = cls.__module__.partition(".")[0]
+    if issubclass(cls, type):
+        return _reference
+    if issubclass(cls, Enum):
+        return _call(lambda value: [value.value])
+    if issubclass(cls, BaseException):
+        return _exception
+    if "pydantic.BaseModel" in names:
+        return _tagged("state", lambda value: (name_of(cls), value.__getstate__()))
+    if dataclasses.is_dataclass(cls) and not issubclass(cls, dict | list | set | tuple | str | int | float):
+        return _tagged("object", lambda value: (name_of(cls), _attributes(value)))
+    if issubclass(cls, tuple) and hasattr(cls, "_fields"):
+        return _tagged("namedtuple", lambda value: (name_of(cls), list(value)))
+    if package == "numpy" and cls.__name__ == "ndarray":
+        return lambda value, writer: writer.array(value)
+    if package == "numpy" and "numpy.generic" in names:
+        return lambda value, writer: writer.array(value, "numpy-scalar")
+    if names & TEXT_TYPES and any(name.startswith(f"{package}.") for name in TEXT_TYPES):
+        return _call(lambda value: [str(value)])
+    if "zoneinfo.ZoneInfo" in names:
+        return _call(lambda value: [value.key])
+    if "pydantic_core.TzInfo" in names:
+        return lambda value, writer: _walk(timezone(value.utcoffset(None)), writer)
+    if package in ("pydantic", "pydantic_core"):
+        return _pydantic_value
+    raise unsupported(cls)
+
+
+def _object(name: str, attributes: dict[str, Any]) -> Any:
+    # `__init__` and `__post_init__` have already run for these attributes.
+    cls = resolve(name)
+    value = cls.__new__(cls)
+    for attribute, item in attributes.items():
+        object.__setattr__(value, attribute, item)
+    return value
+
+
+def _state(name: str, state: Any) -> Any:
+    cls = resolve(name)
+    value = cls.__new__(cls)
+    value.__setstate__(state)
+    return value
+
+
+def _validate(name: str, document: Any) -> Any:
+    from pydantic import TypeAdapter
+
+    return TypeAdapter(resolve(name)).validate_python(document)
+
+
+def _build_exception(name: str, arguments: list[Any], attributes: dict[str, Any]) -> Any:
+    # The parameters of a user's `__init__` need not match `args`, so only the built-in base class is initialised.
+    cls = resolve(name)
+    base: Any = next(base for base in cls.__mro__ if base.__module__ == "builtins")
+    try:
+        error = base.__new__(cls, *arguments)
+    except TypeError:
+        error = cls.__new__(cls, *arguments)
+    base.__init__(error, *arguments)
+    vars(error).update(attributes)
+    return error
+
+
+_KINDS: dict[str, Callable[..., Any]] = {
+    "attribute": getattr,
+    "call": lambda name, arguments: resolve(name)(*arguments),
+    "dict": dict,
+    "exception": _build_exception,
+    "moment": lambda name, text, zone, fold: resolve(name).fromisoformat(text).replace(tzinfo=zone, fold=fold),
+    "name": resolve,
+    "namedtuple": lambda name, items: tuple.__new__(resolve(name), items),
+    "object": _object,
+    "partial": lambda function, arguments, keywords: partial(function, *arguments, **keywords),
+    "state": _state,
+    "tuple": lambda *items: items,
+    "validate": _validate,
+}

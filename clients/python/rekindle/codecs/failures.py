@@ -1,0 +1,48 @@
+"""Records the exception of a step attempt."""
+
+from __future__ import annotations
+
+import traceback
+
+from ..errors import StepError, TerminalError, printable, summary
+from . import exact
+from .envelope import Body, Encoded, join
+from .limits import check_size
+
+_TRACEBACK_CHARACTERS = 8000
+
+
+class StepTraceback(Exception):
+    """The cause of a recorded exception: shows where the step raised it."""
+
+
+def format_traceback(error: BaseException) -> str:
+    """Formats the end of a traceback."""
+    return printable("".join(traceback.format_exception(error))[-_TRACEBACK_CHARACTERS:])
+
+
+def encode(error: BaseException, retry: bool) -> Encoded:
+    """Encodes `error`, or a substitute if it would come back different.
+
+    The decision to `retry` is recorded too, because a substitute would not match the policy.
+    """
+    details = {"retry": retry, "traceback": format_traceback(error)}
+    try:
+        encoded = check_size(exact.encode({"error": error, **details}), "the exception")
+        copy = exact.decode(*join(encoded))["error"]
+        # A future cannot carry StopIteration.
+        if isinstance(copy, Exception) and not isinstance(copy, StopIteration) and summary(copy) == summary(error):
+            return encoded
+    except Exception:
+        pass
+    substitute = TerminalError if isinstance(error, TerminalError) else StepError
+    return exact.encode({"error": substitute(summary(error)), **details})
+
+
+def decode(content_type: str, body: Body) -> tuple[Exception, bool]:
+    """Returns the exception, and whether the step is attempted again."""
+    record = exact.decode(content_type, body)
+    error: Exception = record["error"]
+    # Frozen dataclasses reject ordinary assignment.
+    BaseException.__setattr__(error, "__cause__", StepTraceback("\n" + record["traceback"].rstrip()))
+    return error, record["retry"]

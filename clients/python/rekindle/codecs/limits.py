@@ -1,0 +1,23 @@
+"""The size limits of payloads."""
+
+from __future__ import annotations
+
+from ..errors import PayloadTooLarge
+from .envelope import Encoded, size
+
+LOGGED_BYTES = 4 << 20
+"""For values that pass through the Raft log."""
+
+MESSAGE_BYTES = 256 << 20
+"""For messages between roles."""
+
+
+def check_size(encoded: Encoded, what: str, limit_bytes: int = LOGGED_BYTES) -> Encoded:
+    """Returns `encoded`, or raises `PayloadTooLarge`."""
+    actual = size(encoded)
+    if actual > limit_bytes:
+        raise PayloadTooLarge(
+            f"{what} has {actual:,} bytes, but the limit is {limit_bytes >> 20} MiB ({limit_bytes:,} bytes); "
+            "store the data elsewhere and pass a reference"
+        )
+    return encoded

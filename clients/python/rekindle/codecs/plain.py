@@ -1,0 +1,147 @@
+"""The plain encoding: JSON that any program can read. Bytes, arrays and non-finite numbers use an envelope."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from collections import deque
+from collections.abc import Callable, Mapping, MappingView, Set
+from datetime import date, time, timedelta
+from enum import Enum
+from functools import lru_cache
+from typing import Any
+
+from ..errors import PayloadError, summary
+from . import envelope
+from .envelope import JSON, TAG, Body, Encoded, Writer
+
+BYTES = "application/octet-stream"
+BINARY = "application/vnd.rekindle.binary"
+
+TEXT_TYPES = frozenset(
+    {"decimal.Decimal", "uuid.UUID", "fractions.Fraction", "pathlib.PurePath", "builtins.complex"}
+    | {f"ipaddress.IPv{version}{kind}" for version in "46" for kind in ("Address", "Network", "Interface")}
+)
+"""Types for which `cls(str(value)) == value`. They are named so that their modules need not be imported."""
+
+_NO_VALUE: Encoded = ("", ())
+_parse_json = json.JSONDecoder().decode
+
+
+def encode(value: Any) -> Encoded:
+    """Encodes a value.
+
+    Raises:
+        PayloadError: Its type is not supported.
+    """
+    if value is None:
+        return _NO_VALUE
+    if type(value) is bytes:
+        return BYTES, (value,)
+    try:
+        try:
+            writer = Writer()
+            document = envelope.dump(value, lambda item: _converter(item.__class__)(item, writer))
+        except PayloadError:
+            raise
+        except (TypeError, ValueError):
+            # The C encoder has no hook for unusual keys and numbers.
+            writer = Writer()
+            document = envelope.dump(_normalise(value, writer))
+    except RecursionError:
+        raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
+    if writer.tags and document.count(f'"{TAG}":'.encode()) != writer.tags:
+        raise PayloadError(f"the key {TAG!r} is reserved in values that contain bytes or arrays")
+    return writer.finish(BINARY, document)
+
+
+def parse(content_type: str, body: Body) -> Any:
+    """Parses a payload. A body of an unknown content type is returned as bytes."""
+    try:
+        if content_type == JSON:
+            return _parse_json(body.decode())
+        if content_type == BINARY:
+            return envelope.read(body, {})
+        if not content_type:
+            return None
+        media_type = content_type.partition(";")[0].strip().lower()
+        if media_type == JSON or media_type.endswith("+json"):
+            return json.loads(body)
+        return body.decode() if media_type.startswith("text/") else bytes(body)
+    except Exception as error:
+        raise PayloadError(f"malformed {content_type}: {summary(error)}") from None
+
+
+def lineage(cls: type) -> set[str]:
+    """The names of a class and its bases, each after its top-level package: `numpy.ndarray`."""
+    return {f"{base.__module__.partition('.')[0]}.{base.__name__}" for base in cls.__mro__}
+
+
+def _normalise(value: Any, writer: Writer) -> Any:
+    if value is None or isinstance(value, str | bool):
+        return value
+    if isinstance(value, int | float):
+        return writer.number(value)
+    if isinstance(value, list | tuple):
+        return [_normalise(item, writer) for item in value]
+    if isinstance(value, dict):
+        return {_key(key): _normalise(item, writer) for key, item in value.items()}
+    return _normalise(_converter(value.__class__)(value, writer), writer)
+
+
+def _key(key: Any) -> str:
+    writer = Writer()
+    document = _normalise(key, writer)
+    if writer.tags:
+        raise PayloadError(f"cannot encode {key!r} as a JSON key")
+    return document if isinstance(document, str) else envelope.dump(document).decode()
+
+
+def _sorted(items: Set[Any]) -> list[Any]:
+    """Orders a set, so that a replay sends the same bytes."""
+    return sorted(items, key=lambda item: (0, item) if type(item) is int else (1, repr(item)))
+
+
+@lru_cache(maxsize=1024)
+def _converter(cls: type) -> Callable[[Any, Writer], Any]:
+    """Returns the function that takes an instance of `cls` one level closer to JSON."""
+    names = lineage(cls)
+    if issubclass(cls, Enum):
+        return lambda value, _: value.value
+    if dataclasses.is_dataclass(cls):
+        fields = [field.name for field in dataclasses.fields(cls)]
+        return lambda value, _: {name: getattr(value, name) for name in fields}
+    if "pydantic.BaseModel" in names:
+        return lambda value, _: value.model_dump(by_alias=True, round_trip=True)
+    if issubclass(cls, bytes | bytearray | memoryview):
+        return lambda value, writer: writer.buffer("bytes", bytes(value))
+    if "numpy.ndarray" in names and "numpy.MaskedArray" not in names:
+        return lambda value, writer: writer.array(value)
+    if "numpy.generic" in names and "numpy.longdouble" not in names:
+        return lambda value, _: value.item()
+    if names & TEXT_TYPES:
+        return lambda value, _: str(value)
+    if issubclass(cls, date | time):
+        return lambda value, _: value.isoformat()
+    if issubclass(cls, timedelta):
+        return lambda value, _: value.total_seconds()
+    if issubclass(cls, Mapping):
+        return lambda value, _: dict(value)
+    if issubclass(cls, deque | range | MappingView):
+        return lambda value, _: list(value)
+    if issubclass(cls, Set):
+        return lambda value, _: _sorted(value)
+    # pydantic would replace a secret with asterisks.
+    if cls.__module__.startswith("pydantic") and not hasattr(cls, "get_secret_value"):
+        from pydantic_core import to_jsonable_python
+
+        return lambda value, _: to_jsonable_python(value)
+    raise unsupported(cls)
+
+
+def unsupported(cls: type) -> PayloadError:
+    """The error for a value that no encoding supports."""
+    return PayloadError(
+        f"cannot encode a value of type `{cls.__module__}.{cls.__qualname__}`: "
+        "use JSON values, containers, dataclasses, pydantic models, bytes or numpy arrays"
+    )

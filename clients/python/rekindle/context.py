@@ -1,0 +1,333 @@
+"""The calls that a role makes."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Mapping
+from datetime import datetime, timedelta, timezone
+from json.encoder import encode_basestring_ascii as quote
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from . import codecs
+from .durations import Duration, seconds
+from .errors import Timeout, UsageError, printable
+from .message import Message
+from .retry import Retry
+from .worker.compensations import Compensation
+from .worker.introspection import Answer
+from .worker.scope import current_step
+from .worker.steps import Step
+
+if TYPE_CHECKING:
+    from random import Random
+    from uuid import UUID
+
+    from .app import Role
+    from .worker.instance import Instance
+    from .worker.mailbox import Delivery
+
+T = TypeVar("T")
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_MAX_SLEEP_MS = 1 << 50
+
+
+class Context:
+    """A role's connection to its session.
+
+    After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it must be
+    deterministic: put I/O, clocks and randomness into `step`, or use `now`, `random` and `uuid`.
+
+    Attributes:
+        session: The session's id.
+        role: The role's name.
+        incarnation: Increases each time the role restarts. For diagnostics only: it differs on replay.
+        restored: The state of the checkpoint from which the role resumes, or None. For a pair of functions, the directory.
+    """
+
+    __slots__ = ("_checkpoint_every", "_instance", "incarnation", "restored", "role", "session")
+
+    def __init__(self, instance: Instance, role: Role, restored: Any) -> None:
+        self._instance = instance
+        self._checkpoint_every = role.checkpoint_every
+        self.session: str = instance.start["session"]
+        self.role = role.name
+        self.incarnation: int = instance.start["incarnation"]
+        self.restored = restored
+
+    @property
+    def session_id(self) -> str:
+        """The same as `session`."""
+        return self.session
+
+    async def send(self, to: str, label: str, payload: Any = None) -> None:
+        """Sends a message. Waits only if the receiver is far behind.
+
+        Raises:
+            PayloadError: The payload cannot be encoded or exceeds 256 MiB.
+        """
+        instance = self._enter("send", while_cancelled=False)
+        encoded = codecs.check_size(codecs.encode(payload), "the message", codecs.MESSAGE_BYTES)
+        fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
+        instance.progress.note_call()
+        if not instance.try_emit(fields, encoded):
+            await instance.emit_later(fields, encoded)
+
+    @overload
+    async def receive(self, from_: str | None, type: type[T], *, timeout: Duration | None = None) -> Message[T]: ...
+    @overload
+    async def receive(self, *, type: type[T], timeout: Duration | None = None) -> Message[T]: ...
+    @overload
+    async def receive(
+        self, from_: str | None = None, type: Any = None, *, timeout: Duration | None = None
+    ) -> Message[Any]: ...
+    async def receive(
+        self, from_: str | None = None, type: Any = None, *, timeout: Duration | None = None
+    ) -> Message[Any]:
+        """Returns the next message. A call that is cancelled or times out loses no message.
+
+        Args:
+            from_: The sender. Default: any role that the protocol allows.
+            type: The annotation that decodes the payload, or a dict of annotations by label.
+            timeout: A durable limit on the wait.
+
+        Raises:
+            Timeout: No message arrived within `timeout`.
+        """
+        instance = self._enter("receive", while_cancelled=False)
+        if from_ is not None and not isinstance(from_, str):
+            raise UsageError(
+                f"the first argument of `ctx.receive` is the sender's name, not {from_!r}; pass a type as `type=`"
+            )
+        timer = None if timeout is None else self._start_timer(timeout)
+        try:
+            delivery = instance.mailbox.take(from_) if instance.mailbox.unclaimed else None
+            header, body = delivery or await self._next_message(from_, timer)
+        finally:
+            if timer is not None:
+                timer.cancel()
+        annotation = dict(type) if type is not None and isinstance(type, Mapping) else type
+        return Message(header["from"], header["label"], header.get("content_type", ""), body, annotation)
+
+    @overload
+    async def step(
+        self,
+        key: str,
+        fn: Callable[..., Awaitable[T]],
+        /,
+        *args: Any,
+        retry: Retry | int | None = None,
+        timeout: Duration | None = None,
+        idempotent: bool = False,
+        unknown: Callable[..., Any] | None = None,
+        compensate: Callable[..., Any] | None = None,
+        **kwargs: Any,
+    ) -> T: ...
+    @overload
+    async def step(
+        self,
+        key: str,
+        fn: Callable[..., T],
+        /,
+        *args: Any,
+        retry: Retry | int | None = None,
+        timeout: Duration | None = None,
+        idempotent: bool = False,
+        unknown: Callable[..., Any] | None = None,
+        compensate: Callable[..., Any] | None = None,
+        **kwargs: Any,
+    ) -> T: ...
+    async def step(
+        self,
+        key: str,
+        fn: Callable[..., Any],
+        /,
+        *args: Any,
+        retry: Retry | int | None = None,
+        timeout: Duration | None = None,
+        idempotent: bool = False,
+        unknown: Callable[..., Any] | None = None,
+        compensate: Callable[..., Any] | None = None,
+        **kwargs: Any,
+    ) -> Any:
+        """Runs `fn(*args, **kwargs)` and records its result or exception. A replay returns the record instead.
+
+        If the awaiting task is cancelled, the current attempt still finishes and registers its compensation.
+
+        Args:
+            key: Names the step. It may be used repeatedly.
+            fn: A coroutine function, or a function, which runs in a thread.
+            retry: A policy, or a number of attempts. Default: one attempt.
+            timeout: Fails an attempt with `StepTimeout`. A coroutine is cancelled; a thread continues unobserved.
+            idempotent: If a crash interrupts the step, run it again.
+            unknown: If a crash interrupts the step, call this with the same arguments and use its result.
+            compensate: Undoes the step if the session is cancelled, times out or fails. It receives the step's result,
+                followed by `args` if it requires them, and must be idempotent.
+
+        Raises:
+            OutcomeUnknown: A crash interrupted the step, and neither `idempotent` nor `unknown` is given.
+            StepError: `fn` raised an exception that cannot be recorded as it is.
+            PayloadError: The result cannot be saved.
+        """
+        instance = self._enter("step")
+        if not callable(fn):
+            raise UsageError(f'step {key!r} needs a function, not {fn!r}: write `ctx.step("name", function, argument)`')
+        if not (unknown is None or callable(unknown)) or not (compensate is None or callable(compensate)):
+            raise UsageError(f"step {key!r}: `unknown` and `compensate` must be functions")
+        name = printable(str(key)[:200])
+        step = Step(instance, instance.progress.key(f"step/{key}"), name, fn, args)
+        step.keywords, step.idempotent, step.unknown = kwargs, idempotent, unknown
+        if retry:
+            step.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)
+        if timeout is not None:
+            step.timeout = seconds(timeout)
+        if compensate is not None:
+            undo = (step.key, name, compensate, args)
+            step.on_success = lambda order, content_type, body: instance.compensations.append(
+                Compensation(*undo, order, content_type, bytes(body))
+            )
+        step.begin_attempt()
+        try:
+            return await step.answer
+        except asyncio.CancelledError:
+            instance.expect_races()
+            step.abandon()
+            raise
+
+    async def sleep(self, duration: Duration | datetime) -> None:
+        """Waits for a duration, or until an aware `datetime`. The cluster holds the timer, so it survives crashes."""
+        instance = self._enter("sleep")
+        try:
+            await self._start_timer(duration - self.now() if isinstance(duration, datetime) else duration)
+        except asyncio.CancelledError:
+            instance.expect_races()
+            raise
+
+    def now(self) -> datetime:
+        """The role's logical time in UTC. It advances with steps, timers and signals, and is the same on replay."""
+        return _EPOCH + timedelta(milliseconds=self._instance.now_ms)
+
+    @property
+    def random(self) -> Random:
+        """A generator that yields the same values on replay. Not for secrets."""
+        return self._enter("random").progress.random
+
+    def uuid(self) -> UUID:
+        """Returns a new UUID, which is the same on replay."""
+        return self._enter("uuid").progress.uuid()
+
+    async def output(self, value: Any) -> None:
+        """Emits a value exactly once. Clients see it when no failure can undo it."""
+        instance = self._enter("output")
+        encoded = codecs.check_size(codecs.encode(value), "the output")
+        instance.progress.note_call()
+        if not instance.try_emit('"type":"output"', encoded):
+            await instance.emit_later('"type":"output"', encoded)
+
+    async def stream(self, value: Any) -> None:
+        """Emits a provisional value at once, also from inside a step. Readers are told if a recovery or retry retracts it."""
+        instance = self._instance
+        encoded = codecs.check_size(codecs.encode(value), "the streamed value")
+        fields = '"type":"stream"'
+        if (scope := current_step.get()) is None:
+            self._enter("stream").progress.note_call()
+        elif scope[0].is_running(scope[1]):
+            fields += f',"step":{scope[1]}'
+        else:
+            return
+        if not instance.try_emit(fields, encoded):
+            await instance.emit_later(fields, encoded)
+
+    def stream_sync(self, value: Any) -> None:
+        """`stream` for a synchronous step, which runs in a thread."""
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            asyncio.run_coroutine_threadsafe(self.stream(value), self._instance.loop).result()
+        else:
+            raise UsageError("`ctx.stream_sync` is for synchronous steps; in a coroutine use `await ctx.stream(value)`")
+
+    async def checkpoint(self, state: Any = None, load: Callable[..., Any] | None = None) -> None:
+        """Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
+
+        A role that resumes here starts from its first line with `ctx.restored` set, and must reach this call without repeating
+        earlier steps or messages.
+
+        Args:
+            state: Any value that a step could return, or a pair of functions `(save, load)` that each take a directory.
+                After a restore, the first call runs `load`.
+
+        Raises:
+            PayloadError: The state or a registered compensation cannot be saved.
+        """
+        instance = self._enter("checkpoint")
+        progress = instance.progress
+        if load is None and type(state) in (tuple, list) and len(state) == 2 and all(map(callable, state)):
+            state, load = state
+        is_new = progress.pass_checkpoint()
+        if load is not None and (restored := progress.take_unloaded_directory()) and not is_new:
+            from .worker import directories
+
+            await directories.call(load, restored.path)
+        if is_new and self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
+            instance.checkpoint_due = True
+        if not (is_new and instance.checkpoint_due and instance.can_checkpoint()):
+            return
+        directory = None
+        if load is not None:
+            from .worker import directories
+
+            state, directory = None, await directories.pack(state)
+            if not instance.can_checkpoint():
+                return
+        content_type, parts = progress.save(state, directory, instance.compensations)
+        instance.checkpoint_due = False
+        instance.timers.clear()
+        instance.write(f'{{"type":"checkpoint","content_type":"{content_type}"}}', parts)
+
+    def _enter(self, call: str, while_cancelled: bool = True) -> Instance:
+        instance = self._instance
+        if current_step.get() is not None:
+            raise UsageError(
+                f"`ctx.{call}` cannot be used inside a step, because a replay skips the step; call it in the role"
+            )
+        if instance.closed or (instance.cancelled and not while_cancelled):
+            raise asyncio.CancelledError(f"`ctx.{call}` is not possible because the role is stopping")
+        return instance
+
+    def _start_timer(self, duration: Duration) -> Answer:
+        instance = self._instance
+        ms = min(max(0, math.ceil(round(seconds(duration) * 1000, 6))), _MAX_SLEEP_MS)
+        timer = Answer(loop=instance.loop)
+        instance.timers[instance.request("sleep", f',"key":"{instance.progress.key("sleep")}","ms":{ms}')] = timer
+        return timer
+
+    async def _next_message(self, sender: str | None, timer: Answer | None) -> Delivery:
+        instance = self._instance
+        mailbox = instance.mailbox
+        answer = Answer(loop=instance.loop)
+        if not (mailbox.requests and mailbox.reuse_request(sender, answer)):
+            request = instance.request("receive", "" if sender is None else f',"from":{quote(sender)}')
+            mailbox.requests[request] = (sender, answer)
+        if timer is not None:
+
+            def expire(_: object) -> None:
+                if not answer.done() and not timer.cancelled():
+                    answer.set_exception(
+                        Timeout(f"no message from {f'`{sender}`' if sender else 'any role'} arrived in time")
+                    )
+
+            instance.expect_races()
+            timer.add_done_callback(expire)
+        try:
+            delivery: Delivery = await answer
+        except asyncio.CancelledError:
+            instance.expect_races()
+            if answer.done() and not answer.cancelled() and answer.exception() is None:
+                mailbox.put_back(answer.result())
+            raise
+        return delivery
+
+    def __repr__(self) -> str:
+        return f"Context(session={self.session!r}, role={self.role!r}, incarnation={self.incarnation})"

@@ -1,0 +1,240 @@
+"""The exceptions of this package. Each has a stable `code`."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .client.models import SessionInfo
+
+
+class RekindleError(Exception):
+    """Base class of all errors of this package."""
+
+    code = "ERROR"
+
+
+class AppError(RekindleError, ValueError):
+    """An app is declared incorrectly or cannot be loaded."""
+
+    code = "INVALID_APP"
+
+
+class UsageError(RekindleError, RuntimeError):
+    """A function was called where it cannot work, such as `ctx.send` inside a step."""
+
+    code = "USAGE"
+
+
+class PayloadError(RekindleError, ValueError, TypeError):
+    """A value cannot be encoded, or does not match its annotation."""
+
+    code = "PAYLOAD"
+
+
+class PayloadTooLarge(PayloadError):
+    """An encoded value exceeds a size limit."""
+
+    code = "LIMIT"
+
+
+class TerminalError(RekindleError):
+    """Raise this in a role or step to fail the session without a retry. Compensations run."""
+
+    code = "TERMINAL"
+
+
+class StepError(RekindleError):
+    """Replaces an exception of a step that cannot be recorded with its own type and arguments."""
+
+    code = "STEP"
+
+
+if sys.version_info >= (3, 11):
+    _TimeoutError = TimeoutError
+else:
+
+    class _TimeoutError(TimeoutError, asyncio.TimeoutError):
+        pass
+
+
+class Timeout(RekindleError, _TimeoutError):
+    """A `timeout=` argument has passed. The session continues."""
+
+    code = "TIMEOUT"
+
+
+class StepTimeout(StepError, Timeout):
+    """An attempt of a step exceeded its `timeout`."""
+
+    code = "STEP_TIMEOUT"
+
+
+class OutcomeUnknown(StepError):
+    """A crash interrupted a step that has neither `idempotent=True` nor `unknown=`. Its effect may have happened."""
+
+    code = "OUTCOME_UNKNOWN"
+
+
+class SessionError(RekindleError):
+    """A session has no result.
+
+    Attributes:
+        reason: The cause that the cluster recorded.
+        session: The session's state; None under `rekindle.testing`.
+    """
+
+    def __init__(self, message: str, reason: str = "", session: SessionInfo | None = None) -> None:
+        super().__init__(message)
+        self.reason = reason
+        self.session = session
+
+
+class SessionFailed(SessionError):
+    """A role raised `TerminalError`, or the input did not decode."""
+
+    code = "FAILED"
+
+
+class SessionCancelled(SessionError):
+    """The session was cancelled."""
+
+    code = "CANCELLED"
+
+
+class SessionTimedOut(SessionError):
+    """The session was cancelled because its timeout passed."""
+
+    code = "TIMED_OUT"
+
+
+class SessionTerminated(SessionError):
+    """The session was terminated."""
+
+    code = "TERMINATED"
+
+
+class SessionPaused(SessionError):
+    """The session is paused and can be resumed."""
+
+    code = "PAUSED"
+
+
+class ClientError(RekindleError):
+    """The cluster rejected a call or could not be reached.
+
+    Attributes:
+        retry_after: Seconds after which the call may succeed, if the cluster gave a time.
+    """
+
+    def __init__(self, message: str, code: str | None = None, retry_after: float | None = None) -> None:
+        super().__init__(message)
+        self.code = code or self.code
+        self.retry_after = retry_after
+
+
+class Unavailable(ClientError, ConnectionError):
+    """No leader answered in time. The call may have taken effect."""
+
+    code = "UNAVAILABLE"
+
+
+class UnknownApp(ClientError, LookupError):
+    """No app of this name is deployed."""
+
+    code = "UNKNOWN_APP"
+
+
+class UnknownSession(ClientError, LookupError):
+    """No session has this id."""
+
+    code = "UNKNOWN_SESSION"
+
+
+class SessionExists(ClientError):
+    """The id belongs to a session of another app."""
+
+    code = "SESSION_EXISTS"
+
+
+class SessionEnded(ClientError):
+    """The call needs a session that has not finished."""
+
+    code = "SESSION_ENDED"
+
+
+class SessionLives(ClientError):
+    """The call needs a session that has finished or stopped running."""
+
+    code = "SESSION_LIVES"
+
+
+class NotPaused(ClientError):
+    """The call needs a paused session."""
+
+    code = "NOT_PAUSED"
+
+
+class StaleQuestion(ClientError):
+    """The question was already answered, or a recovery has undone it."""
+
+    code = "STALE_QUESTION"
+
+
+class QueueFull(ClientError):
+    """The app's queue is full; see `retry_after`."""
+
+    code = "QUEUE_FULL"
+
+
+class HistoryFull(ClientError):
+    """The disk budget for finished sessions is used up."""
+
+    code = "HISTORY_FULL"
+
+
+class InvalidRequest(ClientError, ValueError):
+    """An argument or a setting of the client is invalid."""
+
+    code = "INVALID"
+
+
+class ProtocolError(ClientError):
+    """The session's protocol does not allow the call."""
+
+    code = "PROTOCOL"
+
+
+class LimitExceeded(ClientError):
+    """The call exceeds a limit of the cluster."""
+
+    code = "LIMIT"
+
+
+class Unauthenticated(ClientError):
+    """The cluster requires a valid token or its secret."""
+
+    code = "UNAUTHENTICATED"
+
+
+class Forbidden(ClientError):
+    """The token lacks the permission."""
+
+    code = "FORBIDDEN"
+
+
+def summary(error: BaseException) -> str:
+    """Returns the type and message of an exception as one line of bounded length."""
+    try:
+        text = " ".join(str(error).split())
+    except Exception:
+        text = ""
+    line = f"{type(error).__name__}: {text[:1000]}" if text else type(error).__name__
+    return printable(line)
+
+
+def printable(text: str) -> str:
+    """Escapes lone surrogates, which are not valid UTF-8."""
+    return text.encode(errors="backslashreplace").decode()

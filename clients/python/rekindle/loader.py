@@ -1,0 +1,40 @@
+"""Imports an app file and finds its `App`."""
+
+from __future__ import annotations
+
+import os
+import sys
+from importlib.machinery import SourceFileLoader
+from importlib.util import module_from_spec, spec_from_file_location
+
+from .app import App
+from .errors import AppError
+
+
+def load(file: str) -> App:
+    """Imports `file` as a top-level module, with its directory first on `sys.path`.
+
+    Raises:
+        AppError: The file does not exist, or does not have exactly one `App` at module level.
+    """
+    path = os.path.abspath(file)
+    if not os.path.isfile(path):
+        raise AppError(f"the app file {file} does not exist")
+    directory, filename = os.path.split(path)
+    # Recorded values name their classes by module, so the name must be the same in every process.
+    name = os.path.splitext(filename)[0].replace(".", "_")
+    if name in sys.stdlib_module_names or name in ("rekindle", "__main__"):
+        name = f"{name}_app"
+    sys.path.insert(0, directory)
+    loader = SourceFileLoader(name, path)
+    spec = spec_from_file_location(name, path, loader=loader)
+    assert spec is not None
+    module = sys.modules[name] = module_from_spec(spec)
+    loader.exec_module(module)
+
+    apps = {value: variable for variable, value in vars(module).items() if isinstance(value, App)}
+    if not apps:
+        raise AppError(f'{file} has no app: add `app = rekindle.App("name", protocol="name.scr")` at module level')
+    if len(apps) > 1:
+        raise AppError(f"{file} has several apps ({', '.join(apps.values())}): put each in its own file")
+    return next(iter(apps))

@@ -1,0 +1,53 @@
+"""A received message."""
+
+from __future__ import annotations
+
+from typing import Any, Generic, TypeVar
+
+from . import codecs
+from .errors import PayloadError
+
+T = TypeVar("T", covariant=True)
+
+
+class Message(Generic[T]):
+    """A message from another role.
+
+    Attributes:
+        sender: The role that sent it.
+        label: Its label in the protocol.
+    """
+
+    __slots__ = ("_encoded", "_payload", "_type", "label", "sender")
+    __match_args__ = ("label", "payload")
+
+    def __init__(self, sender: str, label: str, content_type: str, body: codecs.Body, type: Any = None) -> None:
+        self.sender = sender
+        self.label = label
+        self._encoded = (content_type, body) if content_type else None
+        self._type = type
+        self._payload: Any = None
+
+    @property
+    def payload(self) -> T:
+        """The payload, or None if the message has none.
+
+        It is decoded on first use, so the type given to `receive` need not fit the labels whose payload is ignored.
+
+        Raises:
+            PayloadError: It does not match the type.
+        """
+        if self._encoded is not None:
+            annotation = self._type.get(self.label) if isinstance(self._type, dict) else self._type
+            try:
+                self._payload = codecs.decode(*self._encoded, annotation)
+            except PayloadError as error:
+                raise PayloadError(
+                    f"the payload of `{self.label}` from `{self.sender}` does not decode: {error}"
+                ) from None
+            self._encoded = None
+        payload: T = self._payload
+        return payload
+
+    def __repr__(self) -> str:
+        return f"Message(sender={self.sender!r}, label={self.label!r})"

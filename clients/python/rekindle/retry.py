@@ -1,0 +1,66 @@
+"""The retry policy of a step."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from .durations import Duration, seconds
+from .errors import TerminalError
+
+
+class Retry:
+    """When and how often a step is attempted again. The waits between attempts are durable timers.
+
+    Args:
+        on: The exception types to retry, or a predicate. `TerminalError` is never retried.
+        attempts: The most attempts, including the first; None for no limit.
+        initial: The wait after the first attempt.
+        max: The longest wait.
+        factor: Multiplies the wait after each attempt.
+    """
+
+    __slots__ = ("attempts", "factor", "initial", "max", "on")
+
+    def __init__(
+        self,
+        on: type[BaseException] | Iterable[type[BaseException]] | Callable[[Exception], bool] = Exception,
+        attempts: int | None = 10,
+        initial: Duration = 0.1,
+        max: Duration = 60.0,
+        factor: float = 2.0,
+    ) -> None:
+        self.on: tuple[type[BaseException], ...] | Callable[[Exception], bool]
+        if isinstance(on, type):
+            self.on = (on,)
+        else:
+            self.on = on if callable(on) else tuple(on)
+        if isinstance(self.on, tuple) and not all(
+            isinstance(t, type) and issubclass(t, BaseException) for t in self.on
+        ):
+            raise ValueError(f"Retry: `on` must be exception types or a predicate, but is {on!r}")
+        self.attempts = attempts
+        self.initial = seconds(initial)
+        self.max = seconds(max)
+        self.factor = factor
+        if (attempts is not None and attempts < 1) or factor < 1 or self.initial < 0 or self.max < 0:
+            raise ValueError(
+                "Retry: `attempts` and `factor` must be at least 1, and `initial` and `max` must not be negative"
+            )
+
+    def allows(self, error: BaseException, attempt: int) -> bool:
+        """Whether another attempt follows after number `attempt`, counted from 1, raised `error`."""
+        if not isinstance(error, Exception) or isinstance(error, TerminalError):
+            return False
+        if self.attempts is not None and attempt >= self.attempts:
+            return False
+        return isinstance(error, self.on) if isinstance(self.on, tuple) else bool(self.on(error))
+
+    def delay(self, attempt: int) -> float:
+        """The seconds to wait after attempt number `attempt`."""
+        try:
+            return min(self.initial * self.factor ** (attempt - 1), self.max)
+        except OverflowError:
+            return self.max
+
+    def __repr__(self) -> str:
+        return f"Retry(on={self.on!r}, attempts={self.attempts}, initial={self.initial}, max={self.max}, factor={self.factor})"

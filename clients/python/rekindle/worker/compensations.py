@@ -1,0 +1,93 @@
+"""Undoes the steps of a session that is stopping."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from ..codecs import Encoded, exact
+from ..errors import PayloadError, TerminalError
+from ..retry import Retry
+from .steps import Step
+
+if TYPE_CHECKING:
+    from .instance import Instance
+
+_BACKOFF = Retry(attempts=None, max=5)
+_ATTEMPTS_PER_INCARNATION = 3
+
+
+class Compensation(NamedTuple):
+    """The function that undoes a step, and that step's arguments and recorded result."""
+
+    key: str
+    name: str
+    function: Callable[..., Any]
+    arguments: tuple[Any, ...]
+    order: int
+    content_type: str
+    body: bytes
+
+    async def run(self, instance: Instance) -> None:
+        """Runs the function as an idempotent step."""
+        takes_result, takes_arguments = self._parameters()
+        result = (exact.decode(self.content_type, self.body),) if takes_result else ()
+        arguments = result + (self.arguments if takes_arguments else ())
+        step = _CompensatingStep(instance, f"undo/{self.key}", f"compensate {self.name}", self.function, arguments)
+        step.compensates = self.order
+        step.begin_attempt()
+        await step.answer
+
+    def for_checkpoint(self) -> tuple[Any, ...]:
+        """Returns the fields to save.
+
+        Raises:
+            PayloadError: Another process could not run the compensation.
+        """
+        fields = tuple(self if self._parameters()[1] else self._replace(arguments=(None,) * len(self.arguments)))
+        try:
+            exact.encode(fields[2:4])
+        except PayloadError as error:
+            raise PayloadError(
+                f"the compensation of step `{self.name}` cannot be saved in a checkpoint: {error}; "
+                "pass a top-level function, or a `functools.partial` of one"
+            ) from None
+        return fields
+
+    def _parameters(self) -> tuple[bool, bool]:
+        """Whether the function takes the step's result, and whether it takes the step's arguments."""
+        try:
+            signature = inspect.signature(self.function)
+        except (TypeError, ValueError):
+            return True, False
+        count = len(self.arguments)
+        for choice, needed in (
+            ((True, False), 1),
+            ((True, True), 1 + count),
+            ((False, False), 0),
+            ((False, True), count),
+        ):
+            try:
+                signature.bind(*[None] * needed)
+            except TypeError:
+                continue
+            return choice
+        return True, False
+
+
+class _CompensatingStep(Step):
+    """Counts only the attempts of this incarnation, so that resuming a paused session tries again instead of replaying failures."""
+
+    idempotent = True
+    retry = _BACKOFF
+
+    def may_retry(self, error: BaseException) -> bool:
+        return True
+
+    def failed(self, error: Exception, retry: bool) -> None:
+        limit = 1 if isinstance(error, TerminalError) else _ATTEMPTS_PER_INCARNATION
+        super().failed(error, self.attempts_run < limit)
+
+    def encode_result(self, value: Any) -> Encoded:
+        return super().encode_result(None)

@@ -1,0 +1,174 @@
+"""Frames on the socket to the agent.
+
+The socket is used directly, because asyncio's transports copy large writes into their own buffer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import json
+import select
+import socket
+import struct
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ..codecs.envelope import Body, Part
+
+Header = dict[str, Any]
+
+PREFIX = struct.Struct(">QII")
+_READ_BYTES = 256 << 10
+_LARGE_BYTES = 64 << 10
+_STALL_MS = 20
+_NO_CONTEXT = contextvars.Context()
+_parse_header = json.JSONDecoder().raw_decode
+
+
+class Connection:
+    """Reads frames as they arrive, and writes the frames of one loop iteration at once."""
+
+    def __init__(self, stream: socket.socket, loop: asyncio.AbstractEventLoop) -> None:
+        stream.setblocking(False)
+        with contextlib.suppress(OSError):
+            stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 << 20)
+        self.closed: asyncio.Future[None] = loop.create_future()
+        self._socket = stream
+        self._loop = loop
+        self._buffer = memoryview(bytearray(_READ_BYTES))
+        self._partial = b""
+        # A large body is read straight into its own buffer, which arrays then share.
+        self._large: tuple[int, Header, bytearray] | None = None
+        self._large_filled = 0
+        self._batch: list[Part] = []
+        self._unsent: deque[memoryview] = deque()
+        self._flush_scheduled = False
+        self._blocked = False
+
+    def listen(self, receive: Callable[[int, Header, Body], None]) -> None:
+        """Calls `receive` for each frame."""
+        self._receive = receive
+        self._loop.add_reader(self._socket, self._on_readable)
+
+    def write(self, instance: int, header: str, parts: Sequence[Part] = ()) -> None:
+        """Queues a frame. The caller may change the memory of `parts` afterwards."""
+        head = header.encode()
+        length = sum(map(len, parts))
+        self._batch.append(PREFIX.pack(instance, len(head), length) + head)
+        if length >= _LARGE_BYTES:
+            self._write_large(parts)
+            return
+        self._batch.extend(map(bytes, parts))
+        if not self._flush_scheduled:
+            self._schedule_flush()
+
+    def _schedule_flush(self) -> None:
+        self._flush_scheduled = True
+        self._loop.call_soon(self._flush, context=_NO_CONTEXT)
+
+    def _flush(self) -> None:
+        self._flush_scheduled = False
+        if self._batch:
+            self._close_batch()
+            self._drain()
+
+    def _close_batch(self) -> None:
+        self._unsent.append(memoryview(b"".join(self._batch)))
+        self._batch.clear()
+
+    def _write_large(self, parts: Sequence[Part]) -> None:
+        """Sends from the caller's memory while the agent keeps reading, and copies only what is left if it stalls."""
+        self._close_batch()
+        self._unsent.extend(map(memoryview, parts))
+        stalled = self._blocked
+        poller = select.poll()
+        poller.register(self._socket, select.POLLOUT)
+        while not self._send() and not stalled and poller.poll(_STALL_MS):
+            pass
+        self._unsent = deque(part if type(part.obj) is bytes else memoryview(bytes(part)) for part in self._unsent)
+        self._drain()
+
+    def _drain(self) -> None:
+        blocked = not self._send()
+        if blocked and not self._blocked:
+            _NO_CONTEXT.copy().run(self._loop.add_writer, self._socket, self._drain)
+        elif self._blocked and not blocked:
+            self._loop.remove_writer(self._socket)
+        self._blocked = blocked
+
+    def _send(self) -> bool:
+        """Returns whether everything was sent."""
+        unsent = self._unsent
+        try:
+            while unsent:
+                sent = self._socket.send(unsent[0])
+                if sent < len(unsent[0]):
+                    unsent[0] = unsent[0][sent:]
+                    return False
+                unsent.popleft()
+        except BlockingIOError:
+            return False
+        except OSError:
+            unsent.clear()
+            self._close()
+        return True
+
+    def _on_readable(self) -> None:
+        try:
+            if self._large is None:
+                self._read_frames()
+            if self._large is not None:
+                self._read_large(*self._large)
+        except BlockingIOError:
+            pass
+        except (EOFError, ConnectionError):
+            self._close()
+        except Exception as error:
+            self._close(error)
+        # Runs after the tasks that these frames woke, which saves their replies a loop iteration.
+        if not self._flush_scheduled:
+            self._schedule_flush()
+
+    def _read_into(self, buffer: memoryview) -> int:
+        count = self._socket.recv_into(buffer)
+        if not count:
+            raise EOFError
+        return count
+
+    def _read_frames(self) -> None:
+        data = self._partial + self._buffer[: self._read_into(self._buffer)]
+        start, available = 0, len(data)
+        while available - start >= PREFIX.size:
+            instance, header_length, body_length = PREFIX.unpack_from(data, start)
+            body_start = start + PREFIX.size + header_length
+            end = body_start + body_length
+            if end > available and (body_length < _LARGE_BYTES or body_start > available):
+                break
+            header = _parse_header(data[start + PREFIX.size : body_start].decode())[0]
+            if end > available:
+                body = bytearray(body_length)
+                self._large, self._large_filled = (instance, header, body), available - body_start
+                body[: self._large_filled] = memoryview(data)[body_start:]
+                start = available
+                break
+            self._receive(instance, header, data[body_start:end])
+            start = end
+        self._partial = data[start:]
+
+    def _read_large(self, instance: int, header: Header, body: bytearray) -> None:
+        while self._large_filled < len(body):
+            self._large_filled += self._read_into(memoryview(body)[self._large_filled :])
+        self._large = None
+        self._receive(instance, header, body)
+
+    def _close(self, error: Exception | None = None) -> None:
+        if self.closed.done():
+            return
+        self._loop.remove_reader(self._socket)
+        if error is None:
+            self.closed.set_result(None)
+        else:
+            self.closed.set_exception(error)

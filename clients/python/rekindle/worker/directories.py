@@ -1,0 +1,48 @@
+"""Checkpoints whose state is a directory."""
+
+from __future__ import annotations
+
+import inspect
+import io
+import tempfile
+import zipfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+
+async def call(function: Callable[[Path], Any], path: Path) -> None:
+    """Calls a save or load function, which may be sync or async."""
+    outcome = function(path)
+    if inspect.isawaitable(outcome):
+        await outcome
+
+
+async def pack(save: Callable[[Path], Any]) -> bytes:
+    """Returns an archive of what `save` writes to an empty directory."""
+    with tempfile.TemporaryDirectory(prefix="rekindle-checkpoint-") as name:
+        await call(save, Path(name))
+        return _archive(Path(name))
+
+
+def _archive(directory: Path) -> bytes:
+    buffer = io.BytesIO()
+    with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=1, strict_timestamps=False) as archive:
+        for path in sorted(directory.rglob("*")):
+            archive.write(path, path.relative_to(directory))
+    return buffer.getvalue()
+
+
+class SavedDirectory:
+    """A temporary directory with the files of a checkpoint."""
+
+    def __init__(self, packed: bytes) -> None:
+        self._temporary = tempfile.TemporaryDirectory(prefix="rekindle-checkpoint-")
+        self.path = Path(self._temporary.name)
+        self.loaded = False
+        with zipfile.ZipFile(io.BytesIO(packed)) as archive:
+            archive.extractall(self.path)
+
+    def delete(self) -> None:
+        """Removes the directory."""
+        self._temporary.cleanup()

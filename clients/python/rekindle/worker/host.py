@@ -1,0 +1,106 @@
+"""Routes the agent's frames to the instances of one process."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Callable, Sequence
+from concurrent.futures import Executor
+from functools import cached_property
+from typing import Any
+
+from ..app import App
+from ..codecs.envelope import Body, Part
+from . import introspection
+from .connection import Header
+from .idle import IdleSweeper
+from .instance import Instance
+from .scope import current_instance
+
+Write = Callable[[int, str, Sequence[Part]], None]
+
+_MAX_THREADS = 1024
+_REMEMBERED_FAILURES = 1024
+# A task that polls with `asyncio.sleep(0)` never blocks; it must not starve its instance.
+_MAX_SETTLE_ITERATIONS = 1000
+
+
+class Host:
+    """The instances of one app on one event loop, which the host must own."""
+
+    def __init__(self, app: App, loop: asyncio.AbstractEventLoop, write: Write) -> None:
+        self.app = app
+        self.loop = loop
+        self.write = write
+        self.instances: dict[int, Instance] = {}
+        self.context = contextvars.copy_context()
+        self.idle = IdleSweeper(loop, self.context)
+        self.on_exception: Callable[[Instance, BaseException], None] | None = None
+        self._checkpoints: dict[int, tuple[str, Body]] = {}
+        self._failures: dict[int, str] = {}
+        self._settling: dict[Instance, int] = {}
+        loop.set_task_factory(_create_task)
+
+    @cached_property
+    def threads(self) -> Executor:
+        """Runs synchronous steps. They mostly wait for I/O, so the pool is large; threads start on demand."""
+        from concurrent.futures import ThreadPoolExecutor
+
+        return ThreadPoolExecutor(_MAX_THREADS, "rekindle-step")
+
+    def close(self) -> None:
+        """Releases the threads once they are idle."""
+        if "threads" in vars(self):
+            self.threads.shutdown(wait=False)
+
+    def receive(self, id: int, header: Header, body: Body) -> None:
+        """Handles a frame from the agent."""
+        instance = self.instances.get(id)
+        kind = header["type"]
+        if instance is not None:
+            instance.receive(kind, header, body)
+        elif kind == "start":
+            self.instances[id] = Instance(self, id, header, body, self._checkpoints.pop(id, None))
+        elif kind == "restore":
+            self._checkpoints[id] = (header.get("content_type", ""), body)
+        elif kind == "abort":
+            self._checkpoints.pop(id, None)
+            self.write(id, '{"type":"aborted"}', ())
+        elif kind == "cancel":
+            # The instance's last frame crossed `cancel`, and the agent drops what precedes the confirmation.
+            self.write(id, '{"type":"cancelled"}', ())
+            self.write(id, self._failures.pop(id, '{"type":"done","compensations":false}'), ())
+
+    def remove(self, instance: Instance, failure: str | None = None) -> None:
+        """Forgets an instance. `failure` is the `failed` header with which it ended."""
+        del self.instances[instance.id]
+        self.idle.forget(instance)
+        if failure is not None:
+            self._failures[instance.id] = failure
+            if len(self._failures) > _REMEMBERED_FAILURES:
+                del self._failures[next(iter(self._failures))]
+
+    def deliver_when_blocked(self, instance: Instance) -> None:
+        """Hands over the instance's queued answers one at a time, each after its tasks have run until they block."""
+        if not self._settling:
+            self.loop.call_soon(self._deliver, context=self.context)
+        self._settling.setdefault(instance, 0)
+
+    def _deliver(self) -> None:
+        runnable = introspection.runnable_instances(self.loop)
+        settling, self._settling = self._settling, {}
+        for instance, iterations in settling.items():
+            if instance in runnable and iterations < _MAX_SETTLE_ITERATIONS:
+                self._settling[instance] = iterations + 1
+            elif instance.deliver_next():
+                self._settling[instance] = 0
+        if self._settling:
+            self.loop.call_soon(self._deliver, context=self.context)
+
+
+def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    task = asyncio.Task(coroutine, loop=loop, **options)
+    instance = current_instance.get()
+    if instance is not None:
+        instance.adopt(task)
+    return task

@@ -1,0 +1,354 @@
+"""One incarnation of one role of one session: its requests, its tasks and how it ends."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections import deque
+from collections.abc import Sequence
+from json.encoder import encode_basestring_ascii as quote
+from typing import TYPE_CHECKING, Any
+
+from .. import codecs
+from ..codecs import failures
+from ..codecs.envelope import Body, Encoded, Part
+from ..context import Context
+from ..errors import AppError, PayloadError, TerminalError, summary
+from . import introspection
+from .compensations import Compensation
+from .connection import Header
+from .introspection import Answer
+from .mailbox import Mailbox
+from .progress import Progress
+from .scope import current_instance
+from .steps import Step
+
+if TYPE_CHECKING:
+    from .host import Host
+
+_INITIAL_CREDIT_BYTES = 8 << 20
+_FRAME_COST_BYTES = 64
+_RECANCEL_INTERVAL = 0.05
+_LOG_CHARACTERS = 16_000
+_NO_VALUE: Encoded = ("", ())
+
+
+class Instance:
+    """Runs a role's function and exchanges frames with the agent on its behalf."""
+
+    def __init__(self, host: Host, id: int, start: Header, input: Body, checkpoint: tuple[str, Body] | None) -> None:
+        self.host = host
+        self.loop = host.loop
+        self.id = id
+        self.start = start
+        self.now_ms: int = start["now"]
+        self.seen = 1 if checkpoint is None else 2
+        self.progress = Progress(start)
+        self.mailbox = Mailbox()
+        self.timers: dict[int, Answer] = {}
+        self.steps: dict[int, Step] = {}
+        """By the request of their current attempt or backoff."""
+        self.running_steps: set[Step] = set()
+        self.compensations: list[Compensation] = []
+        self.checkpoint_due = False
+        self.cancelled = False
+        self.closed = False
+        """The role's code may no longer call the agent, because the instance has failed or ended."""
+        self._aborted = False
+        self._gone = False
+        self._in_role = False
+        self._requests = 0
+        self._credit_bytes = _INITIAL_CREDIT_BYTES
+        self._credit_waiters: list[Answer] = []
+        self._answers: deque[tuple[str, Header, Body]] = deque()
+        self._concurrent = False
+        self._changed: Answer | None = None
+        context = host.context.copy()
+        context.run(current_instance.set, self)
+        self._main = context.run(asyncio.Task, self._live(input, checkpoint), loop=self.loop)
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    # Frames to the agent
+
+    def write(self, header: str, parts: Sequence[Part] = ()) -> None:
+        """Sends a frame, unless the agent has given up on the instance."""
+        if not self._aborted and not self._gone:
+            self.host.write(self.id, header, parts)
+
+    def request(self, kind: str, fields: str) -> int:
+        """Sends a request and returns its number. `fields` is empty or starts with a comma."""
+        self._requests += 1
+        self.progress.note_call()
+        self.write(f'{{"type":"{kind}","request":{self._requests}{fields}}}')
+        self.host.idle.watch(self)
+        return self._requests
+
+    def try_emit(self, fields: str, encoded: Encoded) -> bool:
+        """Sends a frame that costs credit. Returns False if it has to wait."""
+        if self._credit_bytes <= 0 or self._credit_waiters:
+            return False
+        self._spend(fields, encoded)
+        return True
+
+    async def emit_later(self, fields: str, encoded: Encoded) -> None:
+        """Waits for credit, first come first served, and sends the frame."""
+        content_type, body = codecs.join(encoded)
+        turn = Answer(loop=self.loop)
+        self._credit_waiters.append(turn)
+        self._grant_credit()
+        self.host.idle.watch(self)
+        try:
+            await turn
+            self._spend(fields, (content_type, (body,)))
+        finally:
+            self._credit_waiters.remove(turn)
+            self._grant_credit()
+
+    def log(self, level: str, text: str) -> None:
+        """Adds a line to the session's log."""
+        self.write(f'{{"type":"log","level":{quote(level)},"text":{quote(text[:_LOG_CHARACTERS])}}}')
+
+    def _spend(self, fields: str, encoded: Encoded) -> None:
+        self._credit_bytes -= codecs.size(encoded) + _FRAME_COST_BYTES
+        self.write(f'{{{fields},"content_type":"{encoded[0]}"}}', encoded[1])
+
+    def _grant_credit(self) -> None:
+        if self._credit_bytes > 0 and self._credit_waiters and not self._credit_waiters[0].done():
+            self._credit_waiters[0].set_result(None)
+
+    # Frames from the agent
+
+    def receive(self, kind: str, header: Header, body: Body) -> None:
+        """Handles a frame."""
+        self.seen += 1
+        self.host.idle.watch(self)
+        if self._aborted:
+            return
+        if kind == "credit":
+            self._credit_bytes += header["bytes"]
+            self._grant_credit()
+        elif kind == "due":
+            self.checkpoint_due = True
+        elif kind == "abort":
+            self._abort()
+        elif self._answers or kind == "cancel" or (self._concurrent and kind != "run"):
+            self._answers.append((kind, header, body))
+            self.host.deliver_when_blocked(self)
+        else:
+            self._deliver(kind, header, body)
+
+    def deliver_next(self) -> bool:
+        """Hands over one queued answer. Returns whether more are queued."""
+        if self._answers:
+            self._deliver(*self._answers.popleft())
+        return bool(self._answers)
+
+    def _deliver(self, kind: str, header: Header, body: Body) -> None:
+        self.now_ms = max(self.now_ms, header.get("now") or 0)
+        if kind == "message":
+            self.mailbox.deliver(header, body)
+        elif kind == "cancel":
+            self._cancel(header.get("reason") or "the session was cancelled")
+        elif (step := self.steps.get(header.get("request", 0))) is not None:
+            step.receive(kind, header, body)
+            self.notify()
+        elif kind == "fired" and (timer := self.timers.pop(header["request"], None)) and not timer.done():
+            timer.set_result(None)
+
+    # Tasks
+
+    def adopt(self, task: asyncio.Task[Any]) -> None:
+        """Tracks a task that the role's code created."""
+        if not self._gone:
+            self._concurrent = True
+            self._tasks.add(task)
+            task.add_done_callback(self._on_task_done)
+
+    def expect_races(self) -> None:
+        """Notes that several requests may be pending although the role has only one task."""
+        self._concurrent = True
+
+    def has_requests(self) -> bool:
+        """Whether the agent has yet to answer something."""
+        return bool(self.steps or self.timers or self.mailbox.requests or self._credit_waiters)
+
+    def can_checkpoint(self) -> bool:
+        """Whether nothing is pending except abandoned timers, which a checkpoint drops."""
+        pending = self.steps or self.mailbox.requests or self.mailbox.unclaimed or self._credit_waiters
+        return not pending and not self.cancelled and all(timer.done() for timer in self.timers.values())
+
+    def is_blocked(self) -> bool:
+        """Whether every task waits for the agent, directly or through other tasks of the instance."""
+        tasks = self._tasks
+        return not self._answers and all(introspection.waits_for_agent(task, tasks) for task in (self._main, *tasks))
+
+    def notify(self) -> None:
+        """Wakes the main task if it waits for steps, tasks or `cancel`."""
+        if self._changed is not None and not self._changed.done():
+            self._changed.set_result(None)
+
+    def _on_task_done(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        if not self._gone:
+            self.host.idle.watch(self)
+            self.notify()
+
+    async def _change(self) -> None:
+        self._changed = Answer(loop=self.loop)
+        await self._changed
+
+    async def _finish_steps(self) -> None:
+        while self.steps:
+            await self._change()
+
+    async def _finish_tasks(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        while self._tasks:
+            await self._change()
+
+    # Life cycle
+
+    async def _live(self, input: Body, checkpoint: tuple[str, Body] | None) -> None:
+        try:
+            result, error = await self._play(input, checkpoint)
+            if not self.cancelled:
+                self._send_done(result, error)
+                while self.compensations and not self.cancelled:
+                    await self._change()
+            if self.cancelled:
+                while self.compensations:
+                    await self.compensations.pop().run(self)
+                self._send_done(_NO_VALUE, None)
+            if not self._aborted:
+                self._leave()
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            if not self._aborted:
+                self._fail(error)
+        finally:
+            self.progress.close()
+
+    async def _play(self, input: Body, checkpoint: tuple[str, Body] | None) -> tuple[Encoded, str | None]:
+        """Runs the role until its tasks and steps have ended. Returns its result, and the error that fails the session."""
+        result, failure = _NO_VALUE, None
+        try:
+            result = await self._call_role(input, checkpoint)
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            failure = error
+        if self._aborted:
+            raise asyncio.CancelledError
+        terminal = None if failure is None else _terminal_error(failure)
+        # A replay does not repeat a crash, so cleanup that the crash triggers must have no recorded effects.
+        self.closed = failure is not None and terminal is None and not self._stopping()
+        while self.cancelled and self.steps:
+            await self._finish_steps()
+            await asyncio.sleep(0)
+        if self._tasks or self.steps:
+            await self._finish_tasks()
+            for step in list(self.steps.values()):
+                step.abandon()
+            await self._finish_steps()
+        self.closed = True
+        if failure is not None and not (self.cancelled and isinstance(failure, asyncio.CancelledError)):
+            if terminal is None and not self._stopping():
+                raise failure
+            self._report(failure)
+            self.log("error", failures.format_traceback(failure))
+        return result, None if terminal is None else summary(terminal).removeprefix("TerminalError: ")
+
+    async def _call_role(self, input: Body, checkpoint: tuple[str, Body] | None) -> Encoded:
+        role = self.host.app.roles.get(self.start["role"])
+        if role is None:
+            raise AppError(f"app `{self.host.app.name}` has no code for the role `{self.start['role']}`")
+        try:
+            arguments = role.arguments(self.start.get("content_type", ""), input)
+        except PayloadError as error:
+            raise TerminalError(f"the input of role `{role.name}` does not decode: {error}") from None
+        restored = None
+        if checkpoint is not None:
+            restored, self.compensations = self.progress.restore(*checkpoint)
+        self._in_role = True
+        try:
+            value = await role.function(Context(self, role, restored), *arguments)
+        finally:
+            self._in_role = False
+        if role is not self.host.app.first_role:
+            return _NO_VALUE
+        try:
+            return codecs.check_size(codecs.encode(value), "it")
+        except PayloadError as error:
+            raise TerminalError(f"the result of role `{role.name}` cannot be saved: {error}") from None
+
+    def _stopping(self) -> bool:
+        return self.cancelled or bool(self.start.get("stopping"))
+
+    def _send_done(self, result: Encoded, error: str | None) -> None:
+        compensations = "true" if self.compensations else "false"
+        failure = "" if error is None else f',"error":{quote(error)}'
+        self.write(
+            f'{{"type":"done","content_type":"{result[0]}","compensations":{compensations}{failure}}}', result[1]
+        )
+
+    def _report(self, error: BaseException) -> None:
+        if self.host.on_exception is not None:
+            self.host.on_exception(self, error)
+
+    def _fail(self, error: BaseException) -> None:
+        self._report(error)
+        header = json.dumps({"type": "failed", "error": summary(error), "traceback": failures.format_traceback(error)})
+        self.write(header)
+        self._leave(header)
+
+    def _leave(self, failure: str | None = None) -> None:
+        self.closed = self._gone = True
+        self._answers.clear()
+        self.host.remove(self, failure)
+
+    def _forget_requests(self) -> None:
+        self.mailbox.cancel()
+        for answer in (*self.timers.values(), *self._credit_waiters, *(step.answer for step in self.steps.values())):
+            answer.cancel()
+        self.timers.clear()
+        self.steps.clear()
+
+    def _cancel(self, reason: str) -> None:
+        self.write('{"type":"cancelled"}')
+        if self.cancelled:
+            return
+        self.cancelled = True
+        if self._in_role:
+            self._main.cancel(reason)
+        self._forget_requests()
+        self.notify()
+
+    def _abort(self) -> None:
+        self.closed = self._aborted = True
+        self._answers.clear()
+        self._forget_requests()
+        # The loop holds only a weak reference to a task.
+        self._aborting = self.host.context.copy().run(asyncio.Task, self._confirm_abort(), loop=self.loop)
+
+    def _cancel_tasks(self) -> list[asyncio.Task[Any]]:
+        steps = (step.task for step in self.running_steps if step.task is not None)
+        return [task for task in (self._main, *self._tasks, *steps) if task.cancel()]
+
+    async def _confirm_abort(self) -> None:
+        """Cancels the tasks again and again until all have ended. Threads can only be waited for."""
+        while (remaining := self._cancel_tasks()) or self.running_steps:
+            await (
+                asyncio.wait(remaining, timeout=_RECANCEL_INTERVAL) if remaining else asyncio.sleep(_RECANCEL_INTERVAL)
+            )
+        self.host.write(self.id, '{"type":"aborted"}', ())
+        self._leave()
+
+
+def _terminal_error(error: BaseException) -> TerminalError | None:
+    """Finds a `TerminalError`, also inside the exception group of a `TaskGroup`."""
+    if isinstance(error, TerminalError):
+        return error
+    members = getattr(error, "exceptions", ()) if type(error).__name__.endswith("ExceptionGroup") else ()
+    return next(filter(None, map(_terminal_error, members)), None)

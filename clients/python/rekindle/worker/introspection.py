@@ -1,0 +1,57 @@
+"""Questions about the event loop for which asyncio has no public API. No other module uses its private attributes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Any
+
+from .scope import current_instance
+
+if TYPE_CHECKING:
+    from .instance import Instance
+
+
+class Answer(asyncio.Future[Any]):
+    """A future that only a frame from the agent, or the end of the instance's own tasks, resolves."""
+
+
+def has_ready_callbacks(loop: Any) -> bool:
+    """Whether any callback runs in the next iteration."""
+    return bool(loop._ready)
+
+
+def runnable_instances(loop: Any) -> set[Instance | None]:
+    """The instances with a callback that runs in the next iteration."""
+    # Threads append to the queue, so it is copied before it is iterated.
+    return {handle._context.get(current_instance) for handle in loop._ready.copy()}
+
+
+def instances_with_timers(loop: Any) -> set[Instance | None]:
+    """The instances that wait for a timer of the loop, as in `asyncio.sleep` and `asyncio.wait_for`."""
+    return {handle._context.get(current_instance) for handle in loop._scheduled if not handle.cancelled()}
+
+
+def waits_for_agent(task: Any, siblings: Collection[Any]) -> bool:
+    """Whether `task` waits only for the agent or for `siblings`. False if that cannot be established."""
+
+    def internal(future: Any) -> bool:
+        if isinstance(future, Answer) or future in siblings:
+            return True
+        gathered = getattr(future, "_children", None)
+        return gathered is not None and all(child.done() or internal(child) for child in gathered)
+
+    waiter = task._fut_waiter
+    if waiter is None or waiter.done():
+        return False
+    if internal(waiter):
+        return True
+    frame, coroutine = None, task.get_coro()
+    while hasattr(coroutine, "cr_frame"):
+        frame, coroutine = coroutine.cr_frame, coroutine.cr_await
+    if frame is None:
+        return False
+    module = frame.f_globals.get("__name__")
+    if module == "asyncio.tasks" and frame.f_code.co_name == "_wait":
+        return all(future.done() or internal(future) for future in frame.f_locals["fs"])
+    return bool(module == "asyncio.taskgroups")

@@ -1,0 +1,44 @@
+"""Sends the `logging` records of roles and steps to their session's log."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+import threading
+
+from ..errors import printable
+from .scope import current_instance, current_step
+
+
+class SessionLogHandler(logging.Handler):
+    """Must be created in the thread of the event loop."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, print_others: bool) -> None:
+        super().__init__()
+        self._loop = loop
+        self._loop_thread = threading.get_ident()
+        self._print_others = print_others
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Sends a record of an instance as a `log` frame."""
+        try:
+            step = current_step.get()
+            instance = step[0].instance if step else current_instance.get()
+            if instance is None:
+                if self._print_others:
+                    print(f"{record.levelname} {record.name}: {self.format(record)}", file=sys.stderr)
+            elif threading.get_ident() == self._loop_thread:
+                instance.log(record.levelname.lower(), printable(self.format(record)))
+            else:
+                self._loop.call_soon_threadsafe(instance.log, record.levelname.lower(), printable(self.format(record)))
+        except Exception:
+            self.handleError(record)
+
+
+def install(loop: asyncio.AbstractEventLoop) -> None:
+    """Adds the handler to the root logger. The level is INFO unless the app has configured logging."""
+    root = logging.getLogger()
+    if not root.handlers and root.level == logging.WARNING:
+        root.setLevel(logging.INFO)
+    root.addHandler(SessionLogHandler(loop, print_others=not root.handlers))

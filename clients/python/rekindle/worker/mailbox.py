@@ -1,0 +1,63 @@
+"""Matches messages to `receive` calls."""
+
+from __future__ import annotations
+
+from ..codecs.envelope import Body
+from .connection import Header
+from .introspection import Answer
+
+Delivery = tuple[Header, Body]
+
+
+class Mailbox:
+    """A request cannot be withdrawn, so a cancelled `receive` leaves its request, and later its message, to the next call."""
+
+    __slots__ = ("requests", "unclaimed")
+
+    def __init__(self) -> None:
+        self.requests: dict[int, tuple[str | None, Answer]] = {}
+        self.unclaimed: list[Delivery] = []
+
+    def take(self, sender: str | None) -> Delivery | None:
+        """Removes the oldest unclaimed message from `sender`."""
+        for index, (header, _) in enumerate(self.unclaimed):
+            if sender is None or sender == header["from"]:
+                return self.unclaimed.pop(index)
+        return None
+
+    def reuse_request(self, sender: str | None, answer: Answer) -> bool:
+        """Attaches `answer` to an abandoned request for `sender`, if there is one."""
+        for request, (expected, previous) in self.requests.items():
+            if expected == sender and previous.done():
+                self.requests[request] = (sender, answer)
+                return True
+        return False
+
+    def deliver(self, header: Header, body: Body) -> None:
+        """Handles a `message` frame."""
+        entry = self.requests.pop(header["request"], None)
+        if entry is None:
+            return
+        if not entry[1].done():
+            entry[1].set_result((header, body))
+        elif not self._offer((header, body)):
+            self.unclaimed.append((header, body))
+
+    def put_back(self, delivery: Delivery) -> None:
+        """Returns a message whose receiver was cancelled before it could take it."""
+        if not self._offer(delivery):
+            self.unclaimed.insert(0, delivery)
+
+    def cancel(self) -> None:
+        """Cancels all calls."""
+        for _, answer in self.requests.values():
+            answer.cancel()
+        self.requests.clear()
+        self.unclaimed.clear()
+
+    def _offer(self, delivery: Delivery) -> bool:
+        for expected, answer in self.requests.values():
+            if not answer.done() and expected in (None, delivery[0]["from"]):
+                answer.set_result(delivery)
+                return True
+        return False

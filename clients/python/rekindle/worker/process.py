@@ -1,0 +1,58 @@
+"""The entry point of a worker process."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import io
+import os
+import socket
+import sys
+import threading
+
+from ..errors import UsageError
+from ..loader import load
+from . import debugger, logs
+from .connection import Connection
+from .host import Host
+
+_EXIT_TIMEOUT = 0.5
+
+
+def serve(file: str) -> None:
+    """Hosts the roles of the app in `file` until the agent closes the socket."""
+    stream = _inherited_socket()
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)
+    debugger.install()
+    # The runtime inspects the standard loop, so an event loop policy of the app does not apply.
+    loop = asyncio.SelectorEventLoop()
+    asyncio.set_event_loop(loop)
+    app = load(file)
+    logs.install(loop)
+    connection = Connection(stream, loop)
+    connection.listen(Host(app, loop, connection.write).receive)
+    connection.write(0, '{"type":"hello","protocol":2}')
+    # Modules live as long as the process, so the collector need not traverse them again.
+    gc.freeze()
+    loop.run_until_complete(connection.closed)
+
+    # Exit handlers may run, but a step that blocks in a thread must not keep the process alive.
+    deadline = threading.Timer(_EXIT_TIMEOUT, os._exit, [0])
+    deadline.daemon = True
+    deadline.start()
+    loop.set_exception_handler(lambda _loop, _context: None)
+
+
+def _inherited_socket() -> socket.socket:
+    try:
+        inherited = int(os.environ.pop("REKINDLE_WORKER_FD"))
+        stream = socket.socket(fileno=os.dup(inherited))
+    except (KeyError, ValueError, OSError):
+        raise UsageError(
+            "only an agent can start a worker: use `rekindle run FILE` or `rekindle deploy FILE`"
+        ) from None
+    null = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(null, inherited)
+    os.close(null)
+    return stream

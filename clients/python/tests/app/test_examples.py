@@ -1,0 +1,16 @@
+"""Runs each example's own tests, in a process of its own because their module names are not unique."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+EXAMPLES = Path(__file__).resolve().parents[4] / "examples"
+
+
+@pytest.mark.parametrize("name", ["checkout", "fastapi-checkout", "llm-agent"])
+def test_example(name):
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
+    process = subprocess.run(command, cwd=EXAMPLES / name, capture_output=True, text=True)
+    assert process.returncode == 0, process.stdout + process.stderr
