@@ -17,7 +17,8 @@ def main() -> None:
         subprocess.run([*protoc, "rekindle/v1/apps.proto"], check=True)
         for generated in Path(out).rglob("apps_pb2.*"):
             text = generated.read_text().replace("rekindle.v1.apps_pb2", "rekindle.client.apps_pb2")
-            # The version check would demand the newest protobuf, although the code uses only the builder API of version 3.20.
+            # The version check would demand the newest protobuf, although the code uses only the builder API of version
+            # 3.20.
             text = re.sub(r"_runtime_version\.ValidateProtobufRuntimeVersion\(.*?\)\n", "", text, flags=re.DOTALL)
             text = re.sub(r".*(runtime_version|Protobuf Python Version).*\n", "", text)
             (HERE / "rekindle" / "client" / generated.name).write_text(

@@ -1,4 +1,7 @@
-"""Stand-ins for a warehouse, a payment provider and a carrier. Each call writes one row per idempotency key to SQLite."""
+"""Stand-ins for a warehouse, a payment provider and a carrier.
+
+Each call writes one row per idempotency key to SQLite.
+"""
 
 import os
 import sqlite3

@@ -1,4 +1,7 @@
-"""An agent loop. Each model call and each tool call is a step, so a crash repeats only the calls that were in flight."""
+"""An agent loop.
+
+Each model call and each tool call is a step, so a crash repeats only the calls that were in flight.
+"""
 
 import asyncio
 

@@ -55,7 +55,8 @@ from .worker.steps import idempotency_key
 
 __version__ = "0.1.0"
 
-# Stubs that users generate from the .proto files form the package `rekindle.v1`, which this package would otherwise hide.
+# Stubs that users generate from the .proto files form the package `rekindle.v1`, which this package would otherwise
+# hide.
 __path__ += [_os.path.join(_p, "rekindle") for _p in _sys.path if _os.path.isdir(_os.path.join(_p, "rekindle", "v1"))]
 
 # Workers must start without importing gRPC.
@@ -87,10 +88,49 @@ else:
 
 
 __all__ = [
-    "App", "AppError", "AsyncClient", "AsyncHandle", "Client", "ClientError", "Context", "Forbidden", "Handle", "HistoryFull",
-    "InvalidRequest", "LimitExceeded", "Message", "NotPaused", "OutcomeUnknown", "PayloadError", "PayloadTooLarge",
-    "ProtocolError", "Question", "QueueFull", "RekindleError", "Retry", "SessionCancelled", "SessionEnded", "SessionError",
-    "SessionExists", "SessionFailed", "SessionInfo", "SessionLives", "SessionPaused", "SessionTerminated", "SessionTimedOut",
-    "StaleQuestion", "Status", "StepError", "StepTimeout", "StreamEvent", "TerminalError", "Timeout", "Unauthenticated",
-    "Unavailable", "UnknownApp", "UnknownSession", "UsageError", "idempotency_key",
-]  # fmt: skip
+    "App",
+    "AppError",
+    "AsyncClient",
+    "AsyncHandle",
+    "Client",
+    "ClientError",
+    "Context",
+    "Forbidden",
+    "Handle",
+    "HistoryFull",
+    "InvalidRequest",
+    "LimitExceeded",
+    "Message",
+    "NotPaused",
+    "OutcomeUnknown",
+    "PayloadError",
+    "PayloadTooLarge",
+    "ProtocolError",
+    "Question",
+    "QueueFull",
+    "RekindleError",
+    "Retry",
+    "SessionCancelled",
+    "SessionEnded",
+    "SessionError",
+    "SessionExists",
+    "SessionFailed",
+    "SessionInfo",
+    "SessionLives",
+    "SessionPaused",
+    "SessionTerminated",
+    "SessionTimedOut",
+    "StaleQuestion",
+    "Status",
+    "StepError",
+    "StepTimeout",
+    "StreamEvent",
+    "TerminalError",
+    "Timeout",
+    "Unauthenticated",
+    "Unavailable",
+    "UnknownApp",
+    "UnknownSession",
+    "UsageError",
+    "idempotency_key",
+]

@@ -139,7 +139,9 @@ class App:
         max_concurrent: int | None = None,
         checkpoint_every: int | None = None,
     ) -> Callable[[RoleFunction], RoleFunction]:
-        """Declares `async def role(ctx, input)` as the code of a role. The first declared role returns the session's result.
+        """Declares `async def role(ctx, input)` as the code of a role.
+
+        The first declared role returns the session's result.
 
         Args:
             name: The role in the protocol. Default: the function's name.

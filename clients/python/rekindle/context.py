@@ -36,14 +36,16 @@ _MAX_SLEEP_MS = 1 << 50
 class Context:
     """A role's connection to its session.
 
-    After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it must be
+    After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it
+    must be
     deterministic: put I/O, clocks and randomness into `step`, or use `now`, `random` and `uuid`.
 
     Attributes:
         session: The session's id.
         role: The role's name.
         incarnation: Increases each time the role restarts. For diagnostics only: it differs on replay.
-        restored: The state of the checkpoint from which the role resumes, or None. For a pair of functions, the directory.
+        restored: The state of the checkpoint from which the role resumes, or None. For a pair of functions, the
+            directory.
     """
 
     __slots__ = ("_checkpoint_every", "_instance", "incarnation", "restored", "role", "session")
@@ -226,7 +228,10 @@ class Context:
             await instance.emit_later('"type":"output"', encoded)
 
     async def stream(self, value: Any) -> None:
-        """Emits a provisional value at once, also from inside a step. Readers are told if a recovery or retry retracts it."""
+        """Emits a provisional value at once, also from inside a step.
+
+        Readers are told if a recovery or retry retracts it.
+        """
         instance = self._instance
         encoded = codecs.check_size(codecs.encode(value), "the streamed value")
         fields = '"type":"stream"'
@@ -251,8 +256,8 @@ class Context:
     async def checkpoint(self, state: Any = None, load: Callable[..., Any] | None = None) -> None:
         """Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
 
-        A role that resumes here starts from its first line with `ctx.restored` set, and must reach this call without repeating
-        earlier steps or messages.
+        A role that resumes here starts from its first line with `ctx.restored` set, and must reach this call without
+        repeating earlier steps or messages.
 
         Args:
             state: Any value that a step could return, or a pair of functions `(save, load)` that each take a directory.

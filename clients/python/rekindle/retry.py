@@ -63,4 +63,4 @@ class Retry:
             return self.max
 
     def __repr__(self) -> str:
-        return f"Retry(on={self.on!r}, attempts={self.attempts}, initial={self.initial}, max={self.max}, factor={self.factor})"
+        return f"Retry({', '.join(f'{name}={getattr(self, name)!r}' for name in self.__slots__)})"

@@ -89,7 +89,10 @@ class AsyncClient:
         since: datetime | Duration | None = None,
         page_size: int = 200,
     ) -> Items[SessionInfo]:
-        """Yields the sessions that match all filters, newest first. `since` is a time or an age. Pages are fetched on demand."""
+        """Yields the sessions that match all filters, newest first.
+
+        `since` is a time or an age. Pages are fetched on demand.
+        """
         return Items(_pages(self._router, messages.listing(app, status, labels, since, page_size)))
 
     async def close(self) -> None:
@@ -136,11 +139,16 @@ class AsyncHandle:
     async def signal(
         self, role: str, label: str, payload: Any = None, *, question: Question | int | None = None
     ) -> None:
-        """Sends a message as an external role. It is buffered until the protocol allows it, unless it answers a `question`."""
+        """Sends a message as an external role.
+
+        It is buffered until the protocol allows it, unless it answers a `question`.
+        """
         await _call(Attempts(self._router), "Signal", messages.signal(self.id, role, label, payload, question))
 
     def outputs(self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0) -> Items[Any]:
-        """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those so far."""
+        """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those
+        so far.
+        """
         return Items(_follow(self._router, feeds.Outputs(self.id, role, type, follow, after)))
 
     def stream(self, role: str | None = None, *, type: Any = None) -> Items[StreamEvent]:
@@ -189,8 +197,11 @@ class AsyncHandle:
 async def _call(attempts: Attempts, method: str, request: Any) -> Any:
     while True:
         try:
-            with attempts.next(method) as call:
-                return await call(request)
+            with attempts.next(method) as (call, options):
+                pending = call(request, **options)
+                reply = await pending
+            attempts.router.prefer_leader(tuple(await pending.initial_metadata()))
+            return reply
         except grpc.RpcError as failure:
             await asyncio.sleep(attempts.failed(failure))
 
@@ -209,8 +220,8 @@ async def _follow(router: Router, feed: feeds.Feed[T]) -> AsyncGenerator[T, None
     attempts = Attempts(router, waits=True)
     while True:
         try:
-            with attempts.next(feed.method) as call:
-                replies = call(feed.request)
+            with attempts.next(feed.method) as (call, options):
+                replies = call(feed.request, **options)
                 try:
                     async for reply in replies:
                         for item in feed.read(reply):

@@ -1,4 +1,7 @@
-"""The streaming calls. Each feed updates its request as it reads, so that a retry continues where the last attempt ended."""
+"""The streaming calls.
+
+Each feed updates its request as it reads, so that a retry continues where the last attempt ended.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,10 @@ class Stream(Feed[StreamEvent]):
         self._lengths: dict[tuple[str, str], int] = {}
 
     def read(self, reply: pb.AppStreamEvent) -> Iterator[StreamEvent]:
-        """Yields the event. A value that replaces earlier ones, as after a change of leader, follows their retraction."""
+        """Yields the event.
+
+        A value that replaces earlier ones, as after a change of leader, follows their retraction.
+        """
         self.request.after = reply.cursor
         scope = (reply.role, reply.scope)
         if reply.index < self._lengths.get(scope, 0):

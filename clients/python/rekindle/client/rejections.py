@@ -82,6 +82,9 @@ def parse(failure: Any) -> Rejection:
 
 
 def _field(message: bytes, number: int) -> list[bytes]:
-    """The values of a length-delimited field. Three such messages do not justify a dependency on googleapis-common-protos."""
+    """The values of a length-delimited field.
+
+    Three such messages do not justify a dependency on googleapis-common-protos.
+    """
     fields: Any = UnknownFieldSet(Empty.FromString(message))
     return [bytes(field.data) for field in fields if field.field_number == number]

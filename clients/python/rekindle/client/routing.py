@@ -6,7 +6,7 @@ import contextlib
 import random
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import grpc
@@ -94,6 +94,15 @@ class Router:
                 self._next = (self._next + 1) % len(endpoints)
                 self.endpoint = endpoints[self._next]
 
+    def prefer_leader(self, metadata: Any) -> None:
+        """Skips the relay for later calls.
+
+        An address that is not configured may be unreachable from here, so it is ignored.
+        """
+        for key, value in metadata or ():
+            if key == "rekindle-leader" and value in self.settings.endpoints:
+                self.endpoint = value
+
     def close(self) -> list[Any]:
         """Rejects further calls and returns the channels to close."""
         with self._lock:
@@ -110,12 +119,12 @@ class Router:
 class Attempts:
     """The attempts of one call.
 
-    A call fails when the cluster has been unreachable for the client's timeout. A call that `waits` for a session has no other
-    limit; if it has a `timeout` of its own, only that applies.
+    A call fails when the cluster has been unreachable for the client's timeout. A call that `waits` for a session has
+    no other limit; if it has a `timeout` of its own, only that applies.
     """
 
     def __init__(self, router: Router, waits: bool = False, timeout: float | None = None) -> None:
-        self._router = router
+        self.router = router
         self._waits = waits
         self._timeout = timeout
         self._started = time.monotonic()
@@ -124,19 +133,19 @@ class Attempts:
         self._endpoint = router.endpoint
 
     @contextlib.contextmanager
-    def next(self, name: str) -> Iterator[Callable[[Any], Any]]:
-        """Yields the function that makes the next attempt."""
-        self._endpoint, self._started = self._router.endpoint, time.monotonic()
+    def next(self, name: str) -> Iterator[tuple[Any, dict[str, Any]]]:
+        """Yields the gRPC method and the options for the next attempt."""
+        self._endpoint, self._started = self.router.endpoint, time.monotonic()
         remaining = max(self._deadline - self._started, 0.001)
         limit = min(remaining, _ATTEMPT_TIMEOUT) if not self._waits else None if self._timeout is None else remaining
-        with self._router.method(self._endpoint, name) as method:
-            yield lambda request: method(request, timeout=limit, metadata=self._router.settings.metadata)
+        with self.router.method(self._endpoint, name) as method:
+            yield method, {"timeout": limit, "metadata": self.router.settings.metadata}
 
     def progressed(self) -> None:
         """Notes that the cluster was reachable just now."""
         self._failures = 0
         if self._timeout is None:
-            self._deadline = time.monotonic() + self._router.settings.timeout
+            self._deadline = time.monotonic() + self.router.settings.timeout
 
     def failed(self, failure: grpc.RpcError) -> float:
         """Returns the seconds to wait before the next attempt, or raises the error for the caller."""
@@ -150,14 +159,14 @@ class Attempts:
             cause = "" if rejection.deadline_exceeded else f"; the last attempt failed: {rejection.message}"
             raise Timeout(f"the session did not finish within {self._timeout:g} s{cause}") from None
         if not rejection.throttled:
-            self._router.leave(self._endpoint, rejection.leader)
+            self.router.leave(self._endpoint, rejection.leader)
         if remaining <= 0:
             if rejection.throttled:
                 raise rejection.error() from None
-            settings = self._router.settings
+            settings = self.router.settings
             raise Unavailable(
-                f"no leader answered at {', '.join(settings.endpoints)} within {settings.timeout:g} s: {rejection.message}; "
-                "check REKINDLE_ENDPOINTS, the TLS settings, and that the cluster is running"
+                f"no leader answered at {', '.join(settings.endpoints)} within {settings.timeout:g} s: "
+                f"{rejection.message}; check REKINDLE_ENDPOINTS, the TLS settings, and that the cluster is running"
             ) from None
         self._failures += 1
         backoff = min(0.005 * 2.0 ** min(self._failures, 10), 0.5) * _jitter.uniform(0.5, 1)

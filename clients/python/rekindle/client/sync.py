@@ -88,7 +88,10 @@ class Client:
         since: datetime | Duration | None = None,
         page_size: int = 200,
     ) -> Iterator[SessionInfo]:
-        """Yields the sessions that match all filters, newest first. `since` is a time or an age. Pages are fetched on demand."""
+        """Yields the sessions that match all filters, newest first.
+
+        `since` is a time or an age. Pages are fetched on demand.
+        """
         return _pages(self._router, messages.listing(app, status, labels, since, page_size))
 
     def close(self) -> None:
@@ -143,7 +146,9 @@ class Handle:
         return messages.session_info(_call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id)))
 
     def signal(self, role: str, label: str, payload: Any = None, *, question: Question | int | None = None) -> None:
-        """Sends a message as an external role. It is buffered until the protocol allows it, unless it answers a `question`.
+        """Sends a message as an external role.
+
+        It is buffered until the protocol allows it, unless it answers a `question`.
 
         Raises:
             StaleQuestion: `question` is no longer open.
@@ -155,7 +160,9 @@ class Handle:
     def outputs(
         self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0
     ) -> Iterator[Any]:
-        """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those so far."""
+        """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those
+        so far.
+        """
         return _follow(self._router, feeds.Outputs(self.id, role, type, follow, after))
 
     def stream(self, role: str | None = None, *, type: Any = None) -> Iterator[StreamEvent]:
@@ -200,8 +207,10 @@ class Handle:
 def _call(attempts: Attempts, method: str, request: Any) -> Any:
     while True:
         try:
-            with attempts.next(method) as call:
-                return call(request)
+            with attempts.next(method) as (call, options):
+                reply, completed = call.with_call(request, **options)
+            attempts.router.prefer_leader(completed.initial_metadata())
+            return reply
         except grpc.RpcError as failure:
             time.sleep(attempts.failed(failure))
 
@@ -219,8 +228,8 @@ def _follow(router: Router, feed: feeds.Feed[T]) -> Iterator[T]:
     attempts = Attempts(router, waits=True)
     while True:
         try:
-            with attempts.next(feed.method) as call:
-                replies = call(feed.request)
+            with attempts.next(feed.method) as (call, options):
+                replies = call(feed.request, **options)
                 try:
                     for reply in replies:
                         yield from feed.read(reply)

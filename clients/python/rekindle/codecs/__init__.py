@@ -1,7 +1,8 @@
 """Converts values to payloads and back.
 
-There are two encodings. Values that other programs read (inputs, results, messages, outputs, signals) are *plain* JSON and are
-decoded by an annotation. Values that only the same role reads back (step outcomes, checkpoints) are *exact*: they carry their types.
+There are two encodings. Values that other programs read (inputs, results, messages, outputs, signals) are *plain* JSON
+and are decoded by an annotation. Values that only the same role reads back (step outcomes, checkpoints) are *exact*:
+they carry their types.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """A JSON document followed by raw buffers, for values that JSON cannot hold.
 
-Layout: the document's length (4 bytes, big-endian), the document, and the buffers, each aligned to 16 bytes. In the document, an
-object `{"$rk": [kind, ...]}` stands for a value of that kind.
+Layout: the document's length (4 bytes, big-endian), the document, and the buffers, each aligned to 16 bytes. In the
+document, an object `{"$rk": [kind, ...]}` stands for a value of that kind.
 """
 
 from __future__ import annotations

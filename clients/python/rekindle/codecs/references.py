@@ -10,7 +10,9 @@ from typing import Any
 from ..errors import PayloadError
 
 local_objects: ContextVar[dict[str, Any] | None] = ContextVar("rekindle_local_objects", default=None)
-"""Set by `rekindle.testing` for an app that is declared inside a test function, and so is never loaded by another process."""
+"""Set by `rekindle.testing` for an app that is declared inside a test function, and so is never loaded by another
+process.
+"""
 
 
 def name_of(target: Any) -> str:

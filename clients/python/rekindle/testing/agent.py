@@ -29,7 +29,8 @@ Action = tuple[Hashable, Callable[[], None]]
 
 _POLL_INTERVAL = 0.001
 _SETTLE_ITERATIONS = 1000
-# A role that waits for something other than the agent gets this many polls before time is skipped, or a deadlock is reported.
+# A role that waits for something other than the agent gets this many polls before time is skipped, or a deadlock is
+# reported.
 _POLLS_BEFORE_SKIP = 500
 _POLLS_BEFORE_DEADLOCK = 10_000
 

@@ -15,7 +15,10 @@ Payload = tuple[str, bytes]
 
 
 class Signal(NamedTuple):
-    """A message of an external role. It is sent as soon as the protocol allows it, but not before `after` of simulated time."""
+    """A message of an external role.
+
+    It is sent as soon as the protocol allows it, but not before `after` of simulated time.
+    """
 
     role: str
     label: str

@@ -61,10 +61,10 @@ def run(
     Args:
         app: The app.
         input: The session's input.
-        crash: "everywhere" crashes each role after each event and during each step, one crash per run. A role's name limits that
-            to the role, and `(role, n)` to its n-th event.
-        signals: The messages of external roles, as `Signal`s or `(role, label, payload)` tuples, or a dict from role to a
-            label, a `(label, payload)` tuple, or a list of these.
+        crash: "everywhere" crashes each role after each event and during each step, one crash per run. A role's name
+            limits that to the role, and `(role, n)` to its n-th event.
+        signals: The messages of external roles, as `Signal`s or `(role, label, payload)` tuples, or a dict from role to
+            a label, a `(label, payload)` tuple, or a list of these.
         cancel_after: Cancels the session when it waits at this simulated time.
         strict: Also interrupt the steps that have neither `idempotent=True` nor `unknown=`.
         max_crashes: The most crash points per role; a longer run is sampled evenly.

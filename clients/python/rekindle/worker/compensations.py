@@ -77,7 +77,9 @@ class Compensation(NamedTuple):
 
 
 class _CompensatingStep(Step):
-    """Counts only the attempts of this incarnation, so that resuming a paused session tries again instead of replaying failures."""
+    """Counts only the attempts of this incarnation, so that resuming a paused session tries again instead of replaying
+    failures.
+    """
 
     idempotent = True
     retry = _BACKOFF

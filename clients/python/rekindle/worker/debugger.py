@@ -16,7 +16,7 @@ def install() -> None:
 
 @cache
 def _terminal() -> tuple[TextIO, TextIO]:
-    reader = open(os.environ["REKINDLE_DEBUG_STDIN"], encoding="utf-8")  # noqa: SIM115 - Open for the life of the process.
+    reader = open(os.environ["REKINDLE_DEBUG_STDIN"], encoding="utf-8")
     return reader, open(os.environ["REKINDLE_DEBUG_STDOUT"], "a", buffering=1, encoding="utf-8")
 
 

@@ -231,7 +231,10 @@ class Instance:
             self.progress.close()
 
     async def _play(self, input: Body, checkpoint: tuple[str, Body] | None) -> tuple[Encoded, str | None]:
-        """Runs the role until its tasks and steps have ended. Returns its result, and the error that fails the session."""
+        """Runs the role until its tasks and steps have ended.
+
+        Returns its result, and the error that fails the session.
+        """
         result, failure = _NO_VALUE, None
         try:
             result = await self._call_role(input, checkpoint)

@@ -10,7 +10,9 @@ Delivery = tuple[Header, Body]
 
 
 class Mailbox:
-    """A request cannot be withdrawn, so a cancelled `receive` leaves its request, and later its message, to the next call."""
+    """A request cannot be withdrawn, so a cancelled `receive` leaves its request, and later its message, to the next
+    call.
+    """
 
     __slots__ = ("requests", "unclaimed")
 

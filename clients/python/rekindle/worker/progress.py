@@ -1,7 +1,7 @@
 """The counters behind step keys, `ctx.random` and `ctx.uuid`, and the checkpoints that carry them.
 
-A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually repeats the
-`ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time.
+A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
+repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time.
 """
 
 from __future__ import annotations
@@ -76,7 +76,10 @@ class Progress:
         return UUID(bytes=self._digest(purpose), version=4)
 
     def pass_checkpoint(self) -> bool:
-        """Counts a call of `ctx.checkpoint`. Returns False if it repeats the call that saved the restored checkpoint."""
+        """Counts a call of `ctx.checkpoint`.
+
+        Returns False if it repeats the call that saved the restored checkpoint.
+        """
         if self._saved_draws is not None:
             self._load_draws(*self._saved_draws)
             self._saved_draws = None

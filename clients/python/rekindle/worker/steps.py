@@ -39,7 +39,9 @@ def idempotency_key() -> str:
 
 
 class Step:
-    """Is driven by frames, not by the task that awaits `answer`, so that cancelling that task does not interrupt a side effect."""
+    """Is driven by frames, not by the task that awaits `answer`, so that cancelling that task does not interrupt a side
+    effect.
+    """
 
     retry: Retry | None = None
     timeout: float | None = None
@@ -73,7 +75,8 @@ class Step:
         self.attempt += 1
         self._backing_off = False
         begin = "false" if self.idempotent and self.on_success is None else "true"
-        fields = f',"key":{quote(f"{self.key}/{self.attempt}")},"name":{quote(self.name)},"attempt":{self.attempt},"begin":{begin}'
+        key = quote(f"{self.key}/{self.attempt}")
+        fields = f',"key":{key},"name":{quote(self.name)},"attempt":{self.attempt},"begin":{begin}'
         if self.compensates is not None:
             fields += f',"compensates":{self.compensates}'
         self._request = self.instance.request("step", fields)
