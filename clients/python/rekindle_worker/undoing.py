@@ -135,7 +135,8 @@ class Undoing:
 
         try:
             # It may never have begun, and does not begin any more.
-            result = self._worker.step(key, list, unknown=find_out)
+            # Its outputs were rolled back with it, and are not emitted.
+            result, _ = self._worker._run_step(key, list, find_out, idempotent=False)
         except _Nothing:
             result, known = [None], False
         if result:

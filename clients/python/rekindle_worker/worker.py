@@ -13,7 +13,7 @@ from enum import Enum
 from types import FrameType
 from typing import Any, Callable, NoReturn, Optional, Protocol, Union
 
-from . import coroutines, lines, stdio, values
+from . import coroutines, lines, stdio, step_outputs, values
 from .errors import Misuse, OutcomeUnknown, Stopped, TooLarge, WorkerError
 
 __all__ = ["Limits", "Message", "Mode", "Reader", "Worker", "Writer"]
@@ -22,6 +22,8 @@ _GONE = "the supervisor is gone"
 _ALIVE = b'{"type":"alive"}'
 # Seconds between two signs of life of a worker that sleeps.
 _LIVES = 0.25
+# The cluster remembers no more steps of a role than this.
+_STEPS = 16_384
 
 
 def _to_stderr(text: str) -> None:
@@ -136,7 +138,12 @@ class Worker:
     def __init__(self, reader: Reader, writer: Writer) -> None:
         """Connects over any reader and writer: reads the `start` line. Programs call `start` instead."""
         self._reader, self._writer = reader, writer
-        self._lock = threading.RLock()
+        # `_lock` is held from a question to its answer, `_write_lock` while a line is written.
+        self._lock, self._write_lock = threading.RLock(), threading.RLock()
+        self._results_written = self._results_remembered = 0
+        self._asks_again = False
+        # Keys of the steps whose outputs this process has emitted, oldest first.
+        self._emitted: dict[str, None] = {}
         self._stopped: Optional[str] = None
         self._main_thread_knows = False
         self._this_thread = threading.local()
@@ -158,6 +165,7 @@ class Worker:
             raise lines.bad_line(first, f"`start` is not understood: {error!r}") from None
         self.done, self._checkpoint = self.base, first.get("checkpoint")
         self.checkpoint_path = first.get("checkpoint_path")
+        self._tracks_steps = "abandon" in first.get("accepts", ())
         self.generation = int(os.environ.get("REKINDLE_GENERATION", "0"))
 
     @functools.cached_property
@@ -182,7 +190,7 @@ class Worker:
             if worker._is_copy:
                 return
             # A thread that is not here may have held the lock.
-            worker._is_copy, worker._lock = True, threading.RLock()
+            worker._is_copy, worker._lock, worker._write_lock = True, threading.RLock(), threading.RLock()
             reader.close()
             writer.close()
             if signal.getsignal(signal.SIGTERM) == worker._terminate:
@@ -223,6 +231,7 @@ class Worker:
         """Saves the worker's state as it is after the last send or receive. Does not wait until it is stored."""
         line = b'{"type":"checkpoint","data":%s}' % lines.encode_state(data, self.limits.checkpoint)
         self._tell(line, "`save_checkpoint`")
+        self._wait_if_moving()
 
     def save_checkpoint_file(self, path: Union[str, "os.PathLike[str]"]) -> None:
         """Saves the worker's state as it is after the last send or receive, which this file has: for states that are too large for
@@ -236,6 +245,12 @@ class Worker:
             raise TooLarge(f"the state in {path} takes {size} bytes, more than {limit} are not stored; {hint}")
         line = lines.encode({"type": "checkpoint", "path": os.fspath(path)}, "the name of the file")
         self._tell(line, "`save_checkpoint_file`")
+        self._wait_if_moving()
+
+    def _wait_if_moving(self) -> None:
+        """After the last checkpoint before a planned move, asks again instead of starting a round that would be repeated."""
+        if self._asks_again:
+            self.border()
 
     def border(self) -> bool:
         """Whether to save the state here. To be asked at a border of the protocol: between two of its statements or at the
@@ -246,7 +261,9 @@ class Worker:
         if self._skipped("`border`"):
             return False
         with self._lock:
-            return bool(self._ask({"type": "border"}, "border")["save"])
+            answer = self._ask({"type": "border"}, "border")
+            self._asks_again = bool(answer.get("again"))
+            return bool(answer["save"])
 
     def at_border(self, state: Callable[[], object]) -> bool:
         """Asks at a `border`, and saves what `state` gives if the other roles save theirs here too. Whether it did.
@@ -264,6 +281,7 @@ class Worker:
             return False
         with self._lock:
             self._write(line)
+        self._wait_if_moving()
         # Of one that is larger, the supervisor says that it is not stored.
         return len(text) <= self.limits.checkpoint
 
@@ -293,27 +311,68 @@ class Worker:
 
         The result is any value that a state may hold, and keeps its type. An exception of `act` leaves open what came of the
         step: return what can be said. `act` and `unknown` may be `async def`.
+
+        An `output` inside `act` or `unknown` is stored with the result and emitted when the step returns, so a rollback cannot lose it.
         """
+        result, outputs = self._run_step(key, act, unknown, idempotent)
+        # A step that is reached twice without a rollback emits its outputs once.
+        if outputs and key not in self._emitted:
+            self._emitted[key] = None
+            if len(self._emitted) > _STEPS:
+                self._emitted.pop(next(iter(self._emitted)), None)
+            self._emit(outputs)
+        return result
+
+    def _run_step(
+        self, key: str, act: Callable[[], Any], unknown: Optional[Callable[[], Any]], idempotent: bool
+    ) -> tuple[Any, list[bytes]]:
+        """The result of a step and its outputs, which are not emitted yet."""
         what = f"the function of step `{key}`"
         coroutines.check_runnable(act, what)
+        question: dict[str, Any] = {"type": "step", "key": key, "idempotent": idempotent}
+        if self._tracks_steps and threading.active_count() > 1:
+            question["thread"] = threading.get_ident()
         with self._lock:
-            known = self._ask({"type": "step", "key": key, "idempotent": idempotent}, "step")
+            known = self._ask(question, "step")
         if known["state"] == "done":
-            return values.unpack(known.get("result"))
-        if known["state"] == "unknown":
-            if unknown is None:
-                raise OutcomeUnknown(
-                    f"step `{key}` was begun before, and nobody knows what came of it; give `unknown`, a function that "
-                    "finds out, or `idempotent=True` if it may be done again"
-                )
-            act = unknown
-        result = lines.encode_result(key, coroutines.complete(act(), what))
-        line = b'%s,"data":%s}' % (lines.encode({"type": "result", "key": key}, "a key")[:-1], result)
-        with self._lock:
-            self._write(line)
-            self._await("remembered")
+            recorded, outputs = step_outputs.unpack(known.get("result"), self.input)
+            return values.unpack(recorded), outputs
+        outputs = []
+        try:
+            if known["state"] == "unknown":
+                if unknown is None:
+                    raise OutcomeUnknown(
+                        f"step `{key}` was begun before, and nobody knows what came of it; give `unknown`, a function that "
+                        "finds out, or `idempotent=True` if it may be done again"
+                    )
+                act = unknown
+            with step_outputs.collect() as outputs:
+                result = lines.encode_result(key, coroutines.complete(act(), what))
+        except Exception:
+            if self._stopped is None and not self._is_copy:
+                if self._tracks_steps:
+                    self._write(lines.encode({"type": "abandon", "key": key}, "a key"))
+                self._emit(outputs)
+            raise
+        self._remember(key, step_outputs.pack(result, outputs, self.input))
+        self._emitted.pop(key, None)
         # The same as after a crash.
-        return values.unpack(json.loads(result))
+        return values.unpack(json.loads(result)), outputs
+
+    def _remember(self, key: str, record: bytes) -> None:
+        line = b'%s,"data":%s}' % (lines.encode({"type": "result", "key": key}, "a key")[:-1], record)
+        # Without `_lock`: during a recovery, the question of the thread that holds it is never answered.
+        with self._write_lock:
+            self._write(line)
+            self._results_written = number = self._results_written + 1
+        with self._lock:
+            while self._results_remembered < number:
+                self._await("remembered")
+
+    def _emit(self, outputs: list[bytes]) -> None:
+        for output in outputs:
+            if not step_outputs.defer(output):
+                self._tell(b'{"type":"output","data":%s}' % output, "`output`")
 
     def input(self, key: str, read: Callable[[], Any]) -> Any:
         """Takes something in from the world: `read` is called, which asks for the time, the answer of a service or the words of a
@@ -345,8 +404,7 @@ class Worker:
     def output(self, data: object) -> None:
         """Gives something out to the world: any value that JSON has. Whoever reads it with `rekindle session output` gets it once no
         failure can undo it, and only once."""
-        line = b'{"type":"output","data":%s}' % lines.encode_output(data)
-        self._tell(line, "`output`")
+        self._emit([lines.encode_output(data)])
 
     def publish(self, data: object) -> None:
         """Says something of this role to whoever asks with `rekindle session query`, in place of what it said before: how far it is,
@@ -395,6 +453,13 @@ class Worker:
         while True:
             line = self._read()
             kind = line.get("type")
+            if kind == "remembered":
+                # Results are confirmed in the order in which they were written, by whichever thread.
+                with self._write_lock:
+                    is_expected = self._results_remembered < self._results_written
+                    self._results_remembered += is_expected
+                if is_expected and kind != answer:
+                    continue
             if kind == answer:
                 return line
             if kind == "stored":
@@ -409,7 +474,8 @@ class Worker:
     def _write(self, line: bytes) -> None:
         self._check()
         try:
-            self._writer.write(line + b"\n")
+            with self._write_lock:
+                self._writer.write(line + b"\n")
         except (BrokenPipeError, ConnectionResetError):
             self._stop(_GONE)
 

@@ -38,6 +38,9 @@ pub(crate) enum Incoming {
     Border {
         /// Whether to save the state here.
         save: bool,
+        /// The role is about to move: ask again after saving.
+        #[serde(default)]
+        again: bool,
     },
     /// The answer to `step`.
     Step {

@@ -62,6 +62,7 @@ pub struct Worker<R = BufReader<Stdin>, W = Stdout> {
     done: u64,
     stored: Option<u64>,
     refused: Option<u64>,
+    asks_again: bool,
 }
 
 impl Worker {
@@ -75,7 +76,9 @@ impl<R: BufRead, W: Write> Worker<R, W> {
     /// Connects over any reader and writer: reads the `start` line.
     pub fn new(mut reader: R, writer: W) -> Result<Self, Error> {
         match line::read(&mut reader)? {
-            Incoming::Start(start) => Ok(Self { reader, writer, done: start.base, stored: None, refused: None, start }),
+            Incoming::Start(start) => {
+                Ok(Self { reader, writer, done: start.base, stored: None, refused: None, asks_again: false, start })
+            }
             other => {
                 Err(Error::BadLine { line: format!("{other:?}"), reason: "the first line must be `start`".into() })
             }
@@ -205,7 +208,8 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         if bytes > limit {
             return Err(Error::CheckpointTooLarge { bytes: bytes as u64, limit: limit as u64 });
         }
-        line::write(&mut self.writer, &line)
+        line::write(&mut self.writer, &line)?;
+        self.wait_if_moving()
     }
 
     /// Saves the worker's state as it is after the last send or receive, which this file has: for states that are too large for
@@ -218,7 +222,16 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         if bytes > limit {
             return Err(Error::CheckpointTooLarge { bytes, limit });
         }
-        self.write(&Outgoing::CheckpointFile { path })
+        self.write(&Outgoing::CheckpointFile { path })?;
+        self.wait_if_moving()
+    }
+
+    /// After the last checkpoint before a planned move, asks again instead of starting a round that would be repeated.
+    fn wait_if_moving(&mut self) -> Result<(), Error> {
+        if self.asks_again {
+            self.ask_at_border()?;
+        }
+        Ok(())
     }
 
     /// To be called at a border of the protocol, between two of its statements or at the head of a loop: saves the state if
@@ -239,6 +252,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
             return Ok(false);
         }
         line::write(&mut self.writer, &line)?;
+        self.wait_if_moving()?;
         // Of one that is larger, the supervisor says that it is not stored.
         Ok(bytes <= checkpoint)
     }
@@ -246,10 +260,12 @@ impl<R: BufRead, W: Write> Worker<R, W> {
     /// The same for workers that save their state in another way: whether to do so here.
     pub fn ask_at_border(&mut self) -> Result<bool, Error> {
         self.write(&Outgoing::Border)?;
-        self.answer(|line| match line {
-            Incoming::Border { save } => ControlFlow::Break(save),
+        let (save, again) = self.answer(|line| match line {
+            Incoming::Border { save, again } => ControlFlow::Break((save, again)),
             other => ControlFlow::Continue(other),
-        })
+        })?;
+        self.asks_again = again;
+        Ok(save)
     }
 
     /// Does something to the world outside, at most once for this key: `act` is called, and what it returns is remembered. Asked again
