@@ -25,6 +25,8 @@ pub(crate) enum Control {
     MayLeave { role: RoleId, incarnation: Incarnation, reply: Reply },
     /// The answer to what a process has asked or said about a step.
     Stepped { role: RoleId, incarnation: Incarnation, reply: Reply },
+    /// The answer to an output.
+    OutputAnswered { role: RoleId, incarnation: Incarnation, number: u64, reply: Reply },
     /// Whether roles are to leave this agent.
     Drain(bool),
     /// Whether the workers are stopped because the lease cannot be renewed.

@@ -21,7 +21,7 @@ pub struct GivenOut {
     pub data: Box<RawValue>,
     /// How many right before it the cluster has forgotten.
     #[serde(skip)]
-    pub(crate) missed: u64,
+    pub missed: u64,
 }
 
 /// Gets each output of a session once.

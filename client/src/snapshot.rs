@@ -20,6 +20,8 @@ use self::states::{Large, States};
 const WHOLE: u32 = 1;
 /// That of one with states beside it. A release that knows nothing of those must not begin without them.
 const WITH_LARGE_STATES: u32 = 2;
+/// The format of a file with steps. A release that ignored them would repeat their side effects.
+const WITH_STEPS: u32 = 3;
 /// Most of a file's size: a checkpoint of 64 KiB for each of the most roles that a protocol can have, and some more.
 const BYTES: u64 = 128 << 20;
 
@@ -47,6 +49,16 @@ struct Role {
     checkpoint: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     large_checkpoint: Option<Large>,
+    /// Steps begun after `position`, by key.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    steps: BTreeMap<String, Step>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Step {
+    /// Missing if the outcome is unknown.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    result: Option<Box<RawValue>>,
 }
 
 /// `null` is a state like any other.
@@ -81,8 +93,8 @@ impl Snapshot {
             serde_json::from_str(&text).with_context(|| format!("{} is no snapshot of a session", path.display()))?;
         let found = file.rekindle_snapshot;
         ensure!(
-            (WHOLE..=WITH_LARGE_STATES).contains(&found),
-            "{} has format {found}, this release reads {WHOLE} to {WITH_LARGE_STATES}",
+            (WHOLE..=WITH_STEPS).contains(&found),
+            "{} has format {found}, this release reads {WHOLE} to {WITH_STEPS}",
             path.display()
         );
         let states = States::beside(path);
@@ -118,7 +130,14 @@ impl File {
         let role = |role: &v1::SavedRole| {
             let counts = |counts: &HashMap<String, u64>| counts.clone().into_iter().collect();
             let checkpoint = role.checkpoint.clone().map(RawValue::from_string).transpose();
+            let step = |step: &v1::SavedStep| {
+                let result = step.result.clone().map(RawValue::from_string).transpose();
+                let result =
+                    result.with_context(|| format!("the result of a step of role {} is not JSON", role.role))?;
+                Ok((step.key.clone(), Step { result }))
+            };
             let known = Role {
+                steps: role.steps.iter().map(step).collect::<Result<_>>()?,
                 position: role.position,
                 state: role.state,
                 border: role.border,
@@ -130,7 +149,9 @@ impl File {
             Ok((role.role.clone(), known))
         };
         Ok(File {
-            rekindle_snapshot: if saved.roles.iter().any(|role| role.blob.is_some()) {
+            rekindle_snapshot: if saved.roles.iter().any(|role| !role.steps.is_empty()) {
+                WITH_STEPS
+            } else if saved.roles.iter().any(|role| role.blob.is_some()) {
                 WITH_LARGE_STATES
             } else {
                 WHOLE
@@ -164,7 +185,12 @@ impl File {
     fn beginning(&self, store: u64) -> Result<v1::SavedSession> {
         let role = |(name, role): (&String, &Role)| {
             let blob = role.large_checkpoint.as_ref();
+            let step = |(key, step): (&String, &Step)| v1::SavedStep {
+                key: key.clone(),
+                result: step.result.as_ref().map(|json| json.get().to_owned()),
+            };
             Ok(v1::SavedRole {
+                steps: role.steps.iter().map(step).collect(),
                 role: name.clone(),
                 position: role.position,
                 state: role.state,

@@ -12,7 +12,7 @@
 //! * `agent`, `host`, `channels`, `link`, `leader`, `breaking`: what its parts do, and how they fail.
 //! * `costs`: what crashes cost, beside what was foretold.
 //! * `deadlocks`: sessions that do not recover by their protocol.
-//! * `truth`, `program`, `outside`: what workers really do.
+//! * `truth`, `program`, `outside`, `person`: what workers and external roles really do.
 //! * `invariants`: what must hold, one file each.
 
 mod agent;
@@ -31,6 +31,7 @@ mod link;
 mod network;
 pub mod nodes;
 mod outside;
+mod person;
 mod program;
 mod protocols;
 mod setting;
@@ -93,7 +94,12 @@ pub fn run(case: &Case, traced: bool) -> Outcome {
 
 fn draw(case: &Case) -> (Setting, Vec<faults::Planned>) {
     let mut dice = Dice::new(case.seed);
-    let setting = Setting::draw(&mut dice).with_labels(case.seed).bounded(case.seed);
+    let setting = match case.seed % 20 {
+        2 => Setting::draw_tight(&mut dice),
+        17 => Setting::draw(&mut dice).with_external_role(),
+        _ => Setting::draw(&mut dice),
+    };
+    let setting = setting.with_labels(case.seed).bounded(case.seed);
     let faults = faults::plan(case.seed, &mut dice, &setting, &case.without);
     (setting, faults)
 }
@@ -189,6 +195,8 @@ fn run_and(
         coverage.lost_states = world.blobs.missed as u64;
         coverage.steps_remembered = world.outside.remembered;
         coverage.steps_unknown = world.outside.unknown;
+        coverage.withdrawn_answers = world.withdrawals();
+        coverage.checkpoint_requests = world.checks.limits.requests;
         look(&world);
         trace = world.trace.into_lines();
     }

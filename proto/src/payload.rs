@@ -2,9 +2,12 @@
 //!
 //! Both ends are this program, but not always of the same release: another version is refused by name, never guessed at.
 
+use std::num::NonZeroU64;
+
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::effect::{Goal, Order};
+use rekindle_statemachine::features::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -147,12 +150,14 @@ pub fn encode_order(order: &Order) -> v1::AgentOrder {
             lost.extend(role.lost.iter().map(|(to, last)| v1::LostMessages { from, to: to.0.into(), last }));
         }
     }
-    v1::AgentOrder { order: ORDER.encode(order), lost }
+    let save_every = order.save_every.map_or(0, NonZeroU64::get);
+    v1::AgentOrder { order: ORDER.encode(order), lost, level: order.level.0, save_every }
 }
 
 /// An order that was sent, with all its pieces.
 pub fn decode_order(sent: &v1::AgentOrder) -> Result<Order, PayloadError> {
     let mut order: Order = ORDER.decode(&sent.order)?;
+    (order.level, order.save_every) = (Level(sent.level).max(Level::FIRST), NonZeroU64::new(sent.save_every));
     if let Goal::Restore(restore) = &mut order.goal {
         for &v1::LostMessages { from, to, last } in &sent.lost {
             let (Some(role), Ok(to)) = (restore.roles.get_mut(from as usize), u16::try_from(to)) else {
@@ -194,6 +199,8 @@ mod tests {
             save_at: BTreeMap::new(),
             leaving: Vec::new(),
             outlived: Vec::new(),
+            level: Level::HIGHEST,
+            save_every: NonZeroU64::new(4),
             goal: Goal::Run,
         };
         assert_eq!(decode_order(&encode_order(&order)), Ok(order));

@@ -26,11 +26,17 @@ pub enum Mutant {
     StepForgottenEarly,
     /// What is said of an earlier session counts for the one that has its name now.
     NameAsIdentity,
+    /// Under `durable`, an event reaches the disk before the output that precedes it is committed.
+    EventBeforeOutput,
+    /// After a rollback, an external role repeats its answer even if the question has changed.
+    AnswerToAnyQuestion,
+    /// A role that approaches a limit requests no checkpoints.
+    NoCheckpointBeforeLimit,
 }
 
 impl Mutant {
     /// All of them.
-    pub const ALL: [Mutant; 10] = [
+    pub const ALL: [Mutant; 13] = [
         Mutant::LineOffByOne,
         Mutant::StableLineTooHigh,
         Mutant::MessageForgotten,
@@ -41,6 +47,9 @@ impl Mutant {
         Mutant::ForgottenBeforeApplied,
         Mutant::StepForgottenEarly,
         Mutant::NameAsIdentity,
+        Mutant::EventBeforeOutput,
+        Mutant::AnswerToAnyQuestion,
+        Mutant::NoCheckpointBeforeLimit,
     ];
 
     /// Whether this fault is in.

@@ -8,6 +8,7 @@
 
 pub(crate) mod borders;
 pub(crate) mod checkpoints;
+pub(crate) mod load;
 pub(crate) mod monitor;
 pub(crate) mod outputs;
 pub(crate) mod recent;
@@ -95,6 +96,36 @@ pub(crate) struct Role {
     pub(crate) told_full: Vec<RoleId>,
     /// It has waited at a border for so long that it is to save its state meanwhile.
     pub(crate) rested: bool,
+    /// When a role without state last looked for progress to report.
+    pub(crate) reported_at: Instant,
+    /// Position at which its process last asked at a border; `None` if it never has.
+    pub(crate) asked_at: Option<u64>,
+    pub(crate) migration: Migration,
+    pub(crate) pressure: Pressure,
+    /// For an external role: digest of the message that the cluster is recording, or has recorded, for its next receive.
+    pub(crate) question: Option<[u8; 32]>,
+}
+
+/// Progress of a planned move or restart.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Migration {
+    /// Since when the role is to leave.
+    pub(crate) since: Option<Instant>,
+    /// Position at which its worker was told to checkpoint and then wait.
+    pub(crate) halted_at: Option<u64>,
+    /// Whether it has offered that checkpoint.
+    pub(crate) has_saved: bool,
+    /// When to check again whether it can leave.
+    pub(crate) retry_at: Option<Instant>,
+}
+
+/// What has happened about a role's limits since its stable line last rose.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Pressure {
+    /// The checkpoint interval that it has requested.
+    pub(crate) requested: Option<u64>,
+    /// A message to it was refused because too many are retained.
+    pub(crate) refuses: bool,
 }
 
 /// What a process has written.
@@ -180,8 +211,12 @@ pub(crate) enum Wait {
     Others,
     /// A `step` for the same: too much is remembered of what was done outside.
     Outside,
-    /// A `step` or its `result` for the cluster.
+    /// A `step`, its `result`, or a question to an external role, for the cluster.
     Cluster,
+    /// An event for the cluster to commit the outputs before it.
+    Outputs,
+    /// An event, close to a limit, for the order by which all roles checkpoint at every border.
+    Relief,
 }
 
 /// How a process ended.
@@ -223,7 +258,22 @@ impl Role {
         let position = self.monitor.position();
         let is_between = self.borders.saves_between(self.monitor.border()) && self.monitor.is_at_border();
         let counts = !is_between && position > self.monitor.history().base.position;
-        self.checkpoints.push(Checkpoint { position, sent: self.sent(), data }, counts);
+        let covers_outputs = data.is_some() && self.outputs.come_after(position);
+        let (sent, border, outputs) = (self.sent(), self.monitor.border(), self.outputs.given());
+        self.checkpoints.push(Checkpoint { position, sent, data, border, outputs, covers_outputs }, counts);
+    }
+
+    /// Whether its worker is known to have finished the work that follows its last event.
+    ///
+    /// A role without state that is restarted after a receive skips that work.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        match self.lines.front() {
+            _ if self.asked_at == Some(self.monitor.position()) => true,
+            Some((line, _)) => {
+                matches!(line, WorkerLine::Send { .. } | WorkerLine::Receive { .. } | WorkerLine::Border)
+            }
+            None => !self.monitor.has_just_received() && !self.steps.are_busy(),
+        }
     }
 
     /// When it has waited at a border for `rest`, if there is something that it has not saved.
@@ -232,10 +282,13 @@ impl Role {
         (waits && self.could_save() && self.checkpoints.ahead() < most_ahead).then(|| self.waits_since + rest)
     }
 
-    /// When it has waited for `most` for others to save their states, which have all that it saved.
+    /// When it has waited for `most` for something that only other roles can end: their checkpoints, or their receipt of the
+    /// messages before its own checkpoints. They may be waiting for this role.
     pub(crate) fn goes_ahead_at(&self, most: Duration) -> Option<Instant> {
-        let waits = self.wait == Some(Wait::Others) && self.may_act() && self.checkpoints.pending() == 0;
-        waits.then(|| self.waits_since + most)
+        let offers = matches!(self.lines.front(), Some((WorkerLine::Checkpoint { .. }, _)));
+        let waits = self.wait == Some(Wait::Others)
+            || (self.wait == Some(Wait::Stored) && offers && !self.checkpoints.thinning);
+        (waits && self.may_act() && !self.checkpoints.are_being_stored()).then(|| self.waits_since + most)
     }
 
     /// How many events its process has done.
@@ -248,11 +301,13 @@ impl Role {
         matches!(self.stage, Stage::Alive | Stage::Exited(_)) && (!self.held || self.replay.is_some())
     }
 
-    /// Whether what it says next is what came of something that it has done outside. That is no event: it counts whatever becomes
-    /// of the role.
-    pub(crate) fn ends_step(&self) -> bool {
-        let runs = matches!(self.stage, Stage::Alive | Stage::Exited(_));
-        runs && matches!(self.lines.front(), Some((WorkerLine::Result { .. }, _)))
+    /// Whether its next line is processed even while the role is held: a step's result, or an output of a crashed process.
+    pub(crate) fn reports_effect(&self) -> bool {
+        match self.lines.front() {
+            Some((WorkerLine::Result { .. }, _)) => matches!(self.stage, Stage::Alive | Stage::Exited(_)),
+            Some((WorkerLine::Output { .. }, _)) => self.has_crashed(),
+            _ => false,
+        }
     }
 
     /// Whether its process has ended other than with status 0: then what it wrote is taken without back pressure.
@@ -260,9 +315,13 @@ impl Role {
         matches!(self.stage, Stage::Exited(exit) if !exit.success())
     }
 
-    /// Of what its process wrote and is not done, only what came of steps counts: that has happened, whatever else has not.
-    pub(crate) fn keep_results(&mut self) {
-        self.lines.retain(|(line, _)| matches!(line, WorkerLine::Result { .. }));
+    /// Discards the unprocessed lines except step results, and the outputs that follow the role's last event.
+    pub(crate) fn keep_effects(&mut self) {
+        let mut is_reached = true;
+        self.lines.retain(|(line, _)| {
+            is_reached &= !matches!(line, WorkerLine::Send { .. } | WorkerLine::Receive { .. } | WorkerLine::Border);
+            matches!(line, WorkerLine::Result { .. }) || (is_reached && matches!(line, WorkerLine::Output { .. }))
+        });
     }
 
     /// How long its process may be silent.
@@ -293,14 +352,14 @@ impl Role {
         waits && self.may_act() && !self.held && self.replay.is_none()
     }
 
-    /// When the cluster is to be told that it waits for others, if it has not been and nothing else holds the role up.
-    pub(crate) fn tells_wait_at(&self) -> Option<Instant> {
-        (self.hold.is_none() && self.waits_for_others()).then(|| self.waits_since + self.patience)
-    }
-
     /// Bytes of all messages that are kept for it.
     pub(crate) fn kept_bytes(&self) -> usize {
         self.inboxes.values().map(Inbox::stored_bytes).sum()
+    }
+
+    /// Bytes of those that it has received. Only the stable line frees them.
+    pub(crate) fn received_bytes(&self) -> usize {
+        self.inboxes.values().map(|inbox| inbox.stored_bytes() - inbox.unreceived_bytes()).sum()
     }
 
     /// Bytes of all messages that it has sent and that are kept here.
@@ -336,6 +395,8 @@ impl Role {
         self.monitor.forget_before(position);
         self.checkpoints.settle(position);
         self.outputs.release(position);
+        self.steps.release(position);
+        self.pressure = Pressure::default();
         let base = &self.monitor.history().base;
         for (peer, inbox) in &mut self.inboxes {
             inbox.forget(base.received.get(*peer));

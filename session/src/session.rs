@@ -20,6 +20,8 @@ mod finishing;
 mod giving;
 mod keeping;
 mod orders;
+mod pressure;
+mod questions;
 mod replaying;
 mod reports;
 #[cfg(test)]
@@ -33,15 +35,17 @@ mod traffic;
 pub(crate) mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_statemachine::command::{Command, Version};
 use rekindle_statemachine::effect::Place;
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, Generation, Incarnation, RecoveryNumber, SessionId};
 use rekindle_statemachine::saved::{Blob, BlobName};
-use rekindle_statemachine::spec::{ProcessSpec, SessionSpec};
+use rekindle_statemachine::spec::{ProcessSpec, RoleSpec, SessionSpec};
 
 use crate::blobs::{Source, Tidy};
 use crate::channel::message::Parcel;
@@ -107,6 +111,12 @@ pub struct Session {
     outlived: BTreeSet<RoleId>,
     /// Which of the faults have happened.
     crashed: BTreeSet<(RoleId, u64)>,
+    /// The cluster's feature level, as of the last order.
+    level: Level,
+    /// The additional checkpoint interval while a role is near a limit.
+    save_every: Option<NonZeroU64>,
+    /// Outputs that were reported and not answered, by role, process and number.
+    outputs_in_flight: BTreeSet<(RoleId, Incarnation, u64)>,
 }
 
 /// What an agent gives each of its sessions.
@@ -276,6 +286,8 @@ pub enum Wanted {
     ToLeave,
     /// The session: a process waits for it.
     Step,
+    /// The session, whatever it is: positions after the output of this number wait for it.
+    Output(u64),
 }
 
 /// The ways to other agents.
@@ -335,6 +347,10 @@ impl Session {
     /// Something around the agent went wrong.
     fn complain(&mut self, role: RoleId, text: impl Into<String>) {
         self.effects.push(Effect::Warn { role, text: text.into() });
+    }
+
+    fn is_external(&self, role: RoleId) -> bool {
+        self.spec.roles.get(role.index()).is_some_and(RoleSpec::is_outside)
     }
 
     fn is_here(&self, role: RoleId) -> bool {

@@ -52,6 +52,13 @@ pub enum WorkerLine {
         key: String,
         /// Whether it may do it again where nobody knows what came of it.
         idempotent: bool,
+        /// The thread that runs it, in a worker with several. Other threads write lines while it runs.
+        thread: Option<u64>,
+    },
+    /// It has left a step without a result, as after an exception.
+    Abandon {
+        /// The step's key.
+        key: String,
     },
     /// It has done that.
     Result {
@@ -132,6 +139,8 @@ struct Fields<'a> {
     key: Option<&'a RawValue>,
     #[serde(borrow, default)]
     idempotent: Option<&'a RawValue>,
+    #[serde(borrow, default)]
+    thread: Option<&'a RawValue>,
 }
 
 impl WorkerLine {
@@ -203,8 +212,10 @@ impl WorkerLine {
             "step" => {
                 let idempotent = fields.idempotent.map_or(Ok(false), |flag| serde_json::from_str(flag.get()));
                 let idempotent = idempotent.map_err(|_| "a step whose `idempotent` is neither true nor false")?;
-                Ok(WorkerLine::Step { key: string("key", fields.key)?, idempotent })
+                let thread = fields.thread.and_then(|thread| serde_json::from_str(thread.get()).ok());
+                Ok(WorkerLine::Step { key: string("key", fields.key)?, idempotent, thread })
             }
+            "abandon" => Ok(WorkerLine::Abandon { key: string("key", fields.key)? }),
             "result" => Ok(WorkerLine::Result { key: string("key", fields.key)?, data: value(fields.data) }),
             "output" => Ok(WorkerLine::Output { data: value(fields.data) }),
             "publish" => Ok(WorkerLine::Publish { data: value(fields.data) }),
@@ -283,6 +294,9 @@ pub enum SupervisorLine<'a> {
         number: u64,
         /// Whether the worker is to save its state there.
         save: bool,
+        /// The role is about to move: after saving, the worker asks again instead of starting its next round.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        again: bool,
     },
     /// The answer to `step`.
     Step {
@@ -341,6 +355,9 @@ pub struct Start {
     pub roles: Vec<String>,
     /// How it recovers.
     pub mode: Mode,
+    /// Types of lines that this agent accepts and earlier releases do not.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    pub accepts: &'static [&'static str],
     /// How much it may give.
     pub limits: WorkerLimits,
     /// By when its work is wanted, in milliseconds of Unix time. Nobody ends it then.
@@ -352,6 +369,9 @@ pub struct Start {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint_path: Option<PathBuf>,
 }
+
+/// The value of [`Start::accepts`].
+pub const ACCEPTS: &[&str] = &["abandon"];
 
 /// How many bytes a worker may give at once.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -417,7 +437,7 @@ mod tests {
             matches!(WorkerLine::parse(br#"{"type":"checkpoint","path":"a/b"}"#), WorkerLine::Checkpoint { state: Offered::File(path) } if path == "a/b")
         );
         let step = WorkerLine::parse(br#"{"type":"step","key":"charge-17"}"#);
-        assert!(matches!(step, WorkerLine::Step { key, idempotent: false } if key == "charge-17"));
+        assert!(matches!(step, WorkerLine::Step { key, idempotent: false, thread: None } if key == "charge-17"));
         let step = WorkerLine::parse(br#"{"type":"step","key":"charge-17","idempotent":true}"#);
         assert!(matches!(step, WorkerLine::Step { idempotent: true, .. }));
         let result = WorkerLine::parse(br#"{"type":"result","key":"charge-17","data":[1]}"#);
@@ -491,6 +511,7 @@ mod tests {
             wanted_by_ms: Some(1_766_522_400_000),
             checkpoint: None,
             checkpoint_path: None,
+            accepts: &[],
         };
         assert_eq!(
             String::from_utf8_lossy(&SupervisorLine::Start(&start).to_bytes()),

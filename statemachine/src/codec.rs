@@ -6,6 +6,7 @@
 //! force. At the first one it ends with what agents have shown, unless none has: the first builds that wrote version 5 had no such
 //! end. From [`Feature::Levels`] on it begins with its level, and parts that came with later levels have their place at its end.
 
+mod extensions;
 mod v1;
 mod v2;
 mod v3;
@@ -30,6 +31,8 @@ const ENTRY_VERSION: u8 = 5;
 const SNAPSHOT_VERSION: u8 = 5;
 /// At later ones.
 const LEVELLED_SNAPSHOT_VERSION: u8 = 6;
+/// From level 5 on: the same, followed by the parts that came with that level.
+const EXTENDED_SNAPSHOT_VERSION: u8 = 7;
 
 /// The bytes of an entry.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
@@ -66,6 +69,9 @@ struct Whole<'a>(&'a State);
 impl Serialize for Whole<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Whole(state) = self;
+        if self.version() == EXTENDED_SNAPSHOT_VERSION {
+            return (state.level, state, &state.shown, extensions::of_roles(state)).serialize(serializer);
+        }
         if state.level.has(Feature::Levels) {
             return (state.level, state, &state.shown).serialize(serializer);
         }
@@ -81,7 +87,13 @@ impl Serialize for Whole<'_> {
 
 impl Whole<'_> {
     fn version(&self) -> u8 {
-        if self.0.level.has(Feature::Levels) { LEVELLED_SNAPSHOT_VERSION } else { SNAPSHOT_VERSION }
+        if self.0.level.has(Feature::Questions) {
+            EXTENDED_SNAPSHOT_VERSION
+        } else if self.0.level.has(Feature::Levels) {
+            LEVELLED_SNAPSHOT_VERSION
+        } else {
+            SNAPSHOT_VERSION
+        }
     }
 
     fn bytes(&self) -> Vec<u8> {
@@ -98,6 +110,13 @@ fn levelled(body: &[u8]) -> Result<State, DecodeError> {
     check_level(level)?;
     let (state, shown): (State, _) = bytes::decode(body)?;
     Ok(State { shown, level, ..state })
+}
+
+fn extended(body: &[u8]) -> Result<State, DecodeError> {
+    let (level, body) = bytes::decode_first::<Level>(body)?;
+    check_level(level)?;
+    let (state, shown, roles): (State, _, _) = bytes::decode(body)?;
+    extensions::attach(State { shown, level, ..state }, roles)
 }
 
 fn whole(body: &[u8]) -> Result<State, DecodeError> {
@@ -142,7 +161,8 @@ impl StateMachine {
             (v4::VERSION, body) => bytes::decode::<v4::State>(body)?.into(),
             (SNAPSHOT_VERSION, body) => whole(body)?,
             (LEVELLED_SNAPSHOT_VERSION, body) => levelled(body)?,
-            (found, _) => return Err(DecodeError::Version { found, known: LEVELLED_SNAPSHOT_VERSION }),
+            (EXTENDED_SNAPSHOT_VERSION, body) => extended(body)?,
+            (found, _) => return Err(DecodeError::Version { found, known: EXTENDED_SNAPSHOT_VERSION }),
         };
         state.check().map_err(DecodeError::Damaged)?;
         let sessions = state.sessions.values().map(|session| &**session);

@@ -15,7 +15,7 @@ use crate::ids::{
     AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
     SessionId, SessionSecret, StoreId, TokenName,
 };
-use crate::saved::{SavedRole, SavedState};
+use crate::saved::{SavedRole, SavedState, SavedStep};
 use crate::spec::SessionSpec;
 use crate::traits::Traits;
 use crate::waiting::Blocked;
@@ -447,6 +447,76 @@ pub enum Command {
         /// Which. A lower one changes nothing.
         to: Level,
     },
+    /// A `StoreCheckpoint` whose state includes outputs that were emitted after an earlier checkpoint at the same position.
+    StoreCheckpointWithOutputs {
+        /// The session.
+        session: SessionId,
+        /// Its generation.
+        generation: Generation,
+        /// The role.
+        role: RoleId,
+        /// The role's process.
+        incarnation: Incarnation,
+        /// As in `StoreCheckpoint`.
+        after: u64,
+        /// As in `StoreCheckpoint`.
+        steps: Vec<u16>,
+        /// As in `StoreCheckpoint`.
+        raised: Vec<(u64, u64)>,
+        /// The state.
+        data: SavedState,
+        /// Number of the last output that the role emitted before this checkpoint.
+        outputs: u64,
+    },
+    /// A role approaches a limit that only a rise of the stable line relieves. All roles checkpoint more often until it rises.
+    RequestCheckpoints {
+        /// The session.
+        session: SessionId,
+        /// Its generation.
+        generation: Generation,
+        /// The role.
+        role: RoleId,
+        /// The role's process.
+        incarnation: Incarnation,
+        /// The role's stable position as its agent knows it. The request is obsolete if the line has risen since.
+        stable: u64,
+        /// Roles checkpoint at borders whose number is a multiple of this.
+        every: u64,
+    },
+    /// An external role is about to receive a message.
+    RecordQuestion {
+        /// The session.
+        session: SessionId,
+        /// Its generation.
+        generation: Generation,
+        /// The role.
+        role: RoleId,
+        /// The role's process.
+        incarnation: Incarnation,
+        /// Number of events before the receive.
+        position: u64,
+        /// Number of sends among them.
+        sent: u64,
+        /// Digest of the message's sender, label and payload.
+        digest: [u8; 32],
+    },
+    /// A `StartSession` from a snapshot that contains steps.
+    StartSessionWithSteps {
+        /// Chosen by the client.
+        session: SessionId,
+        /// The protocol.
+        protocol: ProtocolId,
+        /// The deployment.
+        spec: SessionSpec,
+        /// The recovery table for the spec's modes and retention.
+        table: RecoveryTable,
+        /// Authenticates the session's agents to each other.
+        secret: SessionSecret,
+        /// One per role, in the protocol's order.
+        from: Vec<SavedRole>,
+        /// The steps of each role, in the same order.
+        steps: Vec<Vec<SavedStep>>,
+    },
 }
 
 /// What is known of a step when a worker is about to do it.
@@ -536,6 +606,11 @@ impl Command {
             Command::StartSession { from, .. } if from.iter().any(|role| role.blob().is_some()) => {
                 Some(Feature::LargeBeginnings)
             }
+            Command::StoreCheckpointWithOutputs { .. } => Some(Feature::CheckpointsCoverOutputs),
+            Command::RequestCheckpoints { .. } => Some(Feature::LimitRelief),
+            Command::ReportBlocked { blocked, .. } if blocked.on.limit().is_some() => Some(Feature::LimitRelief),
+            Command::RecordQuestion { .. } => Some(Feature::Questions),
+            Command::StartSessionWithSteps { .. } => Some(Feature::InheritedSteps),
             Command::RegisterProtocol { .. }
             | Command::StartSession { .. }
             | Command::CancelSession { .. }

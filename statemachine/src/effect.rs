@@ -6,6 +6,7 @@
 //! is enough to act on: whatever the ones before it said, it says again.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::History;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::agents::Agent;
 use crate::command::{Duty, Version};
+use crate::features::Level;
 use crate::ids::{AgentId, AgentInstance, Epoch, Generation, Incarnation, RecoveryNumber, SessionId, SessionSecret};
 pub use crate::outputs::Given;
 use crate::saved::{BlobName, SavedState};
@@ -75,6 +77,12 @@ pub struct Order {
     pub outlived: Vec<RoleId>,
     /// What to make true.
     pub goal: Goal,
+    /// The feature level in force. Sent beside the encoded order, where earlier releases ignore it.
+    #[serde(skip)]
+    pub level: Level,
+    /// While a role is near a limit, all roles also checkpoint at borders whose number is a multiple of this. Sent like `level`.
+    #[serde(skip)]
+    pub save_every: Option<NonZeroU64>,
 }
 
 /// Who runs a role, and where that agent is reached.

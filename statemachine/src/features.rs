@@ -7,8 +7,8 @@
 //! Whoever changes a rule adds a [`Feature`] for it, of the newest level if no release speaks that yet, and asks for it by name where
 //! the rule is: old and new rule stand beside each other until [`Level::LOWEST`] has passed the old one.
 //!
-//! Agents speak the level in force too, so whatever it has may be sent to them. They are not told which it is: before they report
-//! anything new, that has to be said in the answer to their `hello`, or nodes of the build before end their streams for it.
+//! Agents support the level in force too, so any of its features may be sent to them. Each order carries the level, and an agent sends
+//! a new kind of report only after an order has named a level that includes it.
 //!
 //! Invariants
 //! * what a level means never changes once a release speaks it: `tests/it/levels.rs` has recorded logs of each;
@@ -37,6 +37,18 @@ pub enum Feature {
     StaysAtHome,
     /// A session may begin with states that are too large for the log.
     LargeBeginnings,
+    /// Outputs are released as soon as the stable line allows it, and stay readable after a release and after the session's end.
+    OutputRetention,
+    /// A checkpoint can replace an earlier one at its position and cover the outputs between the two.
+    CheckpointsCoverOutputs,
+    /// A role near a limit can request checkpoints, and a session that is stuck at a limit is paused.
+    LimitRelief,
+    /// An answer of an external role is withdrawn if its question changes.
+    Questions,
+    /// Steps without a result are garbage-collected.
+    OpenStepsExpire,
+    /// A session that starts from a snapshot inherits the snapshot's steps.
+    InheritedSteps,
 }
 
 impl Feature {
@@ -46,6 +58,12 @@ impl Feature {
             Feature::Levels => Level(2),
             Feature::Namespaces | Feature::ReasonsByRole | Feature::StaysAtHome => Level(3),
             Feature::LargeBeginnings => Level(4),
+            Feature::OutputRetention
+            | Feature::CheckpointsCoverOutputs
+            | Feature::LimitRelief
+            | Feature::Questions
+            | Feature::OpenStepsExpire
+            | Feature::InheritedSteps => Level(5),
         }
     }
 }
@@ -56,7 +74,7 @@ impl Level {
     /// The lowest that this build speaks.
     pub const LOWEST: Level = Level::FIRST;
     /// The highest that this build speaks.
-    pub const HIGHEST: Level = Level(4);
+    pub const HIGHEST: Level = Level(5);
 
     /// Whether a feature is there.
     pub const fn has(self, feature: Feature) -> bool {

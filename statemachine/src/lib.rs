@@ -30,6 +30,7 @@ pub mod machine;
 mod outputs;
 pub mod printable;
 pub mod protocols;
+mod questions;
 pub mod recovery;
 mod rules;
 pub mod saved;

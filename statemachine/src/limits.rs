@@ -100,8 +100,14 @@ pub const OUTPUTS: usize = 16_384;
 pub const OUTPUTS_BYTES: usize = 16 << 20;
 /// Bytes of one output.
 pub const OUTPUT_BYTES: usize = 64 * 1_024;
-/// Bytes of what is kept of a role once its session has ended.
+/// Bytes of outputs that each role of an ended session keeps as long as the session is remembered.
 pub const OUTPUTS_LEFT_BYTES: usize = 1 << 20;
+/// Bytes of outputs beyond that, of all ended sessions together. The sessions that ended first lose theirs first.
+pub const ENDED_OUTPUTS_BYTES: usize = 128 << 20;
+/// Steps of a role without a result that are remembered after the stable line has passed them.
+pub const OPEN_STEPS: usize = 256;
+/// Messages to an external role since the stable line whose digests are remembered.
+pub const QUESTIONS: usize = 8_192;
 
 /// Recoveries of a session that are remembered, the open one included.
 pub const RECOVERIES: usize = 64;

@@ -5,7 +5,9 @@
 //! agents, protocols and answered requests there are. `costs` counts it for each command.
 
 mod elsewhere;
+mod inheritance;
 mod leases;
+mod output_retention;
 
 #[cfg(test)]
 mod bounds;
@@ -114,6 +116,10 @@ impl StateMachine {
                 let launch = Launch { session, protocol, spec, table, generation: *generation, secret: *secret, from };
                 self.start_session(moment, generation.unwrap_or(Generation(index)), &launch, effects)
             }
+            Command::StartSessionWithSteps { session, protocol, spec, table, secret, from, steps } => {
+                let launch = Launch { session, protocol, spec, table, generation: None, secret: Some(*secret), from };
+                self.start_session_with_steps(moment, Generation(index), &launch, steps, effects)
+            }
             Command::DeleteSession { session, generation } => self.delete_session(session, *generation),
             Command::CancelSession { session, generation } => {
                 self.on(moment, session, |scene, session| cancel::cancel(scene, session, *generation, effects))
@@ -142,11 +148,11 @@ impl StateMachine {
             }),
             Command::Say { session, generation, role, saying } => {
                 let who = (*generation, *role);
-                self.on(moment, session, |scene, session| saying::say(scene, session, who, saying, None))
+                self.on(moment, session, |scene, session| saying::say(scene, session, who, saying, None, effects))
             }
             Command::Answer { session, generation, role, saying, after } => {
                 let (who, after) = ((*generation, *role), Some(*after));
-                self.on(moment, session, |scene, session| saying::say(scene, session, who, saying, after))
+                self.on(moment, session, |scene, session| saying::say(scene, session, who, saying, after, effects))
             }
             Command::CreateToken { token, digest, access } => {
                 let new = Token { digest: *digest, access: access.clone(), created: moment.time };
@@ -214,9 +220,39 @@ impl StateMachine {
             }
             Command::StoreCheckpoint { session, generation, role, incarnation, after, steps, raised, data } => {
                 let process = process(generation, role, incarnation);
-                let saved = checkpoint::Saved { after: *after, steps, raised: raised.as_deref(), data };
+                let saved = checkpoint::Saved { after: *after, steps, raised: raised.as_deref(), data, outputs: None };
                 self.on(moment, session, |scene, session| {
                     checkpoint::store_checkpoint(scene, session, process, &saved, effects)
+                })
+            }
+            Command::StoreCheckpointWithOutputs {
+                session,
+                generation,
+                role,
+                incarnation,
+                after,
+                steps,
+                raised,
+                data,
+                outputs,
+            } => {
+                let process = process(generation, role, incarnation);
+                let saved =
+                    checkpoint::Saved { after: *after, steps, raised: Some(raised), data, outputs: Some(*outputs) };
+                self.on(moment, session, |scene, session| {
+                    checkpoint::store_checkpoint(scene, session, process, &saved, effects)
+                })
+            }
+            Command::RequestCheckpoints { session, generation, role, incarnation, stable, every } => {
+                let process = process(generation, role, incarnation);
+                self.on(moment, session, |scene, session| {
+                    saving::request_checkpoints(scene, session, process, (*stable, *every), effects)
+                })
+            }
+            Command::RecordQuestion { session, generation, role, incarnation, position, sent, digest } => {
+                let process = process(generation, role, incarnation);
+                self.on(moment, session, |scene, session| {
+                    saying::record_question(scene, session, process, (*position, *sent), *digest)
                 })
             }
             Command::LetGo { session, generation, role, agent, revision } => {
@@ -262,6 +298,7 @@ impl StateMachine {
             Command::RegisterProtocol { .. }
             | Command::DeleteProtocol { .. }
             | Command::StartSession { .. }
+            | Command::StartSessionWithSteps { .. }
             | Command::DeleteSession { .. }
             | Command::CancelSession { .. }
             | Command::RegisterAgent { .. }
@@ -431,6 +468,7 @@ impl StateMachine {
         debug_assert!(session.is_sound(image, |agent| agents.contains_key(agent)), "{session:?}");
         if session.has_ended() && !had_ended {
             self.state.ended.to_mut().push_back(id.clone());
+            self.trim_ended_outputs();
             if self.state.ended.len() > limits::ENDED_SESSIONS
                 && let Some(oldest) = self.state.ended.to_mut().pop_front()
             {

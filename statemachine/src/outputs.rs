@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Rejection;
+use crate::features::{Feature, Level};
 use crate::limits;
 use crate::shared::Shared;
 
@@ -72,23 +73,58 @@ impl Outputs {
         self.standing = self.forgotten + self.kept.len() as u64;
     }
 
-    /// No failure sends the role back to before this position.
-    pub(crate) fn release_until(&mut self, stable: u64) {
-        self.release(self.standing_at(stable), limits::OUTPUTS_BYTES);
+    /// Releases the outputs up to the stable line.
+    pub(crate) fn release_until(&mut self, stable: u64, level: Level) {
+        let count = self.standing_at(stable).saturating_sub(self.released);
+        if !level.has(Feature::OutputRetention) {
+            self.release(count);
+            self.trim(limits::OUTPUTS_BYTES);
+        } else if count > 0 {
+            // Trim first: no reader has had a chance to read the new ones.
+            self.trim(limits::OUTPUTS_BYTES);
+            self.release(count);
+        }
     }
 
-    /// The session is over. What is not released by now is released if the session has completed, and else never was.
-    pub(crate) fn end(&mut self, completed: bool) {
+    /// The session has ended. Unreleased outputs are released if it completed, and discarded otherwise.
+    pub(crate) fn end(&mut self, completed: bool, level: Level) {
         if !completed {
             self.kept.truncate(self.released);
         }
-        self.release(self.kept.len(), limits::OUTPUTS_LEFT_BYTES);
+        self.release(self.kept.len() - self.released);
+        if !level.has(Feature::OutputRetention) {
+            self.trim(limits::OUTPUTS_LEFT_BYTES);
+        }
     }
 
-    fn release(&mut self, count: usize, most_bytes: usize) {
-        let sizes = self.kept.range(self.released.min(count)..count).map(|output| output.data.len());
+    /// The checkpoint at `position` includes the outputs up to number `last`: a process that starts there does not repeat them.
+    pub(crate) fn cover(&mut self, last: u64, position: u64) {
+        let covered = usize::try_from(last.saturating_sub(self.forgotten)).unwrap_or(usize::MAX);
+        let standing = self.standing_at(position);
+        for output in self.kept.iter_mut().take(covered).skip(standing) {
+            output.to_mut().stands_from = position;
+        }
+    }
+
+    /// Whether any output waits for the stable line.
+    pub(crate) fn has_unreleased(&self) -> bool {
+        self.released < self.kept.len()
+    }
+
+    /// Size of the released outputs that are kept.
+    pub(crate) fn released_bytes(&self) -> usize {
+        self.released_bytes
+    }
+
+    /// Releases the next `count` outputs.
+    fn release(&mut self, count: usize) {
+        let sizes = self.kept.range(self.released..self.released + count).map(|output| output.data.len());
         self.released_bytes += sizes.sum::<usize>();
-        self.released = self.released.max(count);
+        self.released += count;
+    }
+
+    /// Deletes the oldest released outputs until the rest fit into `most_bytes` and the limit on their number.
+    pub(crate) fn trim(&mut self, most_bytes: usize) {
         while self.released > limits::OUTPUTS || self.released_bytes > most_bytes {
             let Some(oldest) = self.kept.pop_front() else { return };
             self.released_bytes -= oldest.data.len();
@@ -139,6 +175,31 @@ mod tests {
     }
 
     #[test]
+    fn a_reader_can_get_all_outputs_of_a_release_and_of_the_end() {
+        let (mut outputs, large) = (Outputs::default(), vec![b'1'; limits::OUTPUT_BYTES]);
+        let batch = (limits::OUTPUTS_BYTES / large.len()) as u64 + 1;
+        for number in 1..=2 * batch {
+            assert_eq!(outputs.push(number, number.div_ceil(batch), &large), Ok(()));
+        }
+        outputs.release_until(1, Level::HIGHEST);
+        assert_eq!(outputs.released(0).count() as u64, batch);
+        outputs.end(true, Level::HIGHEST);
+        assert_eq!(outputs.released(0).count() as u64, 2 * batch);
+        assert!(outputs.is_sound());
+    }
+
+    #[test]
+    fn outputs_that_a_checkpoint_covers_survive_a_rollback_to_it() {
+        let mut outputs = Outputs::default();
+        for number in 1..=3 {
+            assert_eq!(outputs.push(number, 5, b"0"), Ok(()));
+        }
+        outputs.cover(2, 4);
+        outputs.undo(4);
+        assert_eq!(outputs.given(4), Given { before: 2, standing: 2, waiting: (2, 2) });
+    }
+
+    #[test]
     fn what_a_failure_can_undo_is_not_released() {
         let mut outputs = Outputs::default();
         for (number, stands_from) in [(1, 1), (2, 2), (3, 2), (4, 3)] {
@@ -147,13 +208,13 @@ mod tests {
         assert_eq!(outputs.push(2, 9, b"again"), Ok(()));
         assert_eq!(outputs.push(6, 9, b"6"), Err(Rejection::Early { next: 5, named: 6 }));
         assert_eq!(read(&outputs, 0), []);
-        outputs.release_until(1);
+        outputs.release_until(1, Level(4));
         assert_eq!(read(&outputs, 0), [(1, "1".to_owned())]);
         outputs.undo(2);
         assert_eq!(outputs.given(1), Given { before: 1, standing: 3, waiting: (2, 2) });
         assert_eq!(outputs.push(4, 3, b"another"), Ok(()));
         assert_eq!(outputs.given(1).standing, 3, "an order that is given stays as it is");
-        outputs.release_until(3);
+        outputs.release_until(3, Level(4));
         assert_eq!(read(&outputs, 3), [(4, "another".to_owned())]);
         assert_eq!(read(&outputs, 9), []);
         assert!(outputs.is_sound());
@@ -166,7 +227,7 @@ mod tests {
             assert_eq!(outputs.push(number, stands_from, b"x"), Ok(()));
         }
         assert!(outputs.is_sound());
-        outputs.release_until(2);
+        outputs.release_until(2, Level(4));
         assert_eq!(read(&outputs, 0).len(), 1);
     }
 
@@ -175,8 +236,8 @@ mod tests {
         for completed in [true, false] {
             let mut outputs = Outputs::default();
             (1..=3).for_each(|number| assert_eq!(outputs.push(number, number, b"x"), Ok(())));
-            outputs.release_until(1);
-            outputs.end(completed);
+            outputs.release_until(1, Level(4));
+            outputs.end(completed, Level(4));
             assert_eq!(read(&outputs, 0).len(), if completed { 3 } else { 1 });
         }
     }
@@ -186,7 +247,7 @@ mod tests {
         let mut outputs = Outputs::default();
         let count = limits::OUTPUTS as u64 + 10;
         (1..=count).for_each(|number| assert_eq!(outputs.push(number, number, b"x"), Ok(())));
-        outputs.release_until(count - 1);
+        outputs.release_until(count - 1, Level(4));
         assert_eq!(read(&outputs, 0).first(), Some(&(10, "x".to_owned())));
         assert_eq!(read(&outputs, count - 2), [(count - 1, "x".to_owned())]);
         outputs.undo(count);
@@ -194,7 +255,7 @@ mod tests {
         let large = vec![b'x'; limits::OUTPUT_BYTES];
         let last = count + (limits::OUTPUTS_LEFT_BYTES / limits::OUTPUT_BYTES) as u64 + 2;
         (count + 1..=last).for_each(|number| assert_eq!(outputs.push(number, number, &large), Ok(())));
-        outputs.end(true);
+        outputs.end(true, Level(4));
         assert_eq!(read(&outputs, 0).len(), limits::OUTPUTS_LEFT_BYTES / limits::OUTPUT_BYTES);
         assert!(outputs.is_sound());
     }

@@ -55,6 +55,15 @@ pub struct SavedRole {
     pub state: Option<SavedState>,
 }
 
+/// A step that a role began after its checkpoint on the stable line. A session that starts there must not repeat it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedStep {
+    /// The step's key.
+    pub key: String,
+    /// Its result as JSON text; `None` if the outcome is unknown.
+    pub result: Option<Vec<u8>>,
+}
+
 /// How a worker gives its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {

@@ -13,6 +13,7 @@
 mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU64;
 
 use rekindle_protocol::history::{Base, History};
 use rekindle_protocol::image::{Image, Machine, RoleId};
@@ -29,8 +30,9 @@ use crate::ids::{
 };
 use crate::limits;
 use crate::outputs::Outputs;
+use crate::questions::Questions;
 use crate::recovery::{Ending, Gathering, Opening, Record, Recovery, Restoring};
-use crate::saved::{Blob, BlobName, SavedRole, SavedState};
+use crate::saved::{Blob, BlobName, SavedRole, SavedState, SavedStep};
 use crate::shared::Shared;
 use crate::spec::SessionSpec;
 use crate::steps::Steps;
@@ -172,6 +174,18 @@ pub struct Role {
     pub(crate) steps: Steps,
     /// What they give out.
     pub(crate) outputs: Outputs,
+    /// Stored after the sessions in a snapshot: see [`codec`](crate::codec).
+    #[serde(skip)]
+    pub(crate) extension: RoleExtension,
+}
+
+/// The fields of a role that snapshots contain from format 7 on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RoleExtension {
+    /// The messages that an external role has received since the stable line.
+    pub(crate) questions: Questions,
+    /// The checkpoint interval that the role has requested until its stable line rises.
+    pub(crate) save_every: Option<NonZeroU64>,
 }
 
 /// Where a role is to go.
@@ -419,6 +433,7 @@ impl Role {
             waits: None,
             steps: Steps::default(),
             outputs: Outputs::default(),
+            extension: RoleExtension::default(),
         }
     }
 
@@ -437,6 +452,11 @@ impl Role {
     /// forgotten.
     pub fn outputs(&self, after: u64) -> impl Iterator<Item = (u64, &[u8])> {
         self.outputs.released(after)
+    }
+
+    /// The steps that a session must know if it starts from this role's checkpoint on the stable line.
+    pub fn saved_steps(&self) -> impl Iterator<Item = SavedStep> + '_ {
+        self.steps.saved()
     }
 
     /// Whether it has something to do and no agent for it.

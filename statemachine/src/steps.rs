@@ -4,8 +4,9 @@
 //! * as long as a key is remembered, one question about it alone is answered with [`Step::New`], however often it comes;
 //! * a result is remembered until the stable line has passed the place where the role got it, or asked for it last: no failure
 //!   sends the role back to before that;
-//! * what has no result, and what a failure undid, is remembered whatever the line passes. Only where there is no room left the
-//!   older half of what earlier processes asked for is forgotten.
+//! * of the steps without a result that the line has passed, the newest [`limits::OPEN_STEPS`] are remembered: a worker that retries
+//!   one of them after an exception learns that its outcome is unknown;
+//! * a step that a failure undid is remembered past the line. At the limit, the older half of those is deleted.
 
 use rekindle_protocol::mutants::Mutant;
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Rejection, Step};
 use crate::ids::Incarnation;
 use crate::limits;
+use crate::saved::SavedStep;
 use crate::shared::{Shared, SharedMap};
 
 /// See the head of the file.
@@ -39,8 +41,7 @@ struct Known {
     begun_before: bool,
     /// JSON text.
     result: Option<Vec<u8>>,
-    /// Where the role stood when it got the result, or asked for it last. `None` without a result, and after a failure has sent
-    /// the role back to before that.
+    /// The role's position when it last asked for the step or reported its result. `None` after a rollback to before that position.
     settled: Option<u64>,
 }
 
@@ -105,9 +106,56 @@ impl Steps {
     /// The role is never sent back to before this position.
     pub(crate) fn forget_before(&mut self, stable: u64) {
         let stable = stable + u64::from(Mutant::StepForgottenEarly.is_in());
-        for key in self.keys(|known| known.settled.is_some_and(|settled| settled < stable)) {
+        let passed = |known: &Known| known.settled.is_some_and(|settled| settled < stable);
+        for key in self.keys(|known| passed(known) && known.result.is_some()) {
             self.forget(&key);
         }
+        let open = self.known.iter().filter(|(_, known)| passed(known));
+        let mut open: Vec<(Question, &String)> = open.map(|(key, known)| (known.asked, key)).collect();
+        if let Some(excess @ 1..) = open.len().checked_sub(limits::OPEN_STEPS) {
+            open.sort_unstable();
+            let expired: Vec<String> = open[..excess].iter().map(|&(_, key)| key.clone()).collect();
+            for key in &expired {
+                self.forget(key);
+            }
+        }
+    }
+
+    /// Records the position at which a step was begun, so that it expires even if it never gets a result.
+    pub(crate) fn note_position(&mut self, key: &str, position: u64) {
+        if let Some(known) = self.known.get_mut(&key.to_owned()).filter(|known| known.settled < Some(position)) {
+            known.to_mut().settled = Some(position);
+        }
+    }
+
+    /// All remembered steps, for a snapshot of the session.
+    pub(crate) fn saved(&self) -> impl Iterator<Item = SavedStep> + '_ {
+        self.known.iter().map(|(key, known)| SavedStep { key: key.clone(), result: known.result.clone() })
+    }
+
+    /// The steps of a role that starts from a snapshot. They count as undone by a rollback to that snapshot.
+    pub(crate) fn inherit(saved: &[SavedStep]) -> Result<Self, Rejection> {
+        if saved.len() > limits::STEPS {
+            return Err(Rejection::limit("steps of a role in a snapshot", limits::STEPS));
+        }
+        let mut steps = Steps::default();
+        for (number, SavedStep { key, result }) in (1..).zip(saved) {
+            let bytes = result.as_ref().map_or(0, Vec::len);
+            if key.len() > limits::STEP_KEY_BYTES {
+                return Err(Rejection::limit("bytes of the key of a step", limits::STEP_KEY_BYTES));
+            }
+            if bytes > limits::STEP_RESULT_BYTES {
+                return Err(Rejection::limit("bytes of the result of a step", limits::STEP_RESULT_BYTES));
+            }
+            if steps.known.contains_key(key) {
+                return Err(Rejection::invalid("the snapshot lists a step twice"));
+            }
+            let asked = Question { incarnation: Incarnation(0), number };
+            let known = Known { asked, begun_before: true, result: result.clone(), settled: None };
+            steps.known.insert(key.clone(), Shared::new(known));
+            steps.bytes += bytes;
+        }
+        Ok(steps)
     }
 
     fn keys(&self, which: impl Fn(&Known) -> bool) -> Vec<String> {
@@ -149,6 +197,34 @@ mod tests {
 
     const fn ask(incarnation: u64, number: u64) -> Question {
         Question { incarnation: Incarnation(incarnation), number }
+    }
+
+    #[test]
+    fn steps_without_a_result_expire_behind_the_stable_line() {
+        let mut steps = Steps::default();
+        let last = limits::OPEN_STEPS as u64 + 50;
+        for position in 1..=last {
+            let key = position.to_string();
+            assert_eq!(steps.begin(&key, ask(1, position), position), Ok(Step::New));
+            steps.note_position(&key, position);
+        }
+        steps.forget_before(last + 1);
+        assert_eq!(steps.known.len(), limits::OPEN_STEPS);
+        assert_eq!(steps.begin(&last.to_string(), ask(1, last + 1), last + 1), Ok(Step::Unknown), "a retry");
+    }
+
+    #[test]
+    fn inherited_steps_are_not_repeated() {
+        let mut steps = Steps::default();
+        for (number, key) in (1..).zip(["charged", "in doubt"]) {
+            assert_eq!(steps.begin(key, ask(1, number), 3), Ok(Step::New));
+        }
+        assert_eq!(steps.end("charged", Incarnation(1), b"7", Some(3)), Ok(()));
+        let mut steps = Steps::inherit(&steps.saved().collect::<Vec<_>>()).expect("valid steps");
+        steps.forget_before(100);
+        assert!(steps.is_sound());
+        assert_eq!(steps.begin("charged", ask(1, 1), 100), Ok(Step::Done(b"7".to_vec())));
+        assert_eq!(steps.begin("in doubt", ask(1, 2), 100), Ok(Step::Unknown));
     }
 
     #[test]

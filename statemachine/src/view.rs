@@ -133,7 +133,7 @@ impl Iterator for Outstanding {
         let (id, ()) = self.sessions.pop_first()?;
         let session = self.state.sessions.get(&id)?;
         let image = self.state.protocols.get(&session.protocol)?;
-        orders::standing_order(session, image, &self.state.agents, &self.agent)
+        orders::standing_order(session, image, &self.state.agents, &self.agent, self.state.level)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

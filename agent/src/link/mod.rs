@@ -465,6 +465,11 @@ impl Link {
             (Wanted::ToLeave, _) => {
                 self.sessions.tell(&session, Control::MayLeave { role, incarnation, reply: answer }).await;
             }
+            (Wanted::Output(number), _) => {
+                self.sessions
+                    .tell(&session, Control::OutputAnswered { role, incarnation, number, reply: answer })
+                    .await;
+            }
             (Wanted::Step, _) => {
                 self.sessions.tell(&session, Control::Stepped { role, incarnation, reply: answer }).await;
             }

@@ -240,6 +240,9 @@ impl Actor {
             }
             Control::MayLeave { role, incarnation, reply } => self.session.may_leave(role, incarnation, &reply, now),
             Control::Stepped { role, incarnation, reply } => self.session.stepped(role, incarnation, reply, now),
+            Control::OutputAnswered { role, incarnation, number, reply } => {
+                self.session.output_answered(role, incarnation, number, &reply, now);
+            }
             Control::Drain(draining) => self.session.drain(draining, now),
             Control::Suspend(suspended) => self.session.suspend(suspended, now),
             Control::Answer { role, incarnation, position, reply } => {

@@ -98,9 +98,10 @@ impl Leader {
 
     /// Sends an order as soon as the agent is attached: in pieces, as long ones come.
     pub(crate) async fn order(&self, agent: &str, order: &Order) {
-        let v1::AgentOrder { order: mut begin, lost } = encode_order(order);
+        let mut whole = encode_order(order);
+        let mut begin = std::mem::take(&mut whole.order);
         let order = begin.split_off(begin.len() / 2);
-        for kind in [Say::Begun(v1::BegunOrder { order: begin }), Say::Order(v1::AgentOrder { order, lost })] {
+        for kind in [Say::Begun(v1::BegunOrder { order: begin }), Say::Order(v1::AgentOrder { order, ..whole })] {
             self.say(agent, v1::NodeMessage { kind: Some(kind) }).await;
         }
     }

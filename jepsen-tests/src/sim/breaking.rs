@@ -24,6 +24,7 @@ impl World {
         let role = RoleId(u16::try_from(drawn(self.setting.characters.len())).unwrap_or_default());
         let until = self.now + Duration::from_millis(planned.lasts_ms);
         self.trace.tell(self.now, "FAULT", || planned.to_string());
+        self.checks.limits.delayed |= matches!(planned.fault, Fault::CutOff | Fault::Slow | Fault::Freeze);
         let agent = &mut self.agents[at];
         match planned.fault {
             Fault::KillWorker => self.kill_worker(planned.draw),

@@ -26,6 +26,10 @@ pub struct Coverage {
     pub steps_remembered: u64,
     /// The same of which nobody knew what had come of them.
     pub steps_unknown: u64,
+    /// Times that an external role's answers were withdrawn because its question changed.
+    pub withdrawn_answers: u64,
+    /// Checkpoint requests of roles near a limit.
+    pub checkpoint_requests: u64,
 }
 
 impl Coverage {
@@ -55,6 +59,8 @@ impl AddAssign<&Coverage> for Coverage {
         self.lost_states += other.lost_states;
         self.steps_remembered += other.steps_remembered;
         self.steps_unknown += other.steps_unknown;
+        self.withdrawn_answers += other.withdrawn_answers;
+        self.checkpoint_requests += other.checkpoint_requests;
     }
 }
 
@@ -68,6 +74,8 @@ impl fmt::Display for Coverage {
         )?;
         let (remembered, unknown) = (self.steps_remembered, self.steps_unknown);
         writeln!(f, "of steps outside {remembered} were remembered, and of {unknown} the outcome was unknown")?;
+        let (withdrawn, requests) = (self.withdrawn_answers, self.checkpoint_requests);
+        writeln!(f, "{withdrawn} withdrawn answers, {requests} checkpoint requests near a limit")?;
         let faults = faults.iter().map(|(fault, (done, hit))| format!("{fault:?} {hit} of {done}"));
         write!(f, "faults that hit: {}", faults.collect::<Vec<_>>().join(", "))
     }

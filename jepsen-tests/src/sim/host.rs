@@ -200,6 +200,9 @@ impl World {
             broken("reachable", format!("{role:?} goes on after {position} events, and has done {done}"));
         }
         let character = self.setting.characters[role.index()];
+        if character.knows_nothing() {
+            self.checks.outputs.starts_without_state(role, base);
+        }
         let fits = match saved {
             // Whoever has no state to save has saved `null`.
             Some(saved) => saved == base.to_string() || (saved == "null" && character.fresh),
@@ -231,6 +234,13 @@ impl World {
             if program.has_ended(&self.setting.protocol.image) && program.output.is_empty() && !standing {
                 self.end_process(at, role, Exit::Status(0));
                 return true;
+            }
+            if self.setting.spec.roles[role.index()].is_outside() && program.next_send(&self.setting.protocol).is_some()
+            {
+                if program.can_act() && self.speak(at, role) {
+                    return true;
+                }
+                continue;
             }
             if program.can_act() && program.act(&self.setting.protocol, &mut self.truth, &mut self.outside, standing) {
                 if self.dice.below(2) == 0 {
@@ -298,9 +308,7 @@ impl World {
     pub(super) fn check_outputs(&self) {
         let characters = &self.setting.characters;
         let acts = |role: RoleId| characters[role.index()].acts_outside;
-        self.checks
-            .outputs
-            .check_all(self.session(), &self.truth, acts, |role| characters[role.index()].knows_nothing());
+        self.checks.outputs.check_all(self.session(), &self.truth, acts);
     }
 }
 

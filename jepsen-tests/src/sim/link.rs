@@ -170,6 +170,9 @@ impl World {
             (Wanted::ToLeave, _) => {
                 self.with(at, |session, now| session.may_leave(role, incarnation, reply, now));
             }
+            (Wanted::Output(number), _) => {
+                self.with(at, |session, now| session.output_answered(role, incarnation, number, reply, now));
+            }
             (Wanted::Step, _) => {
                 self.with(at, |session, now| session.stepped(role, incarnation, reply.clone(), now));
             }
@@ -218,8 +221,7 @@ impl World {
             return false;
         }
         let checkpoint_bytes = if setting.blobs { 0 } else { Limits::default().checkpoint_bytes };
-        let (channel_bytes, unsynced_bytes) = (setting.channel_bytes, setting.unsynced_bytes);
-        let limits = Limits { checkpoint_bytes, channel_bytes, unsynced_bytes, ..Limits::default() };
+        let limits = Limits { checkpoint_bytes, ..setting.limits.clone() };
         let setup = Setup { me: agent.name.clone(), limits, faults: vec![], blobs: setting.blobs };
         let mut session = Session::new(setup, order.session.clone(), order.generation, restore);
         if session.is_durable() {

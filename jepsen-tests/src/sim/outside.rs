@@ -17,6 +17,8 @@ const SELDOM: u32 = 3;
 pub(super) struct Outside {
     /// By role and key, what came of it each time.
     done: BTreeMap<(RoleId, String), Vec<u64>>,
+    /// By role and key, the result that a program has continued with.
+    settled: BTreeMap<(RoleId, String), u64>,
     acts: u64,
     /// How often a process was told that a step was done, or that nobody knows.
     pub(super) remembered: u64,
@@ -33,7 +35,7 @@ pub(super) enum Errand {
     /// It is to do it; whether nobody has begun it before.
     Told(String, bool),
     Done(String, u64),
-    Said,
+    Said(String, u64),
 }
 
 /// What is known of a step, as a worker hears it.
@@ -51,7 +53,7 @@ impl Errand {
 
     /// Whether it waits for an answer.
     pub(super) fn waits(&self) -> bool {
-        matches!(self, Errand::Asked(_) | Errand::Said)
+        matches!(self, Errand::Asked(_) | Errand::Said(..))
     }
 
     /// Goes on; gives the line that belongs to that, if it has one.
@@ -59,7 +61,7 @@ impl Errand {
         match std::mem::take(self) {
             Errand::Ahead(key) => {
                 *self = Errand::Asked(key.clone());
-                Some(WorkerLine::Step { idempotent: is_idempotent(&key), key })
+                Some(WorkerLine::Step { idempotent: is_idempotent(&key), key, thread: None })
             }
             Errand::Told(key, first) => {
                 let result = outside.act(role, &key, first);
@@ -67,7 +69,7 @@ impl Errand {
                 None
             }
             Errand::Done(key, result) => {
-                *self = Errand::Said;
+                *self = Errand::Said(key.clone(), result);
                 Some(WorkerLine::Result {
                     key,
                     data: RawValue::from_string(result.to_string()).expect("a number is JSON"),
@@ -86,13 +88,17 @@ impl Errand {
             (Errand::Asked(key), "done") => {
                 outside.remembered += 1;
                 steps::check_result(role, &key, known.result, outside.results(role, &key));
+                outside.settle(role, key, known.result.unwrap_or_default());
                 Errand::None
             }
             (Errand::Asked(key), state) => {
                 outside.unknown += u64::from(state == "unknown");
                 Errand::Told(key, state == "new")
             }
-            (Errand::Said, _) => Errand::None,
+            (Errand::Said(key, result), _) => {
+                outside.settle(role, key, result);
+                Errand::None
+            }
             (other, state) => steps::nobody_asked(role, &other, state),
         };
     }
@@ -116,6 +122,14 @@ impl Outside {
         self.acts += 1;
         results.push(self.acts);
         self.acts
+    }
+
+    /// A program continues with this result.
+    fn settle(&mut self, role: RoleId, key: String, result: u64) {
+        if let Some(before) = self.settled.get(&(role, key.clone())) {
+            steps::check_same(role, &key, *before, result);
+        }
+        self.settled.insert((role, key), result);
     }
 
     fn results(&self, role: RoleId, key: &str) -> &[u64] {

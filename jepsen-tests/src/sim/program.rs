@@ -94,6 +94,7 @@ pub(super) struct Heard<'a> {
     label: Option<&'a str>,
     payload: Option<u64>,
     save: Option<bool>,
+    again: Option<bool>,
     pub(super) position: Option<u64>,
     #[serde(borrow)]
     state: Option<&'a str>,
@@ -179,15 +180,31 @@ impl Program {
             return true;
         }
         let edge = self.choose(protocol, edges).clone();
+        self.send(image, truth, &edge, self.mark());
+        true
+    }
+
+    /// The send that it would choose, if its next event is one.
+    pub(super) fn next_send<'a>(&self, protocol: &'a Protocol) -> Option<&'a Edge> {
+        let edges = edges(&protocol.image, self.role, self.state);
+        edges.first().filter(|first| first.action.direction == Direction::Send).map(|_| self.choose(protocol, edges))
+    }
+
+    /// Number of events of its role that it has done, or was given as done.
+    pub(super) fn position(&self) -> usize {
+        self.at
+    }
+
+    /// Sends a message with this mark.
+    pub(super) fn send(&mut self, image: &Image, truth: &mut Truth, edge: &Edge, mark: u32) {
         let index = self.counts.get(&(Direction::Send, edge.action.peer)).copied().unwrap_or_default() + 1;
-        let payload = Payload { index, mark: self.mark() };
+        let payload = Payload { index, mark };
         self.output.push_back(WorkerLine::Send {
             to: image.role_name(edge.action.peer).to_owned(),
             label: edge.action.label.clone(),
             payload: RawValue::from_string(payload.number().to_string()).expect("a number is JSON"),
         });
-        self.does(image, truth, &edge, payload);
-        true
+        self.does(image, truth, edge, payload);
     }
 
     /// Leaves the protocol, one way or another.
@@ -209,6 +226,9 @@ impl Program {
         if heard.save == Some(true) {
             self.saved = self.at;
             self.output.push_back(self.checkpoint());
+        }
+        if heard.again == Some(true) {
+            self.border = None;
         }
     }
 

@@ -6,9 +6,10 @@ use std::num::NonZeroU32;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
+use rekindle_session::Limits;
 use rekindle_statemachine::ids::AgentId;
 use rekindle_statemachine::spec::{
-    Backoff, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy, Wanted,
+    Backoff, OUTSIDE, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy, Wanted,
 };
 use rekindle_statemachine::traits::Traits;
 
@@ -29,10 +30,10 @@ pub(super) struct Setting {
     pub(super) pinned: bool,
     /// Whether checkpoints go to a blob store.
     pub(super) blobs: bool,
-    /// Room of a channel.
-    pub(super) channel_bytes: usize,
-    /// What may be on its way to a disk.
-    pub(super) unsynced_bytes: usize,
+    /// The limits of its agents.
+    pub(super) limits: Limits,
+    /// Whether the limits are so small that only requested checkpoints keep the session within them.
+    pub(super) tight: bool,
     /// Whether it runs for so long that it has to forget.
     pub(super) long: bool,
     /// Whether its hosts have labels.
@@ -64,7 +65,7 @@ impl Setting {
         let mut setting = Setting::of(protocol, retention, agents, characters);
         setting.pinned = dice.below(2) == 0;
         setting.blobs = dice.below(4) == 0;
-        setting.channel_bytes = [1 << 20, 1 << 20, 300][dice.below(3)];
+        setting.limits.channel_bytes = [1 << 20, 1 << 20, 300][dice.below(3)];
         let budget = &mut setting.spec.budget;
         (budget.max_restarts, budget.widen) = ([1, 3, 1_000][dice.below(3)], dice.below(4) == 0);
         setting.spec.checkpoint_every = [1, 1, 3][dice.below(3)];
@@ -88,8 +89,34 @@ impl Setting {
         let retention = [Retention::Retained, Retention::Durable][dice.below(2)];
         let mut setting = Setting::of(protocol, retention, 2, characters);
         (setting.long, setting.blobs) = (true, dice.below(2) == 0);
-        setting.channel_bytes = 3_000;
+        setting.limits.channel_bytes = 3_000;
         setting.acting(dice).placed()
+    }
+
+    /// A looping session with tiny limits, which it reaches long before its first regular checkpoint.
+    pub(super) fn draw_tight(dice: &mut Dice) -> Self {
+        let mut setting = Setting::draw_long(dice, 150);
+        (setting.long, setting.tight) = (false, true);
+        setting.spec.checkpoint_every = 1_000;
+        setting.limits = Limits {
+            kept_bytes: 3_000,
+            channel_bytes: [1, 200][dice.below(2)],
+            window_bytes: [1, 200][dice.below(2)],
+            unsynced_bytes: [1, 500][dice.below(2)],
+            pending_checkpoints: [1, 2, 16][dice.below(3)],
+            unread_lines: 2,
+            ..setting.limits
+        };
+        setting
+    }
+
+    /// Makes the second role an external one, which a person plays.
+    pub(super) fn with_external_role(mut self) -> Self {
+        if let (Some(character), Some(role)) = (self.characters.get_mut(1), self.spec.roles.get_mut(1)) {
+            (character.mode, character.fresh, character.acts_outside) = (Mode::Replay, true, false);
+            (role.mode, role.fresh_at_borders, role.command) = (Mode::Replay, true, OUTSIDE.map(str::to_owned).into());
+        }
+        self
     }
 
     /// Whether a recovery leaves what a run without failures could have come to.
@@ -121,19 +148,9 @@ impl Setting {
             placement: Placement::default(),
             max_rollback: None,
         };
-        let (pinned, blobs, channel_bytes, long) = (false, false, 1 << 20, false);
-        Setting {
-            protocol,
-            spec,
-            characters,
-            agents,
-            pinned,
-            blobs,
-            channel_bytes,
-            unsynced_bytes: 1 << 20,
-            long,
-            labelled: false,
-        }
+        let (pinned, blobs, tight, long) = (false, false, false, false);
+        let limits = Limits { channel_bytes: 1 << 20, unsynced_bytes: 1 << 20, ..Limits::default() };
+        Setting { protocol, spec, characters, agents, pinned, blobs, limits, tight, long, labelled: false }
     }
 
     /// Every fourth seed has hosts with labels, and roles that would rather run on some of them.
@@ -152,7 +169,7 @@ impl Setting {
     /// Some seeds bound how far roles go back, and others how far they are ahead of their disks.
     pub(super) fn bounded(mut self, seed: u64) -> Self {
         if seed % 16 == 6 {
-            self.unsynced_bytes = 200;
+            self.limits.unsynced_bytes = 200;
         }
         if seed % 8 == 5 && self.follows_protocol() {
             self.spec.max_rollback = NonZeroU32::new(if seed % 16 == 5 { 1 } else { 2 });

@@ -27,6 +27,7 @@ use super::faults::Planned;
 use super::invariants::answers::Answers;
 use super::invariants::decisions::Decisions;
 use super::invariants::growth::Growth;
+use super::invariants::limits::Limits;
 use super::invariants::orders::Orders;
 use super::invariants::outputs::Outputs;
 use super::invariants::rollback::Rollback;
@@ -95,6 +96,7 @@ pub(super) struct Checks {
     pub(super) orders: Orders,
     pub(super) versions: Versions,
     pub(super) outputs: Outputs,
+    pub(super) limits: Limits,
     /// The last recovery that was seen to be over.
     resumed: Option<u32>,
     pub(super) recoveries: u64,
@@ -227,6 +229,9 @@ impl World {
         self.checks.answers.check(request, &entry.command, &applied);
         if !self.checks.played_back {
             disks::check(&entry.command);
+        }
+        if let Some(session) = self.machine.session(&session_id()) {
+            self.checks.limits.check(&entry.command, session);
         }
         if let Some(log) = &mut self.log {
             log.push((self.index, entry));

@@ -19,6 +19,7 @@ fn thousands_of_seeds_hold() {
     assert!(found.coverage.recoveries > SEEDS && found.coverage.asked_of_disks > 100, "{}", found.coverage);
     let steps = (found.coverage.steps_remembered, found.coverage.steps_unknown);
     assert!(steps > (SEEDS / 10, 0) && steps.1 > 50, "{}", found.coverage);
+    assert!(found.coverage.withdrawn_answers > 10 && found.coverage.checkpoint_requests > 100, "{}", found.coverage);
 }
 
 /// Within so many seeds each fault that is put in on purpose is caught.
@@ -33,7 +34,8 @@ fn every_mutant_is_caught() {
         Mutant::LineOffByOne | Mutant::StableLineTooHigh | Mutant::AnswersForgotten => 100,
         Mutant::MessageForgotten | Mutant::ForgottenBeforeApplied | Mutant::NameAsIdentity => 200,
         Mutant::FencingOff => 500,
-        Mutant::AcknowledgedBeforeHeld | Mutant::StepForgottenEarly => 2_000,
+        Mutant::AcknowledgedBeforeHeld | Mutant::StepForgottenEarly | Mutant::EventBeforeOutput => 2_000,
+        Mutant::AnswerToAnyQuestion | Mutant::NoCheckpointBeforeLimit => 1_000,
     };
     let missed: Vec<Mutant> = Mutant::ALL.into_iter().filter(|it| caught(*it, seeds(*it)).is_none()).collect();
     assert_eq!(missed, []);

@@ -230,6 +230,8 @@ impl v1::cluster_server::Cluster for ClusterService {
         request: Request<v1::ListSayingsRequest>,
     ) -> Result<Response<v1::ListSayingsReply>, Status> {
         let (_, request) = self.admission.admit(request).await?;
+        // A lagging replica may still hold an answer that has been withdrawn.
+        self.before_reading(false).await?;
         let state = self.replica.view();
         let (session, image) = state.session_with_protocol(&SessionId(request.session)).map_err(RequestError::from)?;
         let role = image.role(&request.role).filter(|_| session.generation.0 == request.generation);

@@ -230,11 +230,12 @@ fn message(kind: v1::node_message::Kind) -> v1::NodeMessage {
 
 /// An order as messages that agents take, each of so many bytes at most.
 fn in_pieces(order: &Order, most: usize) -> Vec<Message> {
-    let v1::AgentOrder { order, lost } = payload::encode_order(order);
+    let mut whole = payload::encode_order(order);
+    let order = std::mem::take(&mut whole.order);
     let last = order.len().saturating_sub(1) / most * most;
     let begin = order[..last].chunks(most).map(<[u8]>::to_vec);
     let begin = begin.map(|order| message(v1::node_message::Kind::Begun(v1::BegunOrder { order })));
-    let end = v1::AgentOrder { order: order[last..].to_vec(), lost };
+    let end = v1::AgentOrder { order: order[last..].to_vec(), ..whole };
     begin.chain([message(v1::node_message::Kind::Order(end))]).map(Ok).collect()
 }
 
@@ -321,6 +322,8 @@ mod tests {
             save_at: std::collections::BTreeMap::new(),
             leaving: Vec::new(),
             outlived: Vec::new(),
+            level: rekindle_statemachine::features::Level::FIRST,
+            save_every: None,
             goal: Goal::Run,
         }
     }
@@ -335,7 +338,7 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         }
-        payload::decode_order(&v1::AgentOrder { order: bytes, lost: Vec::new() }).expect("an order")
+        payload::decode_order(&v1::AgentOrder { order: bytes, ..Default::default() }).expect("an order")
     }
 
     #[test]

@@ -51,7 +51,7 @@ impl Client {
 
     /// What a role is to say, as far as any node knows.
     pub async fn list_sayings(&self, request: v1::ListSayingsRequest) -> Result<Vec<v1::Saying>, ClientError> {
-        let reply = self.read(true, request, |mut node, request| async move { node.list_sayings(request).await });
+        let reply = self.read(false, request, |mut node, request| async move { node.list_sayings(request).await });
         Ok(reply.await?.sayings)
     }
 

@@ -98,6 +98,9 @@ pub fn warning(warning: &Warning) -> String {
              theirs for long"
         ),
         Warning::Unlimited { message } => format!("runs without a limit that it is to have: {message}"),
+        Warning::AnswersWithdrawn { count } => format!(
+            "was asked a different question after a recovery; {count} of its messages were withdrawn, so answer again with `session say`"
+        ),
     }
 }
 

@@ -13,14 +13,14 @@ use rekindle_statemachine::command::{Command, Duty, ResumeFrom, Saying};
 use rekindle_statemachine::ids::{AgentId, Generation, ProtocolId, RequestId, SessionId, SessionSecret};
 use rekindle_statemachine::limits::SESSION_BYTES;
 use rekindle_statemachine::printable;
-use rekindle_statemachine::saved::SavedRole;
+use rekindle_statemachine::saved::{SavedRole, SavedStep};
 use rekindle_statemachine::spec::{
     Backoff, OUTSIDE, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, Secret, SessionSpec,
     Sizes, Strategy, Wanted,
 };
 
 use super::closed::{Closed, NoValue};
-use super::saved::saved_roles;
+use super::saved::{saved_roles, saved_steps};
 use crate::status::RequestError;
 use crate::v1;
 
@@ -83,29 +83,33 @@ pub fn start_session(
     request: &v1::StartSessionRequest,
     spec: SessionSpec,
     table: RecoveryTable,
-    from: Vec<SavedRole>,
+    Beginning { from, steps }: Beginning,
 ) -> Command {
-    Command::StartSession {
-        session: SessionId(request.session.clone()),
-        protocol: ProtocolId(request.protocol_id.clone()),
-        spec,
-        table,
-        generation: None,
-        secret: Some(new_secret()),
-        from,
+    let (session, protocol) = (SessionId(request.session.clone()), ProtocolId(request.protocol_id.clone()));
+    if steps.is_empty() {
+        Command::StartSession { session, protocol, spec, table, generation: None, secret: Some(new_secret()), from }
+    } else {
+        Command::StartSessionWithSteps { session, protocol, spec, table, secret: new_secret(), from, steps }
     }
 }
 
+/// The snapshot that a session starts from. Empty if it starts at the beginning.
+#[derive(Debug, Default)]
+pub struct Beginning {
+    from: Vec<SavedRole>,
+    steps: Vec<Vec<SavedStep>>,
+}
+
 /// Where the session begins, if that is not the start.
-pub fn beginning(request: &v1::StartSessionRequest, image: &Image) -> Result<Vec<SavedRole>, RequestError> {
-    let Some(saved) = &request.from else { return Ok(Vec::new()) };
+pub fn beginning(request: &v1::StartSessionRequest, image: &Image) -> Result<Beginning, RequestError> {
+    let Some(saved) = &request.from else { return Ok(Beginning::default()) };
     if saved.protocol_id != request.protocol_id {
         let (other, this) = (printable::excerpt(&saved.protocol_id, NAME_CHARS), &request.protocol_id);
         return Err(RequestError::invalid(format!(
             "what is saved is a session of protocol `{other}`, not of `{this}`"
         )));
     }
-    saved_roles(saved, image)
+    Ok(Beginning { from: saved_roles(saved, image)?, steps: saved_steps(saved, image) })
 }
 
 fn new_secret() -> SessionSecret {
@@ -390,7 +394,7 @@ mod tests {
         let request = v1::StartSessionRequest { session: "s".into(), spec: Some(spec), ..Default::default() };
         let spec = super::spec(&request, &image())?;
         let table = super::table(&image(), &policy(&spec));
-        Ok(start_session(&request, spec, table, Vec::new()))
+        Ok(start_session(&request, spec, table, Beginning::default()))
     }
 
     #[test]

@@ -6,8 +6,8 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::Base;
 use rekindle_protocol::image::{Image, RoleId, StateId};
 use rekindle_statemachine::ids::StoreId;
-use rekindle_statemachine::saved::{Blob, Content, SavedRole, SavedState};
-use rekindle_statemachine::session::Session;
+use rekindle_statemachine::saved::{Blob, Content, SavedRole, SavedState, SavedStep};
+use rekindle_statemachine::session::{Role, Session};
 
 use super::request::unknown_role;
 use crate::status::RequestError;
@@ -17,7 +17,7 @@ use crate::v1;
 pub fn saved_session(session: &Session, image: &Image, cluster: Vec<u8>) -> v1::SavedSession {
     let named =
         |counts: &Counts| counts.iter().map(|(peer, count)| (image.role_name(peer).to_owned(), count)).collect();
-    let role = |(name, SavedRole { base, state }): (&String, SavedRole)| {
+    let role = |((name, SavedRole { base, state }), role): ((&String, SavedRole), &Role)| {
         let (checkpoint, blob) = match state {
             None => (None, None),
             // Agents take nothing else from workers.
@@ -33,15 +33,32 @@ pub fn saved_session(session: &Session, image: &Image, cluster: Vec<u8>) -> v1::
             received: named(&base.received),
             checkpoint,
             blob,
+            steps: role.saved_steps().map(saved_step).collect(),
         }
     };
     v1::SavedSession {
         session: session.id.0.clone(),
         generation: session.generation.0,
         protocol_id: session.protocol.0.clone(),
-        roles: image.roles.iter().zip(session.saved_roles()).map(role).collect(),
+        roles: image.roles.iter().zip(session.saved_roles()).zip(&session.roles).map(role).collect(),
         cluster,
     }
+}
+
+fn saved_step(SavedStep { key, result }: SavedStep) -> v1::SavedStep {
+    v1::SavedStep { key, result: result.map(|json| String::from_utf8_lossy(&json).into_owned()) }
+}
+
+/// The steps of a saved session, in the order of the protocol's roles. Empty if no role has any.
+pub fn saved_steps(saved: &v1::SavedSession, image: &Image) -> Vec<Vec<SavedStep>> {
+    if saved.roles.iter().all(|role| role.steps.is_empty()) {
+        return Vec::new();
+    }
+    let step =
+        |step: &v1::SavedStep| SavedStep { key: step.key.clone(), result: step.result.clone().map(String::into_bytes) };
+    let by_name: HashMap<&String, &[v1::SavedStep]> =
+        saved.roles.iter().map(|role| (&role.role, &role.steps[..])).collect();
+    image.roles.iter().map(|name| by_name.get(name).copied().unwrap_or_default().iter().map(step).collect()).collect()
 }
 
 fn saved_blob(blob: &Blob) -> v1::SavedBlob {

@@ -94,6 +94,11 @@ impl Inbox {
         self.stored_bytes
     }
 
+    /// Bytes of the stored messages that the role has not received.
+    pub(crate) fn unreceived_bytes(&self) -> usize {
+        self.unreceived_bytes
+    }
+
     /// The sender's highest incarnation that is known here.
     pub(crate) fn sender(&self) -> Incarnation {
         self.fence.newest()

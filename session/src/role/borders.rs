@@ -8,6 +8,7 @@
 //! A role that has no state to save reports now and then how far it got. It takes every second, fourth, eighth… of those
 //! borders as it gets faster, so that what it reports is a place at which others saved too.
 
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use super::monitor::Monitor;
@@ -35,6 +36,8 @@ pub(crate) struct Borders {
     asked: u64,
     /// A role without state reports at all of the multiples: others wait for that.
     all: bool,
+    /// While a role is near a limit, all roles also save at multiples of this.
+    extra: Option<NonZeroU64>,
 }
 
 impl Borders {
@@ -48,6 +51,7 @@ impl Borders {
             reported: (now, position),
             asked: 0,
             all: false,
+            extra: None,
         }
     }
 
@@ -59,6 +63,11 @@ impl Borders {
     /// Somebody wants all roles to save at this border.
     pub(crate) fn ask(&mut self, border: u64) {
         self.asked = self.asked.max(border);
+    }
+
+    /// Sets the additional checkpoint interval that applies while a role is near a limit.
+    pub(crate) fn save_every(&mut self, extra: Option<NonZeroU64>) {
+        self.extra = extra;
     }
 
     /// Whether the state is to be saved at border `number`. Asked again for the same border, the answer is no.
@@ -118,7 +127,7 @@ impl Borders {
     }
 
     fn is_asked(&self, before: u64, number: u64) -> bool {
-        before < self.asked && self.asked <= number
+        (before < self.asked && self.asked <= number) || self.extra.is_some_and(|every| number / every > before / every)
     }
 
     /// Border `number` is decided on; gives the last one before it that was.

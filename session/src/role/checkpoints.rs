@@ -3,10 +3,11 @@
 //! Invariants
 //! * they are asked to be stored in the order of their positions, each to be added to the events that the cluster knows through
 //!   the one before; nobody waits for the answer to that;
-//! * none is asked to be stored before every send that precedes it is held by its receiver's supervisor, nor before its
-//!   blob is whole, if it has one;
+//! * none is asked to be stored before every send that precedes it is held by its receiver's supervisor, nor before every
+//!   output that precedes it is committed, nor before its blob is whole, if it has one;
 //! * what the cluster has no room for stays here, with all that comes after it, and is asked for again, one at a time.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,8 @@ pub(crate) struct Checkpoints {
     ahead: VecDeque<u64>,
     /// The role has waited for so long for others to save their states that it goes on without, until the stable line rises.
     pub(crate) unbounded: bool,
+    /// The pending ones have waited so long for receivers that new ones displace some of them, until one is stored.
+    pub(crate) thinning: bool,
     /// How many of those that were asked for the cluster had no room for. Once that is known of all, …
     turned_away: usize,
     /// … the first one is asked for again at this time.
@@ -49,6 +52,12 @@ pub(crate) struct Checkpoint {
     pub(crate) sent: Counts,
     /// `None` if the role has no state to save and only says how far it got.
     pub(crate) data: Option<Data>,
+    /// Number of the last border before it.
+    pub(crate) border: u64,
+    /// Number of the last output before it.
+    pub(crate) outputs: u64,
+    /// Whether some of those outputs followed an earlier checkpoint or border question at the same position.
+    pub(crate) covers_outputs: bool,
 }
 
 /// What a worker has saved.
@@ -71,6 +80,7 @@ impl Checkpoints {
             asked: 0,
             ahead: ahead.iter().copied().collect(),
             unbounded: false,
+            thinning: false,
             turned_away: 0,
             retry_at: None,
             pause: FIRST_PAUSE,
@@ -126,14 +136,43 @@ impl Checkpoints {
         self.pending.len() >= most || saving >= SAVED_AT_ONCE
     }
 
-    /// The one to ask for now, if `held` says that the sends before it are held, and the position that the cluster knows by then.
-    pub(crate) fn ask(&mut self, held: impl Fn(&Counts) -> bool) -> Option<(u64, &Checkpoint)> {
+    /// Whether a checkpoint waits for the cluster or the blob store. Any other pending one waits for a receiver.
+    pub(crate) fn are_being_stored(&self) -> bool {
+        self.asked > 0 || self.lack_room() || self.pending.iter().any(Checkpoint::is_being_saved)
+    }
+
+    /// Whether a pending checkpoint has not been sent to the cluster yet.
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.asked < self.pending.len()
+    }
+
+    /// Drops one unsent checkpoint and returns its position. Like the cluster, it keeps those at multiples of high powers of two.
+    pub(crate) fn thin(&mut self) -> Option<u64> {
+        let unsent = self.pending.iter().enumerate().skip(self.asked);
+        let (at, _) = unsent.min_by_key(|(at, checkpoint)| (checkpoint.border.trailing_zeros(), Reverse(*at)))?;
+        let position = self.pending.remove(at)?.position;
+        self.ahead.retain(|ahead| *ahead != position);
+        Some(position)
+    }
+
+    /// Adds a progress report before the unsent checkpoints, unless the cluster is told about that position anyway.
+    pub(crate) fn insert_report(&mut self, report: Checkpoint) {
+        let told = self.asked.checked_sub(1).map_or(self.known, |last| self.pending[last].position);
+        let is_first = self.pending.get(self.asked).is_none_or(|next| report.position < next.position);
+        if report.position > told && is_first {
+            self.saved = self.saved.max(report.position);
+            self.pending.insert(self.asked, report);
+        }
+    }
+
+    /// The next one to send, if `is_ready` accepts it, and the position that the cluster knows by then.
+    pub(crate) fn ask(&mut self, is_ready: impl Fn(&Checkpoint) -> bool) -> Option<(u64, &Checkpoint)> {
         let waits = self.turned_away > 0 || self.retry_at.is_some() || (self.lack_room() && self.asked > 0);
         if waits {
             return None;
         }
         let after = self.asked.checked_sub(1).map_or(self.known, |last| self.pending[last].position);
-        let next = self.pending.get(self.asked).filter(|next| !next.is_being_saved() && held(&next.sent))?;
+        let next = self.pending.get(self.asked).filter(|next| !next.is_being_saved() && is_ready(next))?;
         self.asked += 1;
         Some((after, next))
     }
@@ -158,7 +197,7 @@ impl Checkpoints {
         }
         let checkpoint = self.pending.remove(at).filter(|_| stored)?;
         self.known = self.known.max(position);
-        self.pause = FIRST_PAUSE;
+        (self.pause, self.thinning) = (FIRST_PAUSE, false);
         Some(checkpoint)
     }
 
@@ -217,14 +256,15 @@ mod tests {
 
     fn checkpoint(position: u64, sent: u64) -> Checkpoint {
         let sent = [(PEER, sent)].into_iter().collect();
-        Checkpoint { position, sent, data: None }
+        Checkpoint { position, sent, data: None, border: position, outputs: 0, covers_outputs: false }
     }
 
     #[test]
     fn one_after_the_other_and_only_when_its_sends_are_held() {
         let mut checkpoints = Checkpoints::new(2, 2, &[]);
         (1..=4).for_each(|number| checkpoints.push(checkpoint(2 + 2 * number, number), true));
-        let mut ask = |held| checkpoints.ask(|sent| sent.get(PEER) <= held).map(|(after, next)| (after, next.position));
+        let mut ask =
+            |held| checkpoints.ask(|next| next.sent.get(PEER) <= held).map(|(after, next)| (after, next.position));
         assert_eq!([ask(0), ask(3), ask(3), ask(3), ask(3)], [None, Some((2, 4)), Some((4, 6)), Some((6, 8)), None]);
         // Answers may come in any order.
         assert_eq!(checkpoints.answered(6, true).map(|stored| stored.position), Some(6));

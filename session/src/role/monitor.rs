@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use rekindle_protocol::history::History;
+use rekindle_protocol::history::{Base, History};
 use rekindle_protocol::image::{Direction, Edge, Image, Machine, RoleId, State, StateId};
 use rekindle_statemachine::command::FailureCause;
 use rekindle_statemachine::limits::history_of;
 use rekindle_statemachine::printable;
 
+use super::load::Load;
 use super::recent::{Recent, RoleEvent};
 
 /// Characters of what a worker did that are reported; a label may be of any length.
@@ -25,6 +26,7 @@ pub(crate) struct Monitor {
     border: u64,
     /// How many known events there may be.
     most: usize,
+    received_last: bool,
 }
 
 /// An event that the state allows: the index of its edge, and where it leads.
@@ -41,7 +43,7 @@ impl Monitor {
         let state = history.state(image.machine(role)?).ok()?;
         let recent = Recent::of(&history, image.machine(role)?)?;
         let most = history_of(&image, role);
-        Some(Monitor { image, role, history, recent, state, border: reached.border, most })
+        Some(Monitor { image, role, history, recent, state, border: reached.border, most, received_last: false })
     }
 
     /// Completed events, in order.
@@ -57,6 +59,32 @@ impl Monitor {
     /// Whether it does no more before the stable line rises: a recovery could not look at it.
     pub(crate) fn is_full(&self) -> bool {
         self.history.steps.len() >= self.most
+    }
+
+    /// How close the events since the stable line are to their limit.
+    pub(crate) fn load(&self) -> Load {
+        Load::of(self.history.steps.len() as u64, self.most)
+    }
+
+    /// Whether the last event was a receive. After a restart it is unknown, and counts as none.
+    pub(crate) fn has_just_received(&self) -> bool {
+        self.received_last
+    }
+
+    /// The last border at or before `position` whose sends `is_held` accepts, by receiver and index.
+    pub(crate) fn last_border(&self, position: u64, is_held: impl Fn(RoleId, u64) -> bool) -> Option<Base> {
+        let machine = self.machine()?;
+        let (mut sent, mut last) = (self.history.base.sent.clone(), None);
+        let mut state = self.history.base.state.unwrap_or(machine.initial);
+        for (before, step) in (self.history.base.position..position).zip(&self.history.steps) {
+            let Edge { action, to } = self.edges(state).get(usize::from(*step))?;
+            if action.direction == Direction::Send && !is_held(action.peer, sent.add(action.peer)) {
+                break;
+            }
+            state = *to;
+            last = machine.is_border(state).then_some(before + 1).or(last);
+        }
+        self.history.at(machine, last?).ok()
     }
 
     /// Number of completed events.
@@ -142,6 +170,8 @@ impl Monitor {
         if let Some(machine) = self.image.machine(self.role) {
             self.recent.push(event.edge, machine);
         }
+        let edge = self.edges(self.state).get(usize::from(event.edge));
+        self.received_last = edge.is_some_and(|edge| edge.action.direction == Direction::Receive);
         self.state = event.to;
         self.border += u64::from(self.is_at_border());
     }

@@ -1,12 +1,16 @@
 //! Borders of the protocol, where roles save their state together.
 
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
+use rekindle_protocol::history::Base;
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
+use rekindle_statemachine::features::Feature;
 
 use super::Session;
 use super::events::{Later, first_available};
+use crate::role::checkpoints::Checkpoint;
 use crate::role::{Role, Wait};
 use crate::worker_api::{SupervisorLine, WorkerLine};
 
@@ -23,16 +27,24 @@ impl Session {
     /// borders. Whoever saves at each of them anyway, or has waited for long, saves meanwhile.
     pub(super) fn ask_at_border(&mut self, id: RoleId) -> Result<(), Later> {
         let unread = self.setup.limits.unread_lines;
-        let (stateless, at_all) = (self.has_no_state(id), self.spec.checkpoint_every == 1);
+        let (stateless, is_leaving) = (self.has_no_state(id), self.may_start_to_leave(id));
+        let at_all = self.spec.checkpoint_every == 1 || self.save_every == Some(NonZeroU64::MIN);
+        let can_cover = self.level.has(Feature::CheckpointsCoverOutputs);
         let Some(role) = self.role(id) else { return Ok(()) };
         if role.unwritten >= unread {
             return Err(Later(Wait::Reader, WorkerLine::Border));
         }
-        let mut save = false;
-        let begun = role.outputs.come_after(role.done());
-        let saves = !begun && !stateless && role.mode != Mode::Restart;
+        let position = role.done();
+        role.asked_at = Some(position);
+        let saves = !stateless && role.mode != Mode::Restart && (can_cover || !role.outputs.come_after(position));
         let rested = std::mem::take(&mut role.rested);
-        let saves_now = saves && role.monitor.position() > role.checkpoints.saved_until() && (rested || at_all);
+        // A round without events leaves the position as it is, and its outputs are released only by another checkpoint.
+        let saves_outputs = role.outputs.are_unsaved(position) && (at_all || can_only_receive(role));
+        // The second question of a halted worker is answered only if the role stays after all.
+        let halts = saves && is_leaving && role.migration.halted_at != Some(position);
+        let has_news = role.monitor.position() > role.checkpoints.saved_until();
+        let saves_now = saves && (halts || saves_outputs || (has_news && (rested || at_all)));
+        let (mut save, mut again) = (false, false);
         if role.replay.is_none() && role.monitor.is_at_border() {
             match first_available(role, None) {
                 Some((sender, _)) => {
@@ -42,11 +54,13 @@ impl Session {
                 None if can_only_receive(role) && !saves_now => return Err(Later(Wait::Message, WorkerLine::Border)),
                 None => {}
             }
-            save = saves && (role.borders.saves_at(role.monitor.border()) || rested);
+            save = saves && (role.borders.saves_at(role.monitor.border()) || rested || saves_outputs || halts);
+            again = halts;
         }
-        role.outputs.mark(role.done());
+        (role.migration.halted_at, role.migration.has_saved) = (again.then_some(position), false);
+        role.outputs.mark(position);
         let number = role.monitor.border();
-        self.write(id, SupervisorLine::Border { number, save }.to_bytes());
+        self.write(id, SupervisorLine::Border { number, save, again }.to_bytes());
         Ok(())
     }
 
@@ -69,12 +83,50 @@ impl Session {
         }
     }
 
-    /// Says how far a role without state got that waits at a border.
-    pub(super) fn report_rest(&mut self, id: RoleId) {
-        if let Some(role) = self.role(id) {
-            role.save(None);
-            self.store_checkpoints(id);
+    /// When an idle role without state reports its progress, so that the stable line does not wait for its next event.
+    pub(super) fn reports_progress_at(&self, id: RoleId, role: &Role) -> Option<Instant> {
+        let runs = role.replay.is_none() && role.may_act() && role.checkpoints.ahead() < self.most_ahead();
+        if !runs || !self.has_no_state(id) {
+            return None;
         }
+        if role.rested {
+            // Receivers may have taken more of the messages that an unsent report waits for.
+            return role.checkpoints.has_unsent().then(|| role.reported_at + REST);
+        }
+        // An external role has no work that a restart could skip, and may be silent for days.
+        let rest = if self.is_external(id) { SHORT_REST } else { self.rest() };
+        let since = if role.wait.is_some() { role.waits_since } else { role.idle_since };
+        let has_news = role.monitor.position() > role.checkpoints.saved_until() || role.checkpoints.has_unsent();
+        has_news.then(|| since + rest)
+    }
+
+    /// Reports how far an idle role without state has got.
+    pub(super) fn report_progress(&mut self, id: RoleId, now: Instant) {
+        let (is_external, is_bounded) = (self.is_external(id), self.spec.max_rollback.is_some());
+        let Some(role) = self.role(id) else { return };
+        (role.rested, role.reported_at) = (true, now);
+        let has_caught_up = is_external || role.has_caught_up();
+        let saves_here = has_caught_up && role.could_save();
+        // Under `max_rollback` every common border is reported anyway, and an extra report would count against the bound.
+        if !(is_bounded || saves_here && role.all_held()) {
+            let is_held = |peer, index| role.outboxes.get(&peer).is_none_or(|outbox| outbox.acked() >= index);
+            let bound = role.monitor.position().saturating_sub(u64::from(!has_caught_up));
+            if let Some(Base { position, sent, border, .. }) = role.monitor.last_border(bound, is_held) {
+                let outputs = role.outputs.given();
+                role.checkpoints.insert_report(Checkpoint {
+                    position,
+                    sent,
+                    data: None,
+                    border,
+                    outputs,
+                    covers_outputs: false,
+                });
+            }
+        }
+        if saves_here && role.could_save() {
+            role.save(None);
+        }
+        self.store_checkpoints(id);
     }
 
     /// How long a role waits at a border for its next message before it is to save its state meanwhile.

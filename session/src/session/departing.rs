@@ -15,8 +15,14 @@ use rekindle_statemachine::effect::{Goal, Order, Place, RestartOrder};
 use rekindle_statemachine::ids::Incarnation;
 
 use super::{Session, Wanted};
-use crate::role::{Departure, Role, Stage, Wait};
+use crate::role::{Departure, Migration, Role, Stage, Wait};
 use crate::store::{KeptRole, Messages};
+use crate::worker_api::WorkerLine;
+
+/// A role that has waited this long for a message in the middle of its round leaves from there, if its mode allows that.
+const BLOCKED: Duration = Duration::from_secs(1);
+/// How long a role that could leave from anywhere waits for its worker to reach a border.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Session {
     /// Says whether roles are to leave this agent.
@@ -64,29 +70,50 @@ impl Session {
         self.draining.then(|| self.roles.values().filter(may_leave).count() + self.left.len())
     }
 
+    /// Whether the role is to leave and may prepare for that now.
+    pub(super) fn may_start_to_leave(&self, id: RoleId) -> bool {
+        self.is_to_leave(id)
+            && self.roles.get(&id).is_some_and(|role| match role.departure {
+                Departure::Possible => true,
+                Departure::After(arrived) => role.monitor.position() > arrived,
+                Departure::Asked | Departure::Impossible => false,
+            })
+    }
+
     /// Whether the role does no more here for now, because it is about to leave.
-    pub(super) fn leaves(&mut self, id: RoleId) -> bool {
+    pub(super) fn leaves(&mut self, id: RoleId, now: Instant) -> bool {
         if !self.is_to_leave(id) {
+            if let Some(role) = self.role(id) {
+                role.migration = Migration::default();
+            }
             return false;
         }
         let fresh = self.spec.roles.get(id.index()).is_some_and(|spec| spec.fresh_at_borders);
+        let (may_start, stateless, is_external) =
+            (self.may_start_to_leave(id), self.has_no_state(id), self.is_external(id));
         let (session, generation) = (self.id.clone(), self.generation);
         let Some(role) = self.role(id) else { return false };
+        if role.departure == Departure::Asked {
+            return true;
+        }
         let position = role.monitor.position();
-        let stays = match role.departure {
-            Departure::Asked => return true,
-            Departure::Impossible => true,
-            Departure::After(arrived) => position <= arrived,
-            Departure::Possible => false,
-        };
-        // Whoever is in the middle of something outside finishes that first.
-        let stays = stays || role.steps.are_busy();
+        // A running step finishes first.
+        let stays = !may_start || role.steps.are_busy();
         if stays || role.held || role.replay.is_some() || role.stage != Stage::Alive || role.monitor.is_final() {
             return false;
         }
-        let stands_well = match role.mode {
+        let is_late = now >= *role.migration.since.get_or_insert(now) + IDLE_TIMEOUT;
+        let is_halted = role.migration.halted_at == Some(position);
+        role.migration.retry_at = Some(now + BLOCKED);
+        if !(is_external || is_halted || is_idle(role, stateless, is_late, now)) {
+            return false;
+        }
+        // A halted worker of mode `replay` leaves from its new checkpoint too, so that it replays nothing.
+        let mode = if is_halted && !is_late { Mode::Checkpoint } else { role.mode };
+        let stands_well = match mode {
             Mode::Replay | Mode::Stateless => true,
-            Mode::Checkpoint | Mode::Restart if position == 0 => true,
+            Mode::Checkpoint | Mode::Restart if position == 0 && !is_halted => true,
+            Mode::Checkpoint if is_halted && !role.migration.has_saved => false,
             Mode::Checkpoint if fresh && role.monitor.is_at_border() => true,
             // Its state is being stored: it goes from there.
             Mode::Checkpoint if role.checkpoints.last() == Some(position) && !role.checkpoints.lack_room() => {
@@ -199,6 +226,23 @@ impl Session {
             last_words: String::new(),
         };
         self.report(role, incarnation, command, Wanted::Never);
+    }
+}
+
+/// Whether a worker that was not halted can be stopped now without repeating or skipping work. `is_late`: the role has been due to
+/// leave for long, so that replaying a round is better than waiting.
+fn is_idle(role: &Role, stateless: bool, is_late: bool, now: Instant) -> bool {
+    let front = role.lines.front().map(|(line, _)| line);
+    if role.asked_at.is_none() {
+        // It cannot be halted at a border.
+        return !stateless || is_late || role.has_caught_up();
+    }
+    match front {
+        Some(WorkerLine::Border) => stateless,
+        _ if role.wait == Some(Wait::Message) && now >= role.waits_since + BLOCKED => true,
+        _ if !is_late => false,
+        _ if stateless => role.mode != Mode::Checkpoint && role.has_caught_up(),
+        _ => role.mode == Mode::Replay,
     }
 }
 

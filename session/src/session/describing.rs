@@ -69,7 +69,11 @@ impl Session {
             next: role.monitor.next(state),
             waits_for: self.waits_for(id, role),
             waits: now.saturating_duration_since(if role.wait.is_some() { role.waits_since } else { role.idle_since }),
-            awaits: self.awaits(role).map(|awaits| awaits.whom().to_vec()).unwrap_or_default(),
+            awaits: self
+                .awaits(id, role)
+                .filter(|awaits| awaits.limit().is_none())
+                .map(|awaits| awaits.whom().to_vec())
+                .unwrap_or_default(),
             idle: now.saturating_duration_since(role.idle_since),
             kept_bytes: role.kept_bytes(),
             remembered: role.monitor.history().steps.len(),
@@ -89,7 +93,7 @@ impl Session {
             (Stage::Alive, _) if role.held => "waits for a recovery",
             (Stage::Alive, None) if role.is_through() => "has done its last event, and its process has not ended",
             (Stage::Alive | Stage::Exited(_), Some(Wait::Message | Wait::Room)) => {
-                return self.awaits(role).map_or_else(
+                return self.awaits(id, role).map_or_else(
                     || "waits for a message that it has had before to come again".to_owned(),
                     |awaits| awaits.sentence(&self.image),
                 );
@@ -99,7 +103,15 @@ impl Session {
             (Stage::Alive, Some(Wait::Stored)) => "waits for its checkpoints to be stored",
             (Stage::Alive, Some(Wait::Others)) => "waits for others to save their states (`max_rollback`)",
             (Stage::Alive, Some(Wait::Reader)) => "does not read what it is sent",
-            (Stage::Alive, Some(Wait::Stable | Wait::Kept | Wait::Outside)) => "waits for the stable line to rise",
+            (Stage::Alive, Some(Wait::Stable | Wait::Kept | Wait::Outside)) => match self.awaits(id, role) {
+                Some(awaits) => return awaits.sentence(&self.image),
+                None => "waits for the stable line to rise",
+            },
+            (Stage::Alive, Some(Wait::Relief)) => {
+                "is close to a limit, and waits for the cluster to request checkpoints"
+            }
+            (Stage::Alive, Some(Wait::Outputs)) => "waits for the cluster to commit its outputs",
+            (Stage::Alive, Some(Wait::Cluster)) if self.is_external(id) => "waits for the cluster to record a question",
             (Stage::Alive, Some(Wait::Cluster)) => "waits for the cluster to take note of a step",
         };
         waits.to_owned()

@@ -122,7 +122,7 @@ impl Session {
                 role.stage = Stage::Exited(exit);
                 // Where the status does not matter, what it wrote may be all that it had to do.
                 if role.has_crashed() && !role.may_act() && strict {
-                    role.keep_results();
+                    role.keep_effects();
                 }
                 self.ready.insert(id);
             }
@@ -155,10 +155,10 @@ impl Session {
                 return false;
             }
         }
-        if self.leaves(id) {
+        if self.leaves(id, now) {
             return false;
         }
-        let Some(role) = self.role(id).filter(|role| role.may_act() || role.ends_step()) else { return false };
+        let Some(role) = self.role(id).filter(|role| role.may_act() || role.reports_effect()) else { return false };
         let Some((line, length)) = role.lines.pop_front() else {
             role.wait = None;
             let unfinished = role.replay.is_some() || !role.monitor.is_final();
@@ -168,15 +168,20 @@ impl Session {
             return false;
         };
         self.mind_length(id, length);
+        let stateless = self.has_no_state(id);
         let Some(role) = self.role(id) else { return false };
         let before = role.wait.take();
         role.steps.acts &= matches!(line, WorkerLine::Log { .. } | WorkerLine::Alive | WorkerLine::Publish { .. });
         if matches!(line, WorkerLine::Send { .. } | WorkerLine::Receive { .. } | WorkerLine::Border) {
-            // It has left its step without a result.
-            role.steps.once = None;
+            // A single-threaded worker has left its steps without a result.
+            role.steps.guarded.retain(|_, thread| thread.is_some());
+            // It has caught up with its last event, which may be progress to report.
+            role.rested &= !(stateless && before.is_none());
         }
         let incarnation = role.incarnation;
-        match self.process(id, line, now) {
+        let processed = self.process(id, line, now);
+        self.relieve_pressure(id);
+        match processed {
             Ok(()) => {
                 if before.is_some_and(|wait| wait != Wait::Reader) {
                     self.goes_on(id, now);
@@ -193,11 +198,18 @@ impl Session {
                     role.lines.push_front((line, length));
                 }
                 match wait {
-                    Wait::Stable => self.hold(id, Hold::Events),
-                    Wait::Kept => self.hold(id, Hold::Messages),
-                    Wait::Outside => self.hold(id, Hold::Outside),
+                    Wait::Stable => self.hold_at_limit(id, Hold::Events),
+                    Wait::Kept => self.hold_at_limit(id, Hold::Messages),
+                    Wait::Outside => self.hold_at_limit(id, Hold::Outside),
                     Wait::Stored => self.hold_for_room(id),
-                    Wait::Message | Wait::Room | Wait::Others | Wait::Reader | Wait::Cluster | Wait::Disk => {}
+                    Wait::Message
+                    | Wait::Room
+                    | Wait::Others
+                    | Wait::Reader
+                    | Wait::Cluster
+                    | Wait::Disk
+                    | Wait::Outputs
+                    | Wait::Relief => {}
                 }
                 false
             }
@@ -210,7 +222,13 @@ impl Session {
             WorkerLine::Receive { from } => self.receive(id, from, now),
             WorkerLine::Checkpoint { state } => self.checkpoint(id, state),
             WorkerLine::Border => self.ask_at_border(id),
-            WorkerLine::Step { key, idempotent } => self.begin_step(id, &key, idempotent, now),
+            WorkerLine::Step { key, idempotent, thread } => self.begin_step(id, &key, idempotent, thread, now),
+            WorkerLine::Abandon { key } => {
+                if let Some(role) = self.role(id) {
+                    role.steps.close(&key);
+                }
+                Ok(())
+            }
             WorkerLine::Result { key, data } => self.end_step(id, key, data, now),
             WorkerLine::Output { data } => self.give_out(id, data, now),
             WorkerLine::Publish { data } => {
@@ -302,7 +320,7 @@ impl Session {
         if role.monitor.is_full() {
             if crashed {
                 // It is not there to wait for the stable line: as if it had ended before it said that.
-                role.keep_results();
+                role.lines.retain(|(line, _)| matches!(line, WorkerLine::Result { .. }));
                 return Ok(());
             }
             return Err(Later(Wait::Stable, WorkerLine::Send { to, label, payload }));
@@ -313,8 +331,8 @@ impl Session {
         if !crashed && self.outruns_the_disk(id, peer) {
             return Err(Later(Wait::Disk, WorkerLine::Send { to, label, payload }));
         }
-        if self.is_far_ahead(id) {
-            return Err(Later(Wait::Others, WorkerLine::Send { to, label, payload }));
+        if let Some(wait) = self.delays_event(id) {
+            return Err(Later(wait, WorkerLine::Send { to, label, payload }));
         }
         self.leave_border(id, None, now);
         let Some(role) = self.role(id) else { return Ok(()) };
@@ -367,9 +385,10 @@ impl Session {
         if role.monitor.is_full() {
             return Err(Later(Wait::Stable, WorkerLine::Receive { from }));
         }
-        if self.is_far_ahead(id) {
-            return Err(Later(Wait::Others, WorkerLine::Receive { from }));
+        if let Some(wait) = self.delays_event(id) {
+            return Err(Later(wait, WorkerLine::Receive { from }));
         }
+        self.record_question(id, sender).map_err(|wait| Later(wait, WorkerLine::Receive { from }))?;
         let Some(role) = self.role(id) else { return Ok(()) };
         if let Some(message) = role.inbox(sender).and_then(Inbox::take) {
             self.leave_border(id, Some(message.border), now);
@@ -379,8 +398,20 @@ impl Session {
             self.hand_over(id, sender, &message);
             self.did_event(id, now);
             self.made_room(sender, id);
+            self.resume_accepting(id);
         }
         Ok(())
+    }
+
+    /// What the role's next event, a send or a receive, has to wait for.
+    fn delays_event(&mut self, id: RoleId) -> Option<Wait> {
+        if self.is_far_ahead(id) {
+            Some(Wait::Others)
+        } else if self.awaits_outputs(id) {
+            Some(Wait::Outputs)
+        } else {
+            self.awaits_relief(id).then_some(Wait::Relief)
+        }
     }
 
     /// The worker's answer to `receive`.
@@ -425,8 +456,8 @@ impl Session {
     /// that could tell.
     fn conclude(&mut self, id: RoleId, exit: Exit, now: Instant) {
         let strict = self.must_exit_with_0(id);
+        self.salvage_results(id);
         let Some(role) = self.role(id) else { return };
-        role.lines.clear();
         let ended_well = exit.success() || (!strict && role.monitor.position() > 0);
         if !ended_well || role.replay.is_some() || !role.monitor.is_final() {
             let next = role.monitor.next(role.replay.as_ref().map_or(role.monitor.state(), Replay::state));

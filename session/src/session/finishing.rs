@@ -1,18 +1,17 @@
-//! A process that has not failed, and goes back because another has, is not killed in the middle of a step: nobody would know what came
-//! of it. It has some time to say so. Its role is restored meanwhile, and the next process waits.
+//! A healthy process that is rolled back because another role failed is not killed while it runs steps: their outcome would be
+//! unknown. It gets time to report their results. Its role is restored meanwhile, and the next process waits.
 //!
-//! Invariant: nothing that such a process says is an event.
+//! Invariant: no line of such a process is an event.
 
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::command::{Command, Reply, Step};
+use rekindle_statemachine::command::{Reply, Step};
 use rekindle_statemachine::ids::Incarnation;
-use rekindle_statemachine::limits::STEP_RESULT_BYTES;
 
-use super::{Effect, Launch, Session, Wanted};
+use super::{Effect, Launch, Session};
 use crate::role::Stage;
-use crate::role::steps::Inquiry;
+use crate::role::steps::{Guarded, Inquiry};
 use crate::worker_api::{StepState, SupervisorLine, WorkerLine};
 
 /// How long a recovery waits for a step, unless the role's `stall_timeout` is less.
@@ -22,8 +21,10 @@ pub(super) const TO_FINISH: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct Finishing {
     incarnation: Incarnation,
-    /// Of the step.
-    key: String,
+    /// The steps that it is running.
+    steps: Guarded,
+    /// The step whose question the cluster has not answered yet, with its thread.
+    asking: Option<(String, Option<u64>)>,
     /// Events that it did before.
     position: u64,
     /// When it is killed all the same.
@@ -31,6 +32,17 @@ pub(super) struct Finishing {
     gently: bool,
     /// What comes after it.
     next: Option<Box<Launch>>,
+}
+
+impl Finishing {
+    /// A thread has asked something that will not be answered, so its steps cannot finish.
+    fn block(&mut self, blocked: Option<u64>) {
+        self.steps.retain(|_, thread| *thread != blocked);
+    }
+
+    fn is_over(&self) -> bool {
+        self.steps.is_empty() && self.asking.is_none()
+    }
 }
 
 impl Session {
@@ -44,19 +56,20 @@ impl Session {
         let Some(role) = self.role(id).filter(|role| role.stage == Stage::Alive) else { return self.stop(id, gently) };
         let mut lines = std::mem::take(&mut role.lines);
         let inquiry = std::mem::take(&mut role.steps.inquiry);
-        let key = match (lines.front(), &inquiry) {
-            // The cluster may have taken note that it is begun.
-            (Some((WorkerLine::Step { key, idempotent: false }, _)), Inquiry::Asked | Inquiry::Answered(_)) => {
-                let key = key.clone();
-                lines.pop_front();
-                Some(key)
-            }
-            (_, Inquiry::None) => role.steps.once.take(),
-            _ => None,
-        };
-        let Some(key) = key else { return self.stop(id, gently) };
+        let mut asking = None;
+        // The cluster may have recorded that this step has begun.
+        if let (Some((WorkerLine::Step { key, idempotent: false, thread }, _)), Inquiry::Asked | Inquiry::Answered(_)) =
+            (lines.front(), &inquiry)
+        {
+            asking = Some((key.clone(), *thread));
+            lines.pop_front();
+        }
+        let steps = std::mem::take(&mut role.steps.guarded);
+        if steps.is_empty() && asking.is_none() {
+            return self.stop(id, gently);
+        }
         let (incarnation, position) = (role.incarnation, role.done());
-        self.finishing.insert(id, Finishing { incarnation, key, position, until, gently, next: None });
+        self.finishing.insert(id, Finishing { incarnation, steps, asking, position, until, gently, next: None });
         if let Inquiry::Answered(reply) = inquiry {
             self.last_answer(id, &reply);
         }
@@ -82,43 +95,67 @@ impl Session {
         self.finishing.get(&id).is_some_and(|finishing| finishing.incarnation == incarnation)
     }
 
-    /// What the cluster knows of the step. Only one that it takes for begun by this process is done.
+    /// The cluster's answer to the process's last question. The step runs only if the cluster has recorded this process as its owner.
     pub(super) fn last_answer(&mut self, id: RoleId, reply: &Reply) {
-        match self.finishing.get(&id) {
-            Some(Finishing { incarnation, key, .. }) if *reply == Reply::Step(Step::New) => {
-                let line = SupervisorLine::Step { key, state: StepState::New, result: None }.to_bytes();
-                self.effects.push(Effect::Write { role: id, incarnation: *incarnation, line });
-            }
-            _ => self.finished(id),
+        let Some(finishing) = self.finishing.get_mut(&id) else { return };
+        let Some((key, thread)) = finishing.asking.take() else { return };
+        if *reply == Reply::Step(Step::New) {
+            let line = SupervisorLine::Step { key: &key, state: StepState::New, result: None }.to_bytes();
+            self.effects.push(Effect::Write { role: id, incarnation: finishing.incarnation, line });
+            finishing.steps.insert(key, thread);
+        } else {
+            finishing.block(thread);
+        }
+        if finishing.is_over() {
+            self.finished(id);
         }
     }
 
-    /// What the process says.
+    /// Handles the lines of a process that only finishes its steps.
     pub(super) fn last_lines(&mut self, role: RoleId, lines: impl IntoIterator<Item = (WorkerLine, usize)>) {
         for (line, bytes) in lines {
-            let Some(&Finishing { incarnation, position, key: ref begun, .. }) = self.finishing.get(&role) else {
-                return;
-            };
+            let Some(finishing) = self.finishing.get_mut(&role) else { return };
+            let (incarnation, position) = (finishing.incarnation, finishing.position);
             self.effects.push(Effect::Consumed { role, incarnation, bytes });
             match line {
                 WorkerLine::Log { text } => self.effects.push(Effect::Log { role, incarnation, text }),
                 WorkerLine::Alive | WorkerLine::Publish { .. } | WorkerLine::Output { .. } => {}
-                WorkerLine::Result { key, data } if key == *begun && data.get().len() <= STEP_RESULT_BYTES => {
-                    let ((session, generation), result) = (self.name(), data.get().as_bytes().to_vec());
-                    let command = Command::EndStep { session, generation, role, incarnation, key, result, position };
-                    // Reports keep their order: the next process asks after this.
-                    self.report(role, incarnation, command, Wanted::Never);
-                    self.finished(role);
+                WorkerLine::Result { key, data } => {
+                    finishing.steps.remove(&key);
+                    finishing.asking.take_if(|(asked, _)| *asked == key);
+                    if !finishing.is_over() {
+                        let line = SupervisorLine::Remembered { key: &key }.to_bytes();
+                        self.effects.push(Effect::Write { role, incarnation, line });
+                    }
+                    self.report_result(role, incarnation, position, key, &data);
                 }
-                _ => self.finished(role),
+                WorkerLine::Abandon { key } => drop(finishing.steps.remove(&key)),
+                WorkerLine::Step { thread, .. } => finishing.block(thread),
+                WorkerLine::Send { .. }
+                | WorkerLine::Receive { .. }
+                | WorkerLine::Border
+                | WorkerLine::Checkpoint { .. } => finishing.block(None),
+                WorkerLine::Garbage(_) | WorkerLine::TooLong { .. } => self.finished(role),
+            }
+            if self.finishing.get(&role).is_some_and(Finishing::is_over) {
+                self.finished(role);
             }
         }
     }
 
-    /// Nobody waits for ever for a step.
+    /// Kills the processes whose steps take too long.
     pub(super) fn cut_steps_short(&mut self, now: Instant) {
         let late = self.finishing.iter().filter(|(_, finishing)| finishing.until <= now);
-        for (id, key) in late.map(|(id, finishing)| (*id, finishing.key.clone())).collect::<Vec<_>>() {
+        let key = |finishing: &Finishing| {
+            finishing
+                .steps
+                .keys()
+                .chain(finishing.asking.as_ref().map(|(key, _)| key))
+                .next()
+                .cloned()
+                .unwrap_or_default()
+        };
+        for (id, key) in late.map(|(id, finishing)| (*id, key(finishing))).collect::<Vec<_>>() {
             self.complain(id, format!("is killed in step {key:?}, for which a recovery has waited in vain"));
             self.finished(id);
         }

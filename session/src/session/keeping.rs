@@ -5,11 +5,12 @@ use std::time::Instant;
 use rekindle_protocol::history::Base;
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
+use rekindle_statemachine::command::Command;
 use rekindle_statemachine::effect::{RestartOrder, RoleOrder};
 use rekindle_statemachine::ids::Incarnation;
 
 use super::orders::{Ends, floors_for};
-use super::{Effect, Session};
+use super::{Effect, Session, Wanted};
 use crate::channel::fence::Fence;
 use crate::role::{Role, Stage, Wait};
 use crate::store::{Change, Kept};
@@ -43,7 +44,7 @@ impl Session {
         self.settle(now);
     }
 
-    /// The effects since the last call, in order. A report waits for the changes before it.
+    /// The effects since the last call, in order. A report waits for the changes before it, and a position for the outputs.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         let mut effects = Vec::new();
         for effect in std::mem::take(&mut self.effects) {
@@ -52,7 +53,13 @@ impl Session {
                 other => effects.push(other),
             }
         }
-        while let Some(report) = self.withheld.release(self.ledger.synced()) {
+        // A leader may refuse one report and commit the next, so the order on the stream is not enough.
+        while let Some(report) = self.withheld.release_if(self.ledger.synced(), |report| {
+            self.outputs_in_flight.is_empty() || !names_position(&report.command)
+        }) {
+            if let Wanted::Output(number) = report.answer {
+                self.outputs_in_flight.insert((report.role, report.incarnation, number));
+            }
             effects.push(Effect::Report(report));
         }
         let changes = self.ledger.take();
@@ -170,4 +177,15 @@ impl Session {
     pub(super) fn base_of(&self, id: RoleId, order: &RestartOrder) -> Option<Base> {
         order.history.at(self.image.machine(id)?, order.base).ok()
     }
+}
+
+/// Whether a command reports a role's position, other than by a checkpoint. Checkpoints wait for their own outputs only.
+fn names_position(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::ReportFailure { .. }
+            | Command::ReportPosition { .. }
+            | Command::FinishRole { .. }
+            | Command::LeaveRole { .. }
+    )
 }

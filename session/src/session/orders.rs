@@ -9,6 +9,7 @@ use rekindle_protocol::image::{Direction, Machine, RoleId};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::Hold;
 use rekindle_statemachine::effect::{Goal, Order, RestartOrder, Restore, RoleOrder};
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::{Blob, SavedState};
 use rekindle_statemachine::spec::RoleSpec;
@@ -26,10 +27,10 @@ use crate::role::monitor::Monitor;
 use crate::role::outputs::Outputs;
 use crate::role::replay::Replay;
 use crate::role::steps::{Inquiry, Steps};
-use crate::role::{Departure, Role, Said, Stage, Warned};
+use crate::role::{Departure, Migration, Pressure, Role, Said, Stage, Warned};
 use crate::store::ledger::Ledger;
 use crate::store::{Kept, Withheld};
-use crate::worker_api::Start;
+use crate::worker_api::{ACCEPTS, Start};
 
 impl Session {
     /// A session that this agent has not known: its first order here is a `Restore`.
@@ -66,6 +67,9 @@ impl Session {
             save_at: BTreeMap::new(),
             crashed: BTreeSet::new(),
             outlived: BTreeSet::new(),
+            level: Level::FIRST,
+            save_every: None,
+            outputs_in_flight: BTreeSet::new(),
         }
     }
 
@@ -82,6 +86,8 @@ impl Session {
         self.places = order.places;
         self.outlived = order.outlived.into_iter().collect();
         self.forget_before(&order.stable);
+        (self.level, self.save_every) = (self.level.max(order.level), order.save_every);
+        self.roles.values_mut().for_each(|role| role.borders.save_every(order.save_every));
         self.save_at = order.save_at;
         for (role, border) in &self.save_at {
             if let Some(role) = self.roles.get_mut(role) {
@@ -153,7 +159,7 @@ impl Session {
             if let Some(role) = self.role(role).filter(|role| role.steps.inquiry == Inquiry::Full) {
                 role.steps.inquiry = Inquiry::None;
             }
-            self.release(role, |hold| matches!(hold, Hold::Events | Hold::Messages | Hold::Outside));
+            self.release(role, Hold::is_at_limit);
         }
         self.stir_everything();
     }
@@ -319,6 +325,7 @@ impl Session {
         let mut borders = Borders::new(self.spec.checkpoint_every, passed, monitor.position(), now);
         borders.report_all(self.spec.max_rollback.is_some());
         borders.ask(self.save_at.get(&id).copied().unwrap_or_default());
+        borders.save_every(self.save_every);
         let ahead = borders.counting(&monitor, &order.saved);
         Some(Role {
             incarnation,
@@ -327,7 +334,7 @@ impl Session {
             hold: None,
             borders,
             steps: Steps::default(),
-            outputs: Outputs::new(order.outputs, monitor.position(), order.base),
+            outputs: Outputs::new(order.outputs, order.base),
             checkpoints: Checkpoints::new(monitor.position(), saved, &ahead),
             blobs: 0,
             tidied: None,
@@ -349,6 +356,11 @@ impl Session {
             patience: PATIENCE,
             told_full: Vec::new(),
             rested: false,
+            reported_at: now,
+            asked_at: None,
+            migration: Migration::default(),
+            pressure: Pressure::default(),
+            question: None,
             inboxes,
             outboxes,
             digests,
@@ -405,6 +417,7 @@ impl Session {
             wanted_by_ms: self.spec.roles.get(id.index()).and_then(RoleSpec::wanted_by_ms),
             checkpoint,
             checkpoint_path: None,
+            accepts: ACCEPTS,
         };
         (start, blob)
     }

@@ -110,27 +110,50 @@ impl Session {
     fn store_next(&mut self, id: RoleId) -> Option<()> {
         let (session, generation) = self.name();
         let role = self.role(id).filter(|role| role.stage != Stage::Over)?;
-        let Role { checkpoints, outboxes, monitor, incarnation, .. } = role;
+        let Role { checkpoints, outboxes, monitor, incarnation, outputs, .. } = role;
         let incarnation = *incarnation;
         let history = monitor.history();
         let held = |sent: &Counts| {
             Mutant::AcknowledgedBeforeHeld.is_in()
                 || sent.iter().all(|(peer, sent)| outboxes.get(&peer).is_none_or(|outbox| outbox.acked() >= sent))
         };
-        let (after, next) = checkpoints.ask(held)?;
+        let (after, next) = checkpoints.ask(|next| held(&next.sent) && next.outputs <= outputs.committed())?;
         // What is known is at least what the stable line says, which may have been heard of first.
         let after = after.max(history.base.position);
         let position = next.position;
         let steps = steps_between(history, after, next.position);
         let raised = history.raised.iter().filter(|(before, _)| (after..next.position).contains(before));
-        let raised = Some(raised.copied().collect());
+        let raised = raised.copied().collect();
         let data = match &next.data {
             Some(Data::Ready(data)) => data.clone(),
             // Whoever has nothing to save only says how far it got; nothing else is asked for before it is ready.
             Some(Data::Saving(_)) | None => b"null".to_vec().into(),
         };
-        let command =
-            Command::StoreCheckpoint { session, generation, role: id, incarnation, after, steps, raised, data };
+        let command = if next.covers_outputs {
+            let outputs = next.outputs;
+            Command::StoreCheckpointWithOutputs {
+                session,
+                generation,
+                role: id,
+                incarnation,
+                after,
+                steps,
+                raised,
+                data,
+                outputs,
+            }
+        } else {
+            Command::StoreCheckpoint {
+                session,
+                generation,
+                role: id,
+                incarnation,
+                after,
+                steps,
+                raised: Some(raised),
+                data,
+            }
+        };
         if Mutant::ForgottenBeforeApplied.is_in() {
             role.forget_before(position);
         }
@@ -180,8 +203,12 @@ impl Session {
         role.checkpoints.pause(now);
         role.warned.not_stored &= stored.is_none();
         let is_stored = stored.is_some();
+        if let Some(Checkpoint { covers_outputs: true, outputs, .. }) = stored {
+            role.outputs.cover(outputs, position);
+            role.outputs.release(role.monitor.history().base.position);
+        }
         // A role that is to leave waits for this, too.
-        if role.wait == Some(Wait::Stored) || self.is_to_leave(id) {
+        if matches!(role.wait, Some(Wait::Stored | Wait::Outside)) || self.is_to_leave(id) {
             self.ready.insert(id);
         }
         if let Some(Checkpoint { position, data: Some(_), .. }) = stored {

@@ -1,7 +1,9 @@
 //! Single rules of a session that no random schedule would miss or notice.
 
 mod limits;
+mod moving;
 mod outputs;
+mod pressure;
 mod saving;
 mod steps;
 

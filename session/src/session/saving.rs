@@ -8,6 +8,7 @@ use std::time::Instant;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::{Command, FailureCause, Hold, Rejection, Warning};
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Incarnation;
 use rekindle_statemachine::saved::{Blob, BlobName};
 
@@ -40,13 +41,26 @@ impl Session {
     pub(super) fn checkpoint(&mut self, id: RoleId, state: Offered) -> Result<(), Later> {
         let most = self.setup.limits.pending_checkpoints;
         let most_ahead = self.most_ahead();
+        let can_cover = self.level.has(Feature::CheckpointsCoverOutputs);
         let Some(role) = self.role(id).filter(|role| !matches!(role.mode, Mode::Restart | Mode::Stateless)) else {
             return Ok(());
         };
-        if role.replay.is_some() || role.outputs.come_after(role.done()) {
-            // What it has saved here before, or begun with, stands.
-            role.outputs.mark(role.done());
+        let position = role.done();
+        if role.replay.is_some() || (role.outputs.come_after(position) && !can_cover) {
+            let why = if role.replay.is_some() {
+                "the worker is replaying; its earlier checkpoint stays in use"
+            } else {
+                "a second checkpoint at one position, after an output, needs feature level 5"
+            };
+            role.outputs.mark(position);
+            self.skip(id, position, why);
             return Ok(());
+        }
+        if role.checkpoints.thinning
+            && role.checkpoints.pending() >= most
+            && let Some(dropped) = role.checkpoints.thin()
+        {
+            self.skip(id, dropped, "a later checkpoint replaces it: the messages before it have not been delivered");
         }
         if let Err(why) = self.check_size(&state) {
             self.refuse(id, why);
@@ -64,7 +78,8 @@ impl Session {
         }
         let data = self.take(id, state);
         let Some(role) = self.role(id) else { return Ok(()) };
-        role.outputs.mark(role.done());
+        role.outputs.save(position);
+        role.migration.has_saved = true;
         role.save(data);
         self.store_checkpoints(id);
         Ok(())
@@ -129,10 +144,15 @@ impl Session {
     }
 
     fn refuse_at(&mut self, id: RoleId, position: u64, why: String) {
-        if self.reads(id) {
-            self.write(id, SupervisorLine::Refused { position, why: &why }.to_bytes());
-        }
+        self.skip(id, position, &why);
         self.tell_not_stored(id, why);
+    }
+
+    /// Tells the worker that its checkpoint at `position` will not be stored.
+    fn skip(&mut self, id: RoleId, position: u64, why: &str) {
+        if self.reads(id) {
+            self.write(id, SupervisorLine::Refused { position, why }.to_bytes());
+        }
     }
 
     /// Warns once, until something is stored.
@@ -250,14 +270,17 @@ impl Session {
         })
     }
 
-    /// Others have not saved their states for long, and may wait for this role to go on.
+    /// The role has waited too long for others, which may be waiting for it.
     pub(super) fn go_ahead(&mut self, id: RoleId) {
         let most = u64::from(self.spec.max_rollback.map_or(0, NonZeroU32::get));
-        if let Some(role) = self.role(id) {
+        let Some(role) = self.role(id) else { return };
+        if role.wait == Some(Wait::Stored) {
+            role.checkpoints.thinning = true;
+        } else {
             role.checkpoints.unbounded = true;
-            self.ready.insert(id);
             self.warn(id, Warning::FarAhead { most });
         }
+        self.ready.insert(id);
     }
 
     fn warn(&mut self, id: RoleId, warning: Warning) {

@@ -17,7 +17,14 @@ use crate::worker_api::{StepState, SupervisorLine, WorkerLine};
 
 impl Session {
     /// A worker is about to do something outside.
-    pub(super) fn begin_step(&mut self, id: RoleId, key: &str, idempotent: bool, now: Instant) -> Result<(), Later> {
+    pub(super) fn begin_step(
+        &mut self,
+        id: RoleId,
+        key: &str,
+        idempotent: bool,
+        thread: Option<u64>,
+        now: Instant,
+    ) -> Result<(), Later> {
         if key.len() > STEP_KEY_BYTES {
             let length = key.len();
             self.violate(id, &format!("a step whose key has {length} bytes; at most {STEP_KEY_BYTES} are taken"), now);
@@ -35,17 +42,20 @@ impl Session {
             let command = || Command::BeginStep { session, generation, role: id, incarnation, number, key, position };
             self.consult(id, incarnation, command)
         };
-        let reply = answer.map_err(|wait| Later(wait, WorkerLine::Step { key: key.to_owned(), idempotent }))?;
+        let reply = answer.map_err(|wait| Later(wait, WorkerLine::Step { key: key.to_owned(), idempotent, thread }))?;
         let (state, result) = match reply {
             Reply::Step(Step::Done(result)) => (StepState::Done, serde_json::from_slice::<Box<RawValue>>(&result).ok()),
             Reply::Step(Step::Unknown) if !idempotent => (StepState::Unknown, None),
             _ => (StepState::New, None),
         };
-        if let Some(role) = self.role(id).filter(|_| state != StepState::Done) {
-            role.steps.open.insert(key.to_owned());
+        let Some(role) = self.role(id) else { return Ok(()) };
+        role.steps.count(position);
+        role.steps.count_result(result.as_ref().map_or(0, |result| result.get().len()));
+        if state != StepState::Done {
+            role.steps.open.insert(key.to_owned(), position);
             role.steps.acts = true;
             if !idempotent {
-                role.steps.once.get_or_insert_with(|| key.to_owned());
+                role.steps.guarded.insert(key.to_owned(), thread);
             }
         }
         self.write(id, SupervisorLine::Step { key, state, result: result.as_deref() }.to_bytes());
@@ -56,8 +66,8 @@ impl Session {
     pub(super) fn end_step(&mut self, id: RoleId, key: String, data: Box<RawValue>, now: Instant) -> Result<(), Later> {
         let Some(role) = self.role(id) else { return Ok(()) };
         let (incarnation, position, length) = (role.incarnation, role.done(), data.get().len());
-        role.steps.once.take_if(|once| *once == key);
-        if !role.steps.open.contains(&key) {
+        role.steps.guarded.remove(&key);
+        if !role.steps.open.contains_key(&key) {
             self.violate(id, "the result of a step that it has not begun", now);
             return Ok(());
         }
@@ -78,14 +88,45 @@ impl Session {
             return Err(Later(wait, WorkerLine::Result { key, data }));
         }
         if let Some(role) = self.role(id) {
-            role.steps.open.remove(&key);
+            role.steps.close(&key);
+            role.steps.count_result(length);
         }
         self.write(id, SupervisorLine::Remembered { key: &key }.to_bytes());
         Ok(())
     }
 
+    /// Discards the lines of a process that has exited, but reports the results that its other threads wrote behind a question.
+    pub(super) fn salvage_results(&mut self, id: RoleId) {
+        let Some(role) = self.role(id) else { return };
+        let (incarnation, position) = (role.incarnation, role.done());
+        let is_open =
+            |line: &WorkerLine| matches!(line, WorkerLine::Result { key, .. } if role.steps.open.contains_key(key));
+        let results: Vec<WorkerLine> = role.lines.drain(..).map(|(line, _)| line).filter(is_open).collect();
+        for line in results {
+            if let WorkerLine::Result { key, data } = line {
+                self.report_result(id, incarnation, position, key, &data);
+            }
+        }
+    }
+
+    /// Reports a result of a process that is being replaced. Reports keep their order, so the next process asks after it.
+    pub(super) fn report_result(
+        &mut self,
+        role: RoleId,
+        incarnation: Incarnation,
+        position: u64,
+        key: String,
+        data: &RawValue,
+    ) {
+        if data.get().len() <= STEP_RESULT_BYTES {
+            let ((session, generation), result) = (self.name(), data.get().as_bytes().to_vec());
+            let command = Command::EndStep { session, generation, role, incarnation, key, result, position };
+            self.report(role, incarnation, command, Wanted::Never);
+        }
+    }
+
     /// The cluster's answer to the line that is processed. The first time it is asked.
-    fn consult(
+    pub(super) fn consult(
         &mut self,
         id: RoleId,
         incarnation: Incarnation,

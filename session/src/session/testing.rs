@@ -7,6 +7,7 @@ use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::effect::{Given, Goal, Order, Place, RestartOrder, Restore, RoleOrder};
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, Epoch, Generation, Incarnation, RecoveryNumber, SessionId, SessionSecret};
 use rekindle_statemachine::spec::{
     Backoff, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy,
@@ -171,6 +172,8 @@ impl Plan {
             save_at: BTreeMap::new(),
             leaving: Vec::new(),
             outlived: Vec::new(),
+            level: Level::HIGHEST,
+            save_every: None,
             goal,
         }
     }

@@ -21,15 +21,16 @@ impl Session {
     /// When [`Session::on_time`] has something to do.
     pub fn next_deadline(&self) -> Option<Instant> {
         let stalls = self.roles.iter().filter_map(|(&id, role)| role.stalls_at(self.stall_timeout(id)));
-        let waits = self.roles.values().filter_map(Role::tells_wait_at);
+        let waits = self.roles.values().filter_map(|role| self.tells_wait_at(role));
         let steps = self.finishing.values().map(|finishing| finishing.until);
         let stalls = stalls.chain(waits).chain(steps).filter(|_| !self.suspended);
         let retries = self.roles.values().flat_map(|role| role.outboxes.values()).filter_map(Outbox::retry_at);
         let unreached = self.unreached.values().filter_map(|since| *since).map(|since| since + PATIENCE);
         let lingering = self.roles.values().filter(|_| !self.suspended).filter_map(Role::lingers_at);
-        let rests = self.roles.values().filter_map(|role| role.rests_at(self.rest(), self.most_ahead()));
+        let rests = self.roles.iter().filter_map(|(&id, role)| self.rests_at(id, role));
         let ahead = self.roles.values().filter_map(|role| role.goes_ahead_at(GOES_AHEAD));
-        let saving = rests.chain(ahead).filter(|_| !self.suspended);
+        let moves = self.roles.values().filter_map(|role| role.migration.retry_at);
+        let saving = rests.chain(ahead).chain(moves).filter(|_| !self.suspended);
         let saving = saving.chain(self.roles.values().filter_map(|role| role.checkpoints.retry_at()));
         stalls.chain(retries).chain(unreached).chain(lingering).chain(saving).min()
     }
@@ -91,23 +92,33 @@ impl Session {
 
     /// Whoever rests saves its state, and nobody waits for ever for others to save theirs.
     fn mind_saving(&mut self, now: Instant) {
-        let (rest, most_ahead) = (self.rest(), self.most_ahead());
         for id in self.roles.keys().copied().collect::<Vec<_>>() {
             let stateless = self.has_no_state(id);
-            let Some(role) = self.role(id) else { continue };
-            if role.rests_at(rest, most_ahead).is_some_and(|at| at <= now) {
-                // One that does not ask at borders is not told to save.
+            let rests = self.roles.get(&id).and_then(|role| self.rests_at(id, role)).is_some_and(|at| at <= now);
+            let Some(role) = self.roles.get_mut(&id) else { continue };
+            if role.migration.retry_at.take_if(|at| *at <= now).is_some() {
+                self.ready.insert(id);
+            }
+            if rests && stateless {
+                self.report_progress(id, now);
+            } else if rests {
+                // A worker that does not ask at borders is not told to save.
                 role.rested = true;
-                if stateless {
-                    self.report_rest(id);
-                } else {
-                    self.ready.insert(id);
-                }
+                self.ready.insert(id);
             } else if role.goes_ahead_at(GOES_AHEAD).is_some_and(|at| at <= now) {
                 self.go_ahead(id);
             }
         }
         self.settle(now);
+    }
+
+    /// When an idle role checkpoints, or reports its progress if it has no state.
+    fn rests_at(&self, id: RoleId, role: &Role) -> Option<Instant> {
+        if self.has_no_state(id) {
+            self.reports_progress_at(id, role)
+        } else {
+            role.rests_at(self.rest(), self.most_ahead())
+        }
     }
 
     /// It may have its reasons, but the session waits for it.

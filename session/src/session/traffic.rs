@@ -114,15 +114,11 @@ impl Session {
 
     /// A message came to a role of this agent.
     fn accept(&mut self, from: RoleId, to: RoleId, message: Arc<Message>) -> Arrival {
-        let (room, most) = (self.setup.limits.channel_bytes, self.setup.limits.kept_bytes);
+        let room = self.setup.limits.channel_bytes;
         self.arrivals += 1;
         let order = self.arrivals;
-        let Some(role) = self.role(to) else { return Arrival::Early };
-        // Past the limit, senders wait until the stable line rises. What is not kept does not count.
-        let full = role.kept_bytes() > most;
-        if full {
-            self.hold(to, Hold::Messages);
-        }
+        // Past the limit, senders wait until the stable line rises.
+        let full = self.roles.get(&to).is_some_and(|role| self.retains_too_much(role, from));
         let Some(role) = self.role(to) else { return Arrival::Early };
         // Whoever receives no more would otherwise keep others from their end.
         let room = if full {
@@ -134,6 +130,11 @@ impl Session {
         };
         let arrival = role.inbox(from).map_or(Arrival::Early, |inbox| inbox.accept(Arc::clone(&message), order, room));
         if arrival == Arrival::Full {
+            if full {
+                role.pressure.refuses = true;
+                self.hold_at_limit(to, Hold::Messages);
+                self.relieve_pressure(to);
+            }
             self.found_no_room(to, from);
         } else if arrival == Arrival::Undone {
             self.fenced += 1;

@@ -22,7 +22,10 @@ const LONGEST_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Session {
     /// What others have to do before the role can go on, if it waits for that.
-    pub(super) fn awaits(&self, role: &Role) -> Option<Awaits> {
+    pub(super) fn awaits(&self, id: RoleId, role: &Role) -> Option<Awaits> {
+        if let Some(limit) = self.limit_reached(role) {
+            return Some(self.awaits_stable_line(id, role, limit));
+        }
         if !role.waits_for_others() {
             return None;
         }
@@ -47,9 +50,19 @@ impl Session {
         }
     }
 
+    /// When the role's wait is reported to the cluster. Not while one of its checkpoints is being stored: that may raise the line.
+    pub(super) fn tells_wait_at(&self, role: &Role) -> Option<Instant> {
+        let is_unreported = match &role.hold {
+            None => role.waits_for_others() || self.limit_reached(role).is_some(),
+            Some(Hold::Events | Hold::Messages | Hold::Outside) => self.limit_reached(role).is_some(),
+            Some(_) => false,
+        };
+        (is_unreported && !role.checkpoints.are_being_stored()).then(|| role.waits_since + role.patience)
+    }
+
     /// Tells of the waits that have become long.
     pub(super) fn tell_waits(&mut self, now: Instant) {
-        let late = |role: &Role| role.tells_wait_at().is_some_and(|at| at <= now);
+        let late = |role: &Role| self.tells_wait_at(role).is_some_and(|at| at <= now);
         let late: Vec<RoleId> = self.roles.iter().filter(|(_, role)| late(role)).map(|(id, _)| *id).collect();
         for id in late {
             self.report_blocked(id);
@@ -75,11 +88,15 @@ impl Session {
 
     fn report_blocked(&mut self, id: RoleId) {
         let room = self.setup.limits.channel_bytes;
-        let Some(on) = self.roles.get(&id).and_then(|role| self.awaits(role)) else { return };
+        let Some(role) = self.roles.get(&id) else { return };
+        let Some(on) = self.awaits(id, role) else { return };
+        let at_limit = on.limit().is_some();
+        let is_full =
+            |peer: RoleId, inbox: &Inbox| inbox.is_full(room) || (at_limit && self.retains_too_much(role, peer));
+        let full: Vec<RoleId> =
+            role.inboxes.iter().filter(|(peer, inbox)| is_full(**peer, inbox)).map(|(peer, _)| *peer).collect();
         let ((session, generation), revision) = (self.name(), self.revision);
         let Some(role) = self.role(id) else { return };
-        let full = role.inboxes.iter().filter(|(_, inbox)| inbox.is_full(room)).map(|(peer, _)| *peer);
-        let full: Vec<RoleId> = full.collect();
         role.hold = Some(Hold::Others(on.clone()));
         role.told_full.clone_from(&full);
         // What is here and does not end the wait never will.
@@ -92,6 +109,8 @@ impl Session {
 
     /// A line of the role that had to wait is done.
     pub(super) fn goes_on(&mut self, id: RoleId, now: Instant) {
+        // A checkpoint at the stable line releases outputs without raising the line.
+        self.release(id, |hold| *hold == Hold::Outside);
         let Some(role) = self.role(id) else { return };
         role.idle_since = now;
         if matches!(role.hold, Some(Hold::Others(_))) && role.may_act() {

@@ -92,6 +92,11 @@ impl<T> Withheld<T> {
 
     /// The next thing that need not wait any more.
     pub fn release(&mut self, synced: u64) -> Option<T> {
-        self.0.pop_front_if(|(last, _)| *last <= synced).map(|(_, thing)| thing)
+        self.release_if(synced, |_| true)
+    }
+
+    /// The same, if `is_ready` accepts it.
+    pub(crate) fn release_if(&mut self, synced: u64, is_ready: impl FnOnce(&T) -> bool) -> Option<T> {
+        self.0.pop_front_if(|(last, thing)| *last <= synced && is_ready(thing)).map(|(_, thing)| thing)
     }
 }

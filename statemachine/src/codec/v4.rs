@@ -359,6 +359,7 @@ impl From<Role> for session::Role {
             waits: None,
             steps: Steps::default(),
             outputs: Outputs::default(),
+            extension: crate::session::RoleExtension::default(),
         }
     }
 }

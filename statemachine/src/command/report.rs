@@ -42,6 +42,11 @@ pub enum Warning {
         /// Which, and why, in words.
         message: String,
     },
+    /// After a recovery an external role was asked a different question, so its answers to the earlier one are not delivered.
+    AnswersWithdrawn {
+        /// Number of withdrawn messages.
+        count: u64,
+    },
 }
 
 /// What a role waits for, if that is not its own business.
@@ -209,12 +214,20 @@ impl Warning {
         match self {
             Warning::NotStored { message } => Warning::NotStored { message: cut(message) },
             Warning::Unlimited { message } => Warning::Unlimited { message: cut(message) },
-            Warning::LongLine { .. } | Warning::LargeCheckpoint { .. } | Warning::FarAhead { .. } => self.clone(),
+            Warning::LongLine { .. }
+            | Warning::LargeCheckpoint { .. }
+            | Warning::FarAhead { .. }
+            | Warning::AnswersWithdrawn { .. } => self.clone(),
         }
     }
 }
 
 impl Hold {
+    /// Whether only a rise of the stable line ends it.
+    pub fn is_at_limit(&self) -> bool {
+        matches!(self, Hold::Events | Hold::Messages | Hold::Outside | Hold::Others(Awaits::StableLine { .. }))
+    }
+
     /// The same with texts cut to [`limits::MESSAGE_BYTES`].
     pub(crate) fn bounded(&self) -> Self {
         match self {

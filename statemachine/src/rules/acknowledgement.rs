@@ -73,4 +73,5 @@ fn resume(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
         // The recovery has shown how far all are, and they may wait for each other to save their states.
         forgetting::forget(scene, session, effects);
     }
+    forgetting::forget_if_awaited(scene, session, effects);
 }

@@ -31,6 +31,8 @@ pub(crate) struct Saved<'a> {
     pub(crate) steps: &'a [u16],
     pub(crate) raised: Option<&'a [(u64, u64)]>,
     pub(crate) data: &'a SavedState,
+    /// Number of the last output that the state includes, if it replaces a checkpoint from before that output.
+    pub(crate) outputs: Option<u64>,
 }
 
 /// Handles [`Command::StoreCheckpoint`](crate::command::Command::StoreCheckpoint).
@@ -75,6 +77,12 @@ pub(crate) fn store_checkpoint(
         }
     }
     let fewer = role.blobs().len() < blobs;
+    if let Some(last) = saved.outputs {
+        role.outputs.cover(last, position);
+        if position == role.stable() {
+            role.outputs.release_until(position, scene.moment.level);
+        }
+    }
     if saved.raised.is_some() {
         session.unsettled += saved.steps.len() as u64;
         forgetting::forget(scene, session, effects);

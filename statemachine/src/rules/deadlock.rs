@@ -12,15 +12,17 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::components::components;
 use rekindle_protocol::image::{Image, RoleId};
+use rekindle_protocol::recovery::policy::Mode;
+use rekindle_protocol::recovery::table::groups;
 
 use crate::command::{Hold, Rejection, Reply};
 use crate::effect::Effect;
 use crate::recovery::Scope;
 use crate::rules::scene::{Process, Scene, require_current};
-use crate::rules::{opening, orders, pause};
+use crate::rules::{forgetting, opening, orders, pause, strategy};
 use crate::session::{Phase, Role, Session, Waits};
-use crate::spec::Strategy;
-use crate::waiting::{Awaits, Blocked, names};
+use crate::spec::{RoleSpec, Strategy};
+use crate::waiting::{Awaits, Blocked, Limit, names};
 
 /// Roles that are named; those that wait for them may be many more.
 const NAMED: usize = 8;
@@ -44,6 +46,7 @@ pub(crate) fn report_blocked(
     let confirmed = before.is_some_and(|before| before.confirmed || (asked > 0 && revision >= asked));
     session.note_hold(scene.moment.time, process.role, Some(Hold::Others(blocked.on.clone())));
     session.roles[process.role.index()].waits = Some(Waits { blocked: blocked.clone(), asked, confirmed });
+    forgetting::forget_if_awaited(scene, session, effects);
     look(scene, session, process.role, effects);
     Ok(Reply::Done)
 }
@@ -70,7 +73,8 @@ fn look(scene: &Scene<'_>, session: &mut Session, id: RoleId, effects: &mut Vec<
         return ask(session, &stuck, effects);
     }
     if facts().all(|waits| waits.confirmed) {
-        pause::pause(scene, session, story(session, scene.image, id));
+        let at_limit = stuck.iter().find_map(|role| limit_story(session, scene.image, *role));
+        pause::pause(scene, session, at_limit.unwrap_or_else(|| story(session, scene.image, id)));
         opening::open(scene, session, Vec::new(), Scope::Minimal, scene.moment.time, effects);
     }
 }
@@ -100,6 +104,8 @@ fn stuck_with(session: &Session, id: RoleId) -> Option<BTreeSet<RoleId>> {
         let moves = match &blocked.on {
             Awaits::Message { from } => from.iter().any(|peer| sent(session, *peer, id) > blocked.received.get(*peer)),
             Awaits::Room { to } => !takes_no_more(session, *to, id),
+            // The line was recomputed with this report, and only a checkpoint of a peer can raise it now.
+            Awaits::StableLine { .. } => false,
         };
         if moves {
             return None;
@@ -134,6 +140,43 @@ fn sent(session: &Session, from: RoleId, to: RoleId) -> u64 {
     let Some(role) = session.role(from) else { return 0 };
     let sent = role.waits.as_ref().map_or(&role.reached.sent, |waits| &waits.blocked.sent);
     sent.get(to)
+}
+
+/// The limit that a role is stuck at, the reason why the stable line does not rise, and the remedy.
+fn limit_story(session: &Session, image: &Image, id: RoleId) -> Option<String> {
+    let limit = session.role(id)?.waits.as_ref()?.blocked.on.limit()?;
+    let group = groups(image).into_iter().find(|group| group.contains(&id.index())).unwrap_or_default();
+    let never_saved = |((id, role), spec): &((RoleId, &Role), &RoleSpec)| {
+        let has_state = match spec.mode {
+            Mode::Restart => true,
+            Mode::Checkpoint | Mode::Replay => !spec.fresh_at_borders,
+            Mode::Stateless => false,
+        };
+        group.contains(&id.index()) && has_state && role.checkpoints.is_empty()
+    };
+    let roles = session.numbered_roles().zip(&session.spec.roles).filter(never_saved);
+    let roles: Vec<RoleId> = roles.map(|((id, _), _)| id).take(NAMED).collect();
+    let (cause, remedy) = if !strategy::follows_the_line(session.spec.strategy) {
+        ("the session's `recovery` strategy has no stable line".to_owned(), "set `recovery = \"protocol\"`")
+    } else if roles.is_empty() {
+        (
+            "the roles cannot reach a common checkpoint".to_owned(),
+            "checkpoint at every border (`checkpoint_every = 1`) or do less work between two borders",
+        )
+    } else {
+        (
+            format!("there is no checkpoint of {}", names(&roles, image)),
+            "give each role `recovery = \"checkpoint\"` and a worker that checkpoints at borders, or `fresh_at_borders`",
+        )
+    };
+    let raise = match limit {
+        Limit::KeptBytes => ", or restart the agents with a larger `--limit kept_bytes=SIZE` and run `session resume`",
+        Limit::History | Limit::Steps | Limit::Outputs => "",
+    };
+    let name = image.role_name(id);
+    Some(format!(
+        "limit reached: role `{name}` is at {limit}, and the stable line cannot rise because {cause}; {remedy}{raise}"
+    ))
 }
 
 /// Who waits for whom, beginning with a role of the circle that `id` has come to, and what can be done.

@@ -6,9 +6,9 @@ use crate::command::Outcome;
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::recovery::Ending;
-use crate::rules::orders;
 use crate::rules::scene::Scene;
-use crate::session::{Phase, Session};
+use crate::rules::{forgetting, orders};
+use crate::session::{Phase, RoleExtension, Session};
 use crate::steps::Steps;
 
 /// Ends the session, and drops what only a live one needs.
@@ -19,6 +19,9 @@ pub(super) fn end(
     reason: Option<String>,
     effects: &mut Vec<Effect>,
 ) {
+    if outcome != Outcome::Completed {
+        forgetting::release_last_outputs(scene, session);
+    }
     let time = scene.moment.time;
     let over = Phase::Ended { outcome, reason: reason.clone(), time };
     match std::mem::replace(&mut session.phase, over) {
@@ -47,7 +50,8 @@ pub(super) fn end(
         role.moving = None;
         role.sayings.clear();
         role.steps = Steps::default();
-        role.outputs.end(outcome == Outcome::Completed);
+        role.outputs.end(outcome == Outcome::Completed, scene.moment.level);
+        role.extension = RoleExtension::default();
     }
 }
 

@@ -4,7 +4,7 @@ use crate::command::{FailureCause, Outcome, Rejection, Reply};
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::rules::scene::{Report, Scene, being_replaced, reconcile, require_current};
-use crate::rules::{deadlock, ending, position};
+use crate::rules::{deadlock, ending, forgetting, position};
 use crate::session::{Phase, Session};
 
 /// Handles [`Command::FinishRole`](crate::command::Command::FinishRole).
@@ -43,6 +43,7 @@ pub(crate) fn finish(
         ending::end(scene, session, Outcome::Completed, None, effects);
     } else {
         position::take_position(scene, session, id, history, effects);
+        forgetting::forget_if_awaited(scene, session, effects);
         deadlock::look_after(scene, session, id, effects);
     }
     Ok(Reply::Done)

@@ -12,8 +12,10 @@ use rekindle_protocol::recovery::line::{Lost, RoleRun, Run};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::stable::stable_line;
 
+use crate::command::Hold;
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
+use crate::features::{Feature, Level};
 use crate::rules::scene::Scene;
 use crate::rules::{orders, strategy};
 use crate::session::{Phase, Role, Session};
@@ -33,9 +35,41 @@ const FEW_WAITED_FOR: u64 = 65_536;
 pub(super) fn forget(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let known: u64 = session.roles.iter().map(|role| role.recorded.steps.len() as u64).sum();
     let few = if session.spec.max_rollback.is_some() || session.hurried { FEW_WAITED_FOR } else { FEW };
-    let is_time = is_worth_it(session) || known <= few || session.unsettled >= known / 4;
-    let by_line = strategy::follows_the_line(session.spec.strategy);
-    if !matches!(session.phase, Phase::Running) || !is_time || !by_line {
+    let is_urgent = scene.moment.speaks(Feature::LimitRelief) && session.roles.iter().any(is_at_limit);
+    let few = if session.roles.iter().any(|role| role.extension.save_every.is_some()) { FEW_WAITED_FOR } else { few };
+    if is_urgent || is_worth_it(session) || known <= few || session.unsettled >= known / 4 {
+        raise_line(scene, session, effects);
+    }
+}
+
+/// Recomputes the stable line if an output or a blocked role waits for it. Called where no further checkpoint may come to do that.
+pub(super) fn forget_if_awaited(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+    let waits = |role: &Role| role.outputs.has_unreleased() || is_at_limit(role);
+    if scene.moment.speaks(Feature::OutputRetention) && session.roles.iter().any(waits) {
+        raise_line(scene, session, effects);
+    }
+}
+
+/// Releases every output that the stable line could have passed, before the session ends without completing.
+pub(super) fn release_last_outputs(scene: &Scene<'_>, session: &mut Session) {
+    if !scene.moment.speaks(Feature::OutputRetention)
+        || !strategy::follows_the_line(session.spec.strategy)
+        || !session.roles.iter().any(|role| role.outputs.has_unreleased())
+    {
+        return;
+    }
+    let line = stable_line(run(scene, session)).unwrap_or_default();
+    for (role, position) in session.roles.iter_mut().zip(line) {
+        role.outputs.release_until(position, scene.moment.level);
+    }
+}
+
+fn is_at_limit(role: &Role) -> bool {
+    role.hold.as_ref().is_some_and(Hold::is_at_limit)
+}
+
+fn raise_line(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+    if !matches!(session.phase, Phase::Running) || !strategy::follows_the_line(session.spec.strategy) {
         return;
     }
     session.unsettled = 0;
@@ -48,7 +82,7 @@ pub(super) fn forget(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec
         if position > role.stable() && role.recorded.forget_before(machine, position).is_ok() {
             let said = usize::try_from(role.recorded.base.sent.sum() - said).unwrap_or(usize::MAX);
             role.sayings.drain(..said.min(role.sayings.len()));
-            settle(role);
+            settle(role, scene.moment.level);
             rises = true;
         }
     }
@@ -148,13 +182,16 @@ fn run<'a>(scene: &Scene<'a>, session: &Session) -> Run<'a> {
 }
 
 /// Drops what only events before the role's new base would need.
-fn settle(role: &mut Role) {
+fn settle(role: &mut Role, level: Level) {
     let base = &role.recorded.base;
     role.proven = role.proven.max(base.position);
     role.checkpoints = role.checkpoints.split_off(&base.position);
     role.lost = role.lost.since(base);
     role.steps.forget_before(base.position);
-    role.outputs.release_until(base.position);
+    role.outputs.release_until(base.position, level);
+    role.extension.questions.forget_before(base.position);
+    role.extension.save_every = None;
+    role.waits.take_if(|waits| waits.blocked.on.limit().is_some());
     // Of the restarts before the stable line the last one undoes whatever the ones before it undid past that line, and what
     // lies before it is received.
     let passed = role.floors.iter().take_while(|floor| base.sent.covers(&floor.sent)).count();

@@ -1,6 +1,7 @@
 //! A worker gives something out to the world.
 
 use crate::command::{Rejection, Reply};
+use crate::features::Feature;
 use crate::rules::scene::{Process, Scene, require_current};
 use crate::session::Session;
 
@@ -13,6 +14,11 @@ pub(crate) fn give_out(
     data: &[u8],
 ) -> Result<Reply, Rejection> {
     require_current(scene, session, process)?;
-    session.roles[process.role.index()].outputs.push(number, stands_from, data)?;
+    let role = &mut session.roles[process.role.index()];
+    role.outputs.push(number, stands_from, data)?;
+    // The stable line may be there already. The order that restarts a role must stay as it was sent.
+    if scene.moment.speaks(Feature::OutputRetention) && !role.restarting {
+        role.outputs.release_until(role.stable(), scene.moment.level);
+    }
     Ok(Reply::Done)
 }

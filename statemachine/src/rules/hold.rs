@@ -6,11 +6,12 @@ use rekindle_protocol::recovery::policy::FailureKind;
 use crate::command::{FailureCause, Hold, Rejection, Reply, Warning};
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
+use crate::features::Feature;
 use crate::recovery::{FailedRole, Scope};
 use crate::rules::opening::{self, Failure};
 use crate::rules::scene::{Process, Scene, require_current};
-use crate::rules::trouble;
-use crate::session::Session;
+use crate::rules::{forgetting, orders, trouble};
+use crate::session::{Phase, Session};
 
 /// Handles [`Command::Warn`](crate::command::Command::Warn).
 pub(crate) fn warn(
@@ -37,6 +38,13 @@ pub(crate) fn report_hold(
     let (id, now) = (process.role, scene.moment.time);
     let hold = hold.map(Hold::bounded);
     session.note_hold(now, id, hold.clone());
+    if hold.as_ref().is_some_and(Hold::is_at_limit) {
+        forgetting::forget_if_awaited(scene, session, effects);
+        // The agent's last order may be from before the level was raised.
+        if scene.moment.speaks(Feature::LimitRelief) && session.phase == Phase::Running {
+            orders::order_everyone(session, effects);
+        }
+    }
     if let Some(Hold::CannotStart { message }) = hold {
         let cause = FailureCause::CannotRun { message };
         let incarnation = process.incarnation;

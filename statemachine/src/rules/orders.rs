@@ -12,6 +12,7 @@ use rekindle_protocol::recovery::policy::Retention;
 use crate::agents::Agent;
 use crate::command::FailureCause;
 use crate::effect::{Effect, Goal, Order, Place, RestartOrder, Restore, RoleOrder};
+use crate::features::Level;
 use crate::ids::AgentId;
 use crate::recovery::Restoring;
 use crate::saved::SavedState;
@@ -63,6 +64,7 @@ pub(crate) fn standing_order(
     image: &Image,
     agents: &SharedMap<AgentId, Agent>,
     agent: &AgentId,
+    level: Level,
 ) -> Option<Order> {
     let standing = session.orders.get(agent)?;
     let goal = match (&session.phase, &standing.asked) {
@@ -88,7 +90,22 @@ pub(crate) fn standing_order(
     let outlived = session.numbered_roles().filter(|(_, role)| role.is_on_its_own() && !session.has_ended());
     let outlived = outlived.map(|(id, _)| id).collect();
     let Standing { revision, epoch, .. } = *standing;
-    Some(Order { session: id, generation, epoch, revision, places, stable, blobs, save_at, leaving, outlived, goal })
+    let save_every = session.roles.iter().filter_map(|role| role.extension.save_every).min();
+    Some(Order {
+        session: id,
+        generation,
+        epoch,
+        revision,
+        places,
+        stable,
+        blobs,
+        save_at,
+        leaving,
+        outlived,
+        goal,
+        level,
+        save_every,
+    })
 }
 
 /// Where every role is, as far as its agent holds a lease.

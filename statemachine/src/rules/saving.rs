@@ -3,14 +3,18 @@
 //! This is the coordinated checkpoint of Koo and Toueg (1987): the entry is its first phase, which no crash can undo, and the
 //! stable line that rises to the border is its second one. Only those take part on whom the role can depend.
 
+use std::num::NonZeroU64;
+
 use rekindle_protocol::image::{Image, RoleId};
+use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::table::groups;
 
 use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
+use crate::features::Feature;
 use crate::ids::Generation;
-use crate::rules::orders;
-use crate::rules::scene::{Scene, require_live, require_named};
+use crate::rules::scene::{Process, Scene, require_current, require_live, require_named};
+use crate::rules::{orders, strategy};
 use crate::session::{Phase, Session};
 
 /// Handles [`Command::SaveSession`](crate::command::Command::SaveSession).
@@ -39,6 +43,43 @@ pub(crate) fn save(
         orders::order_everyone(session, effects);
     }
     Ok(Reply::Done)
+}
+
+/// Handles [`Command::RequestCheckpoints`](crate::command::Command::RequestCheckpoints).
+pub(crate) fn request_checkpoints(
+    scene: &Scene<'_>,
+    session: &mut Session,
+    process: Process,
+    (stable, every): (u64, u64),
+    effects: &mut Vec<Effect>,
+) -> Result<Reply, Rejection> {
+    let (role, _) = require_current(scene, session, process)?;
+    let every = NonZeroU64::new(every).ok_or_else(|| Rejection::invalid("a checkpoint interval must be at least 1"))?;
+    if role.stable() <= stable {
+        save_more_often(scene, session, process.role, every, effects);
+    }
+    Ok(Reply::Done)
+}
+
+/// Shortens the checkpoint interval of all roles until the stable line of role `id` rises, unless that can never happen.
+pub(super) fn save_more_often(
+    scene: &Scene<'_>,
+    session: &mut Session,
+    id: RoleId,
+    every: NonZeroU64,
+    effects: &mut Vec<Effect>,
+) {
+    let can_rise =
+        strategy::follows_the_line(session.spec.strategy) && session.spec.roles[id.index()].mode != Mode::Restart;
+    let requested = &mut session.roles[id.index()].extension.save_every;
+    if !scene.moment.speaks(Feature::LimitRelief) || !can_rise || requested.is_some_and(|known| known <= every) {
+        return;
+    }
+    *requested = Some(every);
+    // During a recovery, the order that ends it carries the interval.
+    if session.phase == Phase::Running {
+        orders::order_everyone(session, effects);
+    }
 }
 
 fn with_its_peers(image: &Image, role: RoleId) -> Result<Vec<RoleId>, Rejection> {

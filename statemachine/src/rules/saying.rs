@@ -2,12 +2,18 @@
 //!
 //! What is said is here before the role's process hears of it, so that whoever plays the role after a failure says the same.
 
+use std::num::NonZeroU64;
+
 use rekindle_protocol::image::{Direction, RoleId};
 
-use crate::command::{Rejection, Reply, Saying};
+use crate::command::{Rejection, Reply, Saying, Warning};
+use crate::effect::Effect;
+use crate::events::SessionEventKind;
 use crate::ids::Generation;
 use crate::limits;
-use crate::rules::scene::{Scene, require_live, require_named};
+use crate::questions::Question;
+use crate::rules::saving;
+use crate::rules::scene::{Process, Scene, require_current, require_live, require_named};
 use crate::session::Session;
 use crate::shared::Shared;
 
@@ -19,6 +25,7 @@ pub(crate) fn say(
     (generation, id): (Generation, RoleId),
     saying: &Saying,
     after: Option<u64>,
+    effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
     require_named(session, generation)?;
     require_live(session)?;
@@ -57,5 +64,34 @@ pub(crate) fn say(
         return Err(Rejection::Limit { what, limit: limits::CHECKPOINT_TOTAL_BYTES });
     }
     role.sayings.push_back(Shared::new(saying.clone()));
+    if role.sayings.len() >= limits::SAYINGS / 2 || role.saying_bytes() >= limits::SAYINGS_BYTES / 2 {
+        saving::save_more_often(scene, session, id, NonZeroU64::MIN, effects);
+    }
+    Ok(Reply::Done)
+}
+
+/// Handles [`Command::RecordQuestion`](crate::command::Command::RecordQuestion). The agent delivers the message only after this entry,
+/// so the role never sees a new question together with the answer to an old one.
+pub(crate) fn record_question(
+    scene: &Scene<'_>,
+    session: &mut Session,
+    process: Process,
+    (position, sent): (u64, u64),
+    digest: [u8; 32],
+) -> Result<Reply, Rejection> {
+    require_current(scene, session, process)?;
+    let role = &mut session.roles[process.role.index()];
+    let queued = role.given();
+    if position < role.stable() {
+        return Ok(Reply::Done);
+    }
+    let valid = role.extension.questions.record(Question { position, sent, digest, queued });
+    let withdrawn = usize::try_from(queued.saturating_sub(valid.unwrap_or(queued))).unwrap_or(usize::MAX);
+    let withdrawn = withdrawn.min(role.sayings.len());
+    if withdrawn > 0 {
+        role.sayings.truncate(role.sayings.len() - withdrawn);
+        let warning = Warning::AnswersWithdrawn { count: withdrawn as u64 };
+        session.tell(scene.moment.time, SessionEventKind::Warned { role: process.role, warning });
+    }
     Ok(Reply::Done)
 }

@@ -1,6 +1,7 @@
 //! A worker does something outside that cannot be taken back: it asks before, and says what came of it.
 
 use crate::command::{Rejection, Reply, Step};
+use crate::features::Feature;
 use crate::rules::scene::{Process, Scene, being_replaced, require_current, require_live, require_named};
 use crate::session::{Phase, Session};
 use crate::steps::Question;
@@ -23,7 +24,12 @@ pub(crate) fn begin(
         return Err(being_replaced(process, scene.image.role_name(process.role), "has failed"));
     }
     let asked = Question { incarnation: process.incarnation, number };
-    session.roles[process.role.index()].steps.begin(key, asked, position).map(Reply::Step)
+    let steps = &mut session.roles[process.role.index()].steps;
+    let step = steps.begin(key, asked, position)?;
+    if scene.moment.speaks(Feature::OpenStepsExpire) {
+        steps.note_position(key, position);
+    }
+    Ok(Reply::Step(step))
 }
 
 /// Handles [`Command::EndStep`](crate::command::Command::EndStep). What a process has done counts also if it was replaced since,

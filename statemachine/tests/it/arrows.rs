@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::layers::{check, uses};
 
 /// From the bottom to the top.
-const LAYERS: [&str; 32] = [
+const LAYERS: [&str; 33] = [
     "cost",
     "features",
     "printable",
@@ -26,6 +26,7 @@ const LAYERS: [&str; 32] = [
     "events",
     "recovery",
     "steps",
+    "questions",
     "session",
     "protocols",
     "clients",

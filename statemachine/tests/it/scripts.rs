@@ -104,6 +104,9 @@ scripts! {
     never_restart_elsewhere
     other_generation
     outputs
+    outputs_covered
+    question_changed
+    limit_relief
     paused
     placement
     refused
@@ -317,6 +320,10 @@ impl Script {
             | Command::EndStep { session, .. }
             | Command::GiveOut { session, .. }
             | Command::Answer { session, .. }
+            | Command::StoreCheckpointWithOutputs { session, .. }
+            | Command::RequestCheckpoints { session, .. }
+            | Command::RecordQuestion { session, .. }
+            | Command::StartSessionWithSteps { session, .. }
             | Command::Say { session, .. } => Some(session.clone()),
         };
         let Applied { reply, effects, .. } = self.fixture.apply_request(command, request);

@@ -87,7 +87,8 @@ pub(crate) fn order(order: &Order, image: Option<&Image>) -> String {
     let stable = stable + &saves.collect::<String>();
     let leaving =
         if order.leaving.is_empty() { String::new() } else { format!(" leaving={}", names(&order.leaving, image)) };
-    let stable = stable + &leaving;
+    let every = order.save_every.map(|every| format!(" save_every={every}")).unwrap_or_default();
+    let stable = stable + &leaving + &every;
     let paused = matches!(&order.goal, Goal::Restore(restore) if restore.paused);
     let goal = if paused { format!("{goal} paused") } else { goal };
     format!("{} epoch={} revision={}{stable} {goal}", order.session, order.epoch, order.revision)

@@ -17,9 +17,11 @@ pub(super) fn output(asked: SessionOutput, global: &Global, output: &Output) -> 
     block_on(async {
         let client = client(global)?;
         let mut reader = Reader::new(&session, role.as_deref().map(|role| (role, after)));
+        let mut missed = 0;
         loop {
             let more = reader.more(&client).await?;
             for given in &more {
+                missed += given.missed;
                 if let Some(gap) = given.gap() {
                     say(&format!("{} {gap}", output.paint_error(Tone::Change, "warning:")));
                 }
@@ -29,11 +31,16 @@ pub(super) fn output(asked: SessionOutput, global: &Global, output: &Output) -> 
                     (false, _) => serde_json::to_string(given)?,
                 })?;
             }
-            if output.is_closed() || (more.is_empty() && !follow) {
+            if output.is_closed() {
                 return Ok(ExitCode::SUCCESS);
             }
-            if more.is_empty() && reader.over {
-                return ended(&client, &session).await;
+            if more.is_empty() && (!follow || reader.over) {
+                ensure!(
+                    missed == 0,
+                    "{missed} outputs of session {session} were deleted before they were read\n\
+                     hint: follow the session from its start with --follow, or skip the deleted outputs with --role and --after"
+                );
+                return if follow { ended(&client, &session).await } else { Ok(ExitCode::SUCCESS) };
             }
             if more.is_empty() {
                 tokio::time::sleep(PACE).await;

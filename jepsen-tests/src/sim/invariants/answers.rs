@@ -22,7 +22,7 @@ impl Answers {
                 broken("answers", format!("a refused command has effects: {command:?}"));
             }
             // Operators may want what cannot be.
-            let asked = matches!(command, Command::MoveRole { .. });
+            let asked = matches!((command, rejection), (Command::MoveRole { .. }, Rejection::Invalid(_)));
             if !asked && !rejection.is_stale() && !is_over(rejection) {
                 broken("answers", format!("{rejection}: {command:?}"));
             }

@@ -51,6 +51,7 @@ impl Orders {
             // A border that is asked for during a recovery has to be told by its end.
             if machine.session(&order.session).is_some_and(|session| session.phase != Phase::Running) {
                 order.save_at.clear();
+                order.save_every = None;
             }
             if let Goal::Restore(restore) = &mut order.goal {
                 restore.roles.iter_mut().for_each(|role| role.let_go = false);

@@ -1,6 +1,8 @@
 //! What is released of a role's outputs is never taken back, comes in order and without a gap, and is in the end just what the role has
 //! done: nothing twice, nothing that was undone, and nothing missing.
 
+use std::collections::BTreeSet;
+
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_statemachine::events::SessionEventKind;
 use rekindle_statemachine::session::Session;
@@ -13,7 +15,11 @@ const SELDOM: u32 = 4;
 
 /// What was released of each role.
 #[derive(Debug, Default)]
-pub(crate) struct Outputs(Vec<Vec<u64>>);
+pub(crate) struct Outputs {
+    released: Vec<Vec<u64>>,
+    /// Role and position of each process that started without a state.
+    fresh_starts: BTreeSet<(RoleId, usize)>,
+}
 
 /// What a role gives out after an event, if it does.
 pub(crate) fn after(deed: &Deed) -> Option<u64> {
@@ -29,8 +35,8 @@ fn ended_badly(session: &Session, id: RoleId) -> bool {
 impl Outputs {
     /// Takes note of what is new.
     pub(crate) fn check(&mut self, session: &Session) {
-        self.0.resize(session.roles.len(), Vec::new());
-        for (role, seen) in session.roles.iter().zip(&mut self.0) {
+        self.released.resize(session.roles.len(), Vec::new());
+        for (role, seen) in session.roles.iter().zip(&mut self.released) {
             for (number, data) in role.outputs(seen.len() as u64) {
                 if number != seen.len() as u64 + 1 {
                     broken("outputs", format!("output {number} is released after {}", seen.len()));
@@ -40,29 +46,36 @@ impl Outputs {
         }
     }
 
-    /// The session has completed. A role that `knows_nothing` at some of its places may have died between an event and its output.
-    pub(crate) fn check_all(
-        &self,
-        session: &Session,
-        truth: &Truth,
-        gives: impl Fn(RoleId) -> bool,
-        knows_nothing: impl Fn(RoleId) -> bool,
-    ) {
-        for ((id, role), seen) in session.numbered_roles().zip(&self.0).filter(|((id, _), _)| gives(*id)) {
+    /// A process of a role without state starts after so many events.
+    pub(crate) fn starts_without_state(&mut self, role: RoleId, position: usize) {
+        self.fresh_starts.insert((role, position));
+    }
+
+    /// The session has completed.
+    ///
+    /// The manual names two cases in which an output is never emitted, both after a worker died between an event and that output: the
+    /// next process starts right after the event without a state, or the event was the role's last and any exit status is accepted.
+    pub(crate) fn check_all(&self, session: &Session, truth: &Truth, gives: impl Fn(RoleId) -> bool) {
+        for ((id, role), seen) in session.numbered_roles().zip(&self.released).filter(|((id, _), _)| gives(*id)) {
             let released: Vec<u64> =
                 role.outputs(0).map(|(_, data)| serde_json::from_slice(data).expect("a number")).collect();
             if !seen.ends_with(&released) {
                 broken("outputs", format!("{id:?} has given out {released:?}, and {seen:?} was released before"));
             }
-            let due: Vec<u64> = truth.deeds(id).iter().filter_map(after).collect();
-            let right = if knows_nothing(id) {
-                let mut due = due.iter();
-                seen.iter().all(|output| due.any(|it| it == output))
-            } else {
-                // Who dies after the last event is done, and may have had one more to give out.
-                due == *seen || ended_badly(session, id) && due.split_last().is_some_and(|(_, others)| others == seen)
+            let deeds = truth.deeds(id);
+            let may_miss = |position| {
+                self.fresh_starts.contains(&(id, position)) || (position == deeds.len() && ended_badly(session, id))
             };
-            if !right {
+            let due: Vec<(usize, u64)> =
+                (1..).zip(deeds).filter_map(|(position, deed)| Some((position, after(deed)?))).collect();
+            // How many of the released outputs the due ones so far can account for. Values repeat, so there may be several ways.
+            let mut matched = BTreeSet::from([0]);
+            for &(position, output) in &due {
+                let emitted = matched.iter().filter(|count| seen.get(**count) == Some(&output)).map(|count| count + 1);
+                let missed = matched.iter().copied().filter(|_| may_miss(position));
+                matched = emitted.chain(missed).collect();
+            }
+            if !matched.contains(&seen.len()) {
                 broken("outputs", format!("{id:?} has given out {seen:?}, and was to give out {due:?}"));
             }
         }

@@ -34,16 +34,18 @@ impl Rollback {
     fn check_decision(&mut self, session: &Session, most: u64) {
         let decided = session.recoveries().next_back().and_then(|last| Some((last.opening.number, last.decision?)));
         let Some((number, decision)) = decided else { return };
-        let is_warned = |kind: &SessionEventKind| {
-            matches!(kind, SessionEventKind::Warned { warning: Warning::FarAhead { .. }, .. })
-        };
-        if self.checked.replace(number) == Some(number) || session.events.iter().any(|event| is_warned(&event.kind)) {
+        if self.checked.replace(number) == Some(number) {
             return;
         }
+        let is_warned = |id: usize| {
+            session.events.iter().any(|event| {
+                matches!(&event.kind, SessionEventKind::Warned { role, warning: Warning::FarAhead { .. } } if role.index() == id)
+            })
+        };
         for (role, (undone, line)) in decision.undone.iter().zip(&decision.line.roles).enumerate() {
             let between = self.between.get(role).into_iter().flatten().filter(|at| Some(**at) > line.position).count();
             let taken = undone.checkpoints.saturating_sub(between as u64);
-            if taken > most {
+            if taken > most && !is_warned(role) {
                 broken(
                     "rollback",
                     format!("a recovery takes {taken} saved states from role {role}, and {most} are allowed"),

@@ -20,6 +20,13 @@ pub(crate) fn check_result(role: RoleId, key: &str, heard: Option<u64>, results:
     }
 }
 
+/// Every process continues with the same result of a step, even of one that may run twice.
+pub(crate) fn check_same(role: RoleId, key: &str, before: u64, now: u64) {
+    if before != now {
+        broken("steps", format!("{role:?} continued with {before} as the result of step {key}, and now with {now}"));
+    }
+}
+
 /// A process hears something of a step that it has not asked for.
 pub(crate) fn nobody_asked(role: RoleId, errand: &dyn Debug, heard: &str) -> ! {
     broken("steps", format!("{role:?} hears `{heard}` of a step, and is at {errand:?}"))

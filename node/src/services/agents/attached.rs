@@ -284,10 +284,14 @@ fn generation(command: &Command) -> Option<Generation> {
         | Command::BeginStep { generation, .. }
         | Command::EndStep { generation, .. }
         | Command::GiveOut { generation, .. }
+        | Command::StoreCheckpointWithOutputs { generation, .. }
+        | Command::RequestCheckpoints { generation, .. }
+        | Command::RecordQuestion { generation, .. }
         | Command::LeaveRole { generation, .. } => Some(*generation),
         Command::RegisterProtocol { .. }
         | Command::DeleteProtocol { .. }
         | Command::StartSession { .. }
+        | Command::StartSessionWithSteps { .. }
         | Command::DeleteSession { .. }
         | Command::CancelSession { .. }
         | Command::RegisterAgent { .. }

@@ -167,6 +167,8 @@ fn orders() {
         save_at: BTreeMap::from([(RoleId(0), 3)]),
         leaving: vec![RoleId(0)],
         outlived: vec![RoleId(1)],
+        level: rekindle_statemachine::features::Level::FIRST,
+        save_every: None,
         goal,
     };
     check("order_freeze", ORDER, &order(Goal::Freeze { recovery: RecoveryNumber(2), roles: vec![RoleId(0)] }));

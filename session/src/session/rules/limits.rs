@@ -1,5 +1,6 @@
 //! What a session makes of limits: whoever works well waits at them, and is told of.
 
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::counts::Counts;
@@ -7,6 +8,7 @@ use rekindle_protocol::history::History;
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::{Command, FailureCause, Hold, Rejection, Reply, Warning};
+use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::limits::history_of;
 
 use super::{A, B, ONE, messages, reports, rounds, running, write};
@@ -20,6 +22,11 @@ const SEND: &str = r#"{"type":"send","to":"B","label":"m"}"#;
 /// A sends to B, for ever.
 fn stream() -> Image {
     image("Stream", &["A", "B"], &[&[("1", &[("B!m", 0)])], &[("1", &[("A?m", 0)])]])
+}
+
+/// The order that answers an urgent request for checkpoints.
+fn save_at_every_border(session: &mut Session, plan: &mut Plan, now: Instant) {
+    session.obey(Order { save_every: Some(NonZeroU64::MIN), ..plan.next(Goal::Run) }, now);
 }
 
 fn held(commands: &[Command]) -> Vec<Option<Hold>> {
@@ -50,7 +57,8 @@ fn a_worker_that_crashes_at_the_limit_of_events_is_reported_with_as_many_as_ther
     let restart = plan.roles[A.index()].restart.as_mut().expect("it is launched");
     restart.history = History::of(vec![0; most - 2]);
     (restart.base, restart.sent) = (before, [(B, before)].into_iter().collect::<Counts>());
-    let mut session = running(plan, Limits::default(), now);
+    let mut session = running(plan.clone(), Limits::default(), now);
+    save_at_every_border(&mut session, &mut plan, now);
     write(&mut session, A, &[SEND; 5], now);
     let told = reports(&mut session);
     assert_eq!(held(&told), [Some(Hold::Events)], "the others wait for the stable line");
@@ -161,6 +169,7 @@ fn what_is_kept_of_messages_that_a_role_has_sent_is_limited_too() {
     let now = Instant::now();
     let mut plan = Plan::launch(stream(), Mode::Stateless, Retention::Durable, &["here", "there"]);
     let mut session = running(plan.clone(), Limits { kept_bytes: 1_000, ..Limits::default() }, now);
+    save_at_every_border(&mut session, &mut plan, now);
     let go_on = |session: &mut Session| -> u64 {
         for _ in 0..20 {
             write(session, A, &[SEND], now);
@@ -174,10 +183,7 @@ fn what_is_kept_of_messages_that_a_role_has_sent_is_limited_too() {
     session.sync(u64::MAX, now);
     assert!(held(&reports(&mut session)).contains(&Some(Hold::Messages)));
     plan.revision = 3;
-    let rise = rekindle_statemachine::effect::Order {
-        stable: vec![first, first],
-        ..plan.next(rekindle_statemachine::effect::Goal::Run)
-    };
+    let rise = Order { stable: vec![first, first], ..plan.next(Goal::Run) };
     session.obey(rise, now);
     assert!(go_on(&mut session) > first, "it goes on once the stable line has risen");
 }

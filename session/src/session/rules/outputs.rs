@@ -1,7 +1,9 @@
 //! What workers give out and publish.
 
 use rekindle_statemachine::effect::Given;
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::limits::OUTPUTS;
+use rekindle_statemachine::spec::OUTSIDE;
 
 use super::*;
 
@@ -39,9 +41,94 @@ fn an_output_stands_from_where_no_process_gives_it_out_again() {
         _ => None,
     });
     assert_eq!(stands.collect::<Vec<_>>(), [1, 1, 2, 2]);
-    // The second state knows of the third output, and whoever began with it would not give that out.
-    let saved = reports.iter().filter(|command| matches!(command, Command::StoreCheckpoint { .. }));
-    assert_eq!(saved.count(), 1);
+    assert_eq!(reports.len(), 4, "no checkpoint is sent before the outputs that precede it are committed");
+
+    session.output_answered(A, ONE, 2, &Reply::Done, now);
+    assert!(matches!(super::reports(&mut session)[..], [Command::StoreCheckpoint { .. }]));
+    session.output_answered(A, ONE, 3, &Reply::Done, now);
+    let second = super::reports(&mut session);
+    assert!(matches!(second[..], [Command::StoreCheckpointWithOutputs { outputs: 3, .. }]), "{second:?}");
+    for _ in 0..2 {
+        session.answered(A, ONE, 1, &Reply::Done, now);
+    }
+    assert_eq!(messages(&mut session), [r#"{"type":"stored","position":1}"#; 2]);
+}
+
+#[test]
+fn a_checkpoint_that_an_older_cluster_cannot_store_is_refused() {
+    let now = Instant::now();
+    let plan = Plan::launch(fan_in(), Mode::Checkpoint, Retention::Retained, &["here"; 3]);
+    let mut session = running(plan, Limits::default(), now);
+    session.level = Level(4);
+    write(&mut session, A, &[SEND, CHECKPOINT, &output(1), CHECKPOINT], now);
+    assert!(matches!(&messages(&mut session)[..], [line] if line.starts_with(r#"{"type":"refused","position":1"#)));
+}
+
+#[test]
+fn under_durable_a_role_without_state_passes_no_uncommitted_output() {
+    let now = Instant::now();
+    let plan = Plan::launch(fan_in(), Mode::Stateless, Retention::Durable, &["here"; 3]);
+    let mut session = running(plan, Limits::default(), now);
+    write(&mut session, A, &[&output(1), SEND], now);
+    session.sync(session.asked(), now);
+    assert_eq!((given(&mut session).len(), session.describe(now)[0].position), (1, 0));
+    session.output_answered(A, ONE, 1, &Reply::Done, now);
+    assert_eq!(session.describe(now)[0].position, 1);
+}
+
+#[test]
+fn the_last_output_of_a_frozen_worker_that_crashes_precedes_its_failure() {
+    let now = Instant::now();
+    let mut plan = Plan::launch(fan_in(), Mode::Stateless, Retention::Retained, &["here"; 3]);
+    plan.spec.roles[0].process.must_exit_with_0 = true;
+    let mut session = running(plan.clone(), Limits::default(), now);
+    write(&mut session, A, &[SEND], now);
+    session.obey(plan.freeze(&[A]), now);
+    session.take_effects();
+    write(&mut session, A, &[&output(1), SEND, &output(2)], now);
+    session.exited(A, ONE, Exit::Signal(9), "", now);
+    assert!(matches!(reports(&mut session)[..], [Command::GiveOut { number: 1, .. }]));
+    session.output_answered(A, ONE, 1, &Reply::Done, now);
+    assert!(matches!(reports(&mut session)[..], [Command::ReportFailure { .. }]));
+}
+
+/// Positions that a role reports while the given time passes.
+fn progress_within(session: &mut Session, role: RoleId, until: Instant) -> Vec<u64> {
+    session.take_effects();
+    session.on_time(until);
+    let position = |command| match command {
+        Command::StoreCheckpoint { role: who, after, steps, .. } if who == role => Some(after + steps.len() as u64),
+        _ => None,
+    };
+    reports(session).into_iter().filter_map(position).collect()
+}
+
+#[test]
+fn an_idle_role_without_state_reports_the_last_border_that_it_is_done_with() {
+    const RECEIVE: &str = r#"{"type":"receive"}"#;
+    const ASK: &str = r#"{"type":"send","to":"B","label":"ask"}"#;
+    const ANSWER: &str = r#"{"type":"send","to":"A","label":"answer"}"#;
+    let (now, border) = (Instant::now(), r#"{"type":"border"}"#);
+    // A worker that has just received may still be working on the message, unless it is an external role.
+    for (external, after, reported) in
+        [(true, &[][..], &[2][..]), (false, &[], &[]), (false, &[border], &[2]), (false, &[ASK], &[2])]
+    {
+        let mut plan = Plan::launch(rounds(), Mode::Replay, Retention::Retained, &["here"; 2]);
+        plan.spec.roles[0].fresh_at_borders = true;
+        if external {
+            plan.spec.roles[0].command = OUTSIDE.map(str::to_owned).into();
+        }
+        let mut session = running(plan, Limits::default(), now);
+        write(&mut session, A, &[ASK, RECEIVE], now);
+        write(&mut session, B, &[RECEIVE, ANSWER], now);
+        if external {
+            assert!(matches!(reports(&mut session)[..], [Command::RecordQuestion { position: 1, sent: 1, .. }]));
+            assert_eq!(session.describe(now)[0].position, 1, "the question is delivered once it is recorded");
+            session.stepped(A, ONE, Reply::Done, now);
+        }
+        write(&mut session, A, after, now);
+        assert_eq!(progress_within(&mut session, A, now + Duration::from_secs(1)), reported, "{external} {after:?}");
+    }
 }
 
 #[test]

@@ -100,7 +100,13 @@ fn where_no_more_steps_can_be_remembered_the_worker_waits_for_the_stable_line() 
     let full = Rejection::Limit { what: "steps".to_owned(), limit: 1 };
     session.stepped(A, ONE, Reply::Rejected(full), now);
     let held = reports(&mut session);
-    assert!(matches!(held.as_slice(), [Command::ReportHold { hold: Some(Hold::Outside), .. }]), "{held:?}");
+    assert!(
+        matches!(
+            held.as_slice(),
+            [Command::RequestCheckpoints { every: 1, .. }, Command::ReportHold { hold: Some(Hold::Outside), .. }]
+        ),
+        "{held:?}"
+    );
     write(&mut session, A, &[RESULT], now);
     assert_eq!(reports(&mut session), [], "it is not asked again and again");
     let rise = Order { stable: vec![1, 0, 0], ..plan.next(Goal::Run) };
@@ -210,4 +216,40 @@ fn nobody_waits_for_a_step_that_may_be_done_twice_or_whose_process_is_gone_or_fo
     for mut session in [twice, gone, slow] {
         assert_eq!(done_about_it(&mut session), ["stop", "start"]);
     }
+}
+
+#[test]
+fn a_recovery_waits_for_every_running_step() {
+    let now = Instant::now();
+    let step = |thread: u64| format!(r#"{{"type":"step","key":"k{thread}","thread":{thread}}}"#);
+    let result = |thread: u64| format!(r#"{{"type":"result","key":"k{thread}","data":7}}"#);
+    let (mut plan, mut session) = fan_in_here(Mode::Restart, now);
+    for thread in 1..=4 {
+        write(&mut session, A, &[&step(thread)], now);
+        session.stepped(A, ONE, Reply::Step(Step::New), now);
+    }
+    // The main thread continues meanwhile.
+    write(&mut session, A, &[SEND], now);
+    session.take_effects();
+    plan.roles[A.index()].incarnation = Incarnation(2);
+    (plan.revision, plan.recovery) = (plan.revision + 2, 1);
+    session.obey(plan.order(), now);
+
+    // A thread that is done starts its next task, and another one gets an exception.
+    write(&mut session, A, &[&result(1), r#"{"type":"step","key":"next","thread":1}"#], now);
+    write(&mut session, A, &[r#"{"type":"abandon","key":"k4"}"#, &result(3)], now);
+    assert_eq!(done_about_it(&mut session), ["answer", "answer", "result", "result"]);
+    write(&mut session, A, &[&result(2)], now);
+    assert_eq!(done_about_it(&mut session), ["stop", "start", "result"]);
+}
+
+#[test]
+fn a_result_behind_an_open_question_survives_a_crash() {
+    let now = Instant::now();
+    let (_, mut session) = fan_in_here(Mode::Restart, now);
+    write(&mut session, C, &[STEP], now);
+    session.stepped(C, ONE, Reply::Step(Step::New), now);
+    write(&mut session, C, &[r#"{"type":"receive"}"#, RESULT], now);
+    session.exited(C, ONE, Exit::Signal(9), "", now);
+    assert_eq!(asked(&mut session), ["1: k", "k = 7"]);
 }

@@ -12,7 +12,7 @@ use rekindle_statemachine::ids::{
 use rekindle_statemachine::protocols::protocol_id;
 use rekindle_statemachine::saved::{Blob, BlobName, Content, SavedState};
 use rekindle_statemachine::traits::{Traits, namespace_label};
-use rekindle_statemachine::waiting::{Awaits, Blocked};
+use rekindle_statemachine::waiting::{Awaits, Blocked, Limit};
 
 use super::Script;
 use super::arguments::{Arguments, cause, spec};
@@ -223,12 +223,36 @@ impl Script {
                 };
                 let (sent, received) = (counts(arguments.words("sent")), counts(arguments.words("received")));
                 let on = match arguments.word("room") {
+                    _ if arguments.flag("limit") => {
+                        Awaits::StableLine { limit: Limit::KeptBytes, peers: roles(arguments.words("from")) }
+                    }
                     Some(to) => Awaits::Room { to: self.role(&session, &to) },
                     None => Awaits::Message { from: roles(arguments.words("from")) },
                 };
                 let blocked = Blocked { on, sent, received, full: roles(arguments.words("full")) };
                 Command::ReportBlocked { session, generation, role, incarnation, blocked, revision }
             }
+            "request-checkpoints" => {
+                let (stable, every) =
+                    (arguments.number("stable").unwrap_or(0), arguments.number("every").expect("every="));
+                Command::RequestCheckpoints { session, generation, role, incarnation, stable, every }
+            }
+            "question" => {
+                let digest = [u8::try_from(arguments.number("digest").expect("digest=")).expect("a byte"); 32];
+                let (position, sent) = (arguments.position() as u64, arguments.number("sent").unwrap_or(0));
+                Command::RecordQuestion { session, generation, role, incarnation, position, sent, digest }
+            }
+            "checkpoint-with-outputs" => Command::StoreCheckpointWithOutputs {
+                session,
+                generation,
+                role,
+                incarnation,
+                after: arguments.position() as u64,
+                steps: Vec::new(),
+                raised: Vec::new(),
+                data: vec![0].into(),
+                outputs: arguments.number("outputs").expect("outputs="),
+            },
             "goes-on" => Command::ReportHold { session, generation, role, incarnation, hold: None },
             "checkpoint" => {
                 let after = arguments.number("after").expect("after=");

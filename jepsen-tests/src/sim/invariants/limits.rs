@@ -1,0 +1,27 @@
+//! A session whose roles checkpoint when they are asked to is not stopped by a limit, as long as all agents hear the requests in time.
+
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::session::Session;
+
+use super::broken;
+
+/// What is known about the limits of a run.
+#[derive(Debug, Default)]
+pub(crate) struct Limits {
+    /// Whether a fault may have kept a request from an agent. A pause at a limit is legitimate then.
+    pub(crate) delayed: bool,
+    /// Number of checkpoint requests.
+    pub(crate) requests: u64,
+}
+
+impl Limits {
+    /// After each entry.
+    pub(crate) fn check(&mut self, command: &Command, session: &Session) {
+        self.requests += u64::from(matches!(command, Command::RequestCheckpoints { .. }));
+        if let Some(pause) =
+            session.paused.as_ref().filter(|pause| !self.delayed && pause.reason.starts_with("limit reached"))
+        {
+            broken("limits", format!("a healthy session is paused: {}", pause.reason));
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! An answer of an external role is sent only in reply to the question that the person saw.
+
+use rekindle_protocol::image::{Direction, RoleId};
+
+use super::broken;
+use crate::sim::truth::Deed;
+
+/// Identifies the question that a role faces after these events: the last message that it received.
+pub(crate) fn current(deeds: &[Deed]) -> u32 {
+    let last = deeds.iter().rfind(|deed| deed.direction == Direction::Receive);
+    last.map_or(0, |deed| deed.payload.mark.wrapping_mul(65_599) ^ deed.payload.index)
+}
+
+/// The role's worker is about to send the answer to question `answered`.
+pub(crate) fn check(role: RoleId, answered: u32, asked: u32) {
+    if answered != asked {
+        broken("questions", format!("{role:?} is asked {asked}, and sends its answer to {answered}"));
+    }
+}

@@ -1,0 +1,35 @@
+//! Starts a session from a snapshot that contains steps.
+
+use crate::command::{Rejection, Reply};
+use crate::effect::Effect;
+use crate::ids::Generation;
+use crate::machine::StateMachine;
+use crate::rules::scene::Moment;
+use crate::rules::start::Launch;
+use crate::saved::SavedStep;
+use crate::steps::Steps;
+
+impl StateMachine {
+    /// Handles [`Command::StartSessionWithSteps`](crate::command::Command::StartSessionWithSteps).
+    pub(super) fn start_session_with_steps(
+        &mut self,
+        moment: Moment,
+        generation: Generation,
+        launch: &Launch<'_>,
+        steps: &[Vec<SavedStep>],
+        effects: &mut Vec<Effect>,
+    ) -> Result<Reply, Rejection> {
+        if steps.len() != launch.from.len() {
+            return Err(Rejection::invalid("the snapshot must list the steps of each of its roles"));
+        }
+        let steps: Vec<Steps> = steps.iter().map(|saved| Steps::inherit(saved)).collect::<Result<_, _>>()?;
+        match self.start_session(moment, generation, launch, effects)? {
+            Reply::Done => self.on(moment, launch.session, |_, session| {
+                session.roles.iter_mut().zip(steps).for_each(|(role, steps)| role.steps = steps);
+                Ok(Reply::Done)
+            }),
+            // The session existed before, and has its own steps.
+            reply => Ok(reply),
+        }
+    }
+}
