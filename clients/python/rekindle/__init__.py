@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 if _sys.hexversion < 0x030A0000:
     raise ImportError("the `rekindle` package needs Python 3.10 or later")
 
+from . import typed as typed
 from .app import App
 from .context import Context
 from .errors import (

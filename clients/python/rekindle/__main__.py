@@ -46,12 +46,23 @@ def _dispatch(arguments: list[str]) -> None:
         "--signal", metavar="ROLE:LABEL[:JSON]", action="append", default=[], help="a message of an external role"
     )
     test.add_argument("--crash", choices=["everywhere", "nowhere"], default="everywhere")
+    codegen = commands.add_parser("codegen", help="generate typed states for the roles of a protocol")
+    codegen.add_argument("file", help="the Scribble file")
+    codegen.add_argument("--protocol", help="which global protocol of the file")
+    codegen.add_argument("--types", metavar="MODULE", help="the module that defines the payload types")
+    codegen.add_argument("--out", metavar="PATH", help="write to this file instead of standard output")
     options = parser.parse_args(arguments)
 
     if options.command == "describe":
         with _stdout_to_stderr():
             manifest = load(options.file).manifest(options.file)
         _write(json.dumps(manifest, indent=2) + "\n", options.out)
+    elif options.command == "codegen":
+        from .codegen import generate
+        from .machines import project
+
+        machines = project(options.file, options.protocol)
+        _write(generate(machines, os.path.basename(options.file), options.types), options.out)
     elif options.command == "test":
         _test(options.file, options.input, options.signal, options.crash)
     else:

@@ -10,11 +10,12 @@ import sys
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property
 from types import SimpleNamespace
-from typing import Any, Literal, TypeVar, get_type_hints
+from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
 
 from . import codecs
 from .durations import Duration, milliseconds
 from .errors import AppError
+from .typed import Done
 
 RoleFunction = TypeVar("RoleFunction", bound=Callable[..., Awaitable[Any]])
 Hosting = Literal["shared", "process"]
@@ -49,7 +50,8 @@ class Role:
     @cached_property
     def result_type(self) -> Any:
         """The return annotation; None without one."""
-        return self._resolve(inspect.signature(self.function).return_annotation)
+        annotation = self._resolve(inspect.signature(self.function).return_annotation)
+        return get_args(annotation)[0] if get_origin(annotation) is Done else annotation
 
     def arguments(self, content_type: str, body: codecs.Body) -> tuple[Any, ...]:
         """Decodes the session's input to the arguments that follow the context."""

@@ -9,6 +9,8 @@ from .errors import PayloadError
 
 T = TypeVar("T", covariant=True)
 
+_UNDECODED = object()
+
 
 class Message(Generic[T]):
     """A message from another role.
@@ -26,7 +28,7 @@ class Message(Generic[T]):
         self.label = label
         self._encoded = (content_type, body) if content_type else None
         self._type = type
-        self._payload: Any = None
+        self._payload: Any = _UNDECODED
 
     @property
     def payload(self) -> T:
@@ -37,17 +39,19 @@ class Message(Generic[T]):
         Raises:
             PayloadError: It does not match the type.
         """
-        if self._encoded is not None:
-            annotation = self._type.get(self.label) if isinstance(self._type, dict) else self._type
-            try:
-                self._payload = codecs.decode(*self._encoded, annotation)
-            except PayloadError as error:
-                raise PayloadError(
-                    f"the payload of `{self.label}` from `{self.sender}` does not decode: {error}"
-                ) from None
-            self._encoded = None
+        if self._payload is _UNDECODED:
+            self._payload = self.decode(self._type.get(self.label) if isinstance(self._type, dict) else self._type)
         payload: T = self._payload
         return payload
+
+    def decode(self, type: Any) -> Any:
+        """Returns the payload decoded by another annotation than the one given to `receive`."""
+        if self._encoded is None:
+            return None
+        try:
+            return codecs.decode(*self._encoded, type)
+        except PayloadError as error:
+            raise PayloadError(f"the payload of `{self.label}` from `{self.sender}` does not decode: {error}") from None
 
     def __repr__(self) -> str:
         return f"Message(sender={self.sender!r}, label={self.label!r})"

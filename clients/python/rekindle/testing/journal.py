@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from ..worker.connection import Header
 from .errors import Nondeterminism
-from .machines import Machine
+from ..machines import Machine
 from .plan import Payload
 
 _ADVICE = "move clocks, randomness and I/O into `ctx.step`, and keep everything that a loop needs in its checkpoint"

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from ..app import App
 from ..durations import Duration
 from ..errors import SessionError
-from .machines import Machine
+from ..machines import Machine
 
 Payload = tuple[str, bytes]
 

@@ -16,10 +16,10 @@ from .. import codecs
 from ..app import App
 from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
-from ..errors import RekindleError, UsageError
+from ..errors import AppError, RekindleError, UsageError
 from .agent import Agent
 from .errors import Nondeterminism
-from .machines import project
+from ..machines import project
 from .plan import Crash, Outcome, Payload, Plan, Signal
 
 Signals = Iterable[Signal | tuple[Any, ...]] | Mapping[str, Any]
@@ -100,9 +100,15 @@ def simulate(
     id: str = "test",
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
+    machines = project(app.protocol, app.settings.get("global_protocol"))
+    declared = {*app.roles, *app.externals}
+    if declared != set(machines):
+        raise AppError(
+            f"app `{app.name}` declares the roles {sorted(declared)}, but its protocol has {sorted(machines)}"
+        )
     plan = Plan(
         app=app,
-        machines=project(app),
+        machines=machines,
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
         signals=_signals(app, signals),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),

@@ -10,8 +10,7 @@ import subprocess
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ..app import App
-from ..errors import AppError
+from .errors import AppError
 
 
 class Edge(NamedTuple):
@@ -43,26 +42,26 @@ class Machine:
         return " or ".join(map(str, self.edges.get(state, ()))) or "return"
 
 
-def project(app: App) -> dict[str, Machine]:
+def project(file: str, global_protocol: str | None) -> dict[str, Machine]:
     """Returns the machines of all roles.
 
     Raises:
-        AppError: The binary is missing, the protocol is invalid, or its roles are not the app's.
+        AppError: The binary is missing or the protocol is invalid.
     """
     binary = os.environ.get("REKINDLE") or shutil.which("rekindle")
     if binary is None:
         raise AppError(
             "the `rekindle` binary is needed to read the protocol: put it on PATH, or set REKINDLE to its path"
         )
-    command = [binary, "protocol", "project", app.protocol, "-o", "json"]
-    if "global_protocol" in app.settings:
-        command += ["--protocol", app.settings["global_protocol"]]
+    command = [binary, "protocol", "project", file, "-o", "json"]
+    if global_protocol:
+        command += ["--protocol", global_protocol]
     try:
         process = subprocess.run(command, capture_output=True, text=True, check=False)
     except OSError as error:
         raise AppError(f"cannot run {binary}: {error.strerror}") from None
     if process.returncode:
-        raise AppError(f"the protocol {app.protocol} is invalid:\n{process.stderr or process.stdout}")
+        raise AppError(f"the protocol {file} is invalid:\n{process.stderr or process.stdout}")
 
     machines = {}
     for role, machine in json.loads(process.stdout).items():
@@ -72,9 +71,4 @@ def project(app: App) -> dict[str, Machine]:
             assert match is not None, action
             edges.setdefault(source, []).append(Edge(match[1], match[2] == "!", match[3], match[4], target))
         machines[role] = Machine(machine["initial"], edges)
-    declared = {*app.roles, *app.externals}
-    if declared != set(machines):
-        raise AppError(
-            f"app `{app.name}` declares the roles {sorted(declared)}, but its protocol has {sorted(machines)}"
-        )
     return machines

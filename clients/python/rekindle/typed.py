@@ -1,0 +1,75 @@
+"""The runtime of the modules that `python -m rekindle codegen` generates."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+
+from .errors import UsageError
+
+if TYPE_CHECKING:
+    from .context import Context
+
+T = TypeVar("T", covariant=True)
+V = TypeVar("V")
+S = TypeVar("S", bound="State")
+
+
+class Done(Generic[T]):
+    """The return value of a typed role. Only a final state creates it, so a role cannot return early."""
+
+    def __init__(self, result: T) -> None:
+        self.result = result
+
+
+class State:
+    """A state of a role's protocol. It allows one send or receive, which returns the next state.
+
+    Attributes:
+        ctx: For steps, timers, outputs and checkpoints.
+    """
+
+    def __init__(self, ctx: Context) -> None:
+        self.ctx = ctx
+        self._used = False
+
+    @classmethod
+    def restored(cls: type[S], ctx: Context) -> S:
+        """Continues in this state after a restore. It must be the state in which the checkpoint was saved."""
+        if ctx.restored is None:
+            raise UsageError(f"`{cls.__name__}.restored` needs a role that resumes from a checkpoint")
+        return cls(ctx)
+
+    async def _once(self, call: Callable[..., Awaitable[V]], *arguments: Any) -> V:
+        # A type checker cannot see that a state is used twice.
+        if self._used:
+            raise UsageError(f"the state `{type(self).__name__}` was already used; continue with the one it returned")
+        self._used = True
+        try:
+            return await call(*arguments)
+        except BaseException:
+            self._used = False
+            raise
+
+
+class End(State):
+    """A state in which the protocol has ended for the role."""
+
+    @overload
+    def done(self) -> Done[None]: ...
+    @overload
+    def done(self, result: V) -> Done[V]: ...
+    def done(self, result: Any = None) -> Done[Any]:
+        """Wraps the role's result."""
+        return Done(result)
+
+
+def adapt(initial: type[State], function: Callable[..., Awaitable[Done[V]]]) -> Callable[..., Awaitable[V]]:
+    """Turns a function of the initial state into a function of the context, for `app.role`."""
+
+    @functools.wraps(function)
+    async def role(ctx: Context, *input: Any) -> V:
+        return (await function(initial(ctx), *input)).result
+
+    return role
