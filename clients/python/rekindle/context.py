@@ -73,8 +73,7 @@ class Context:
         encoded = codecs.check_size(codecs.encode(payload), "the message", codecs.MESSAGE_BYTES)
         fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
         instance.progress.note_call()
-        if not instance.try_emit(fields, encoded):
-            await instance.emit_later(fields, encoded)
+        await instance.emit(fields, encoded)
 
     @overload
     async def receive(self, from_: str | None, type: type[T], *, timeout: Duration | None = None) -> Message[T]: ...
@@ -224,8 +223,7 @@ class Context:
         instance = self._enter("output")
         encoded = codecs.check_size(codecs.encode(value), "the output")
         instance.progress.note_call()
-        if not instance.try_emit('"type":"output"', encoded):
-            await instance.emit_later('"type":"output"', encoded)
+        await instance.emit('"type":"output"', encoded)
 
     async def stream(self, value: Any) -> None:
         """Emits a provisional value at once, also from inside a step.
@@ -241,8 +239,7 @@ class Context:
             fields += f',"step":{scope[1]}'
         else:
             return
-        if not instance.try_emit(fields, encoded):
-            await instance.emit_later(fields, encoded)
+        await instance.emit(fields, encoded)
 
     def stream_sync(self, value: Any) -> None:
         """`stream` for a synchronous step, which runs in a thread."""

@@ -16,6 +16,7 @@ from . import apps_pb2, rejections
 from .settings import Settings
 
 _SERVICE = apps_pb2.DESCRIPTOR.services_by_name["Applications"]
+_STREAMING = ("Outputs", "Stream", "Logs")
 # A node allows 1,024 streams per connection, and each wait holds one.
 _CALLS_PER_CHANNEL = 900
 _ATTEMPT_TIMEOUT = 10.0
@@ -45,7 +46,7 @@ class _Channel:
     def method(self, name: str) -> Any:
         if name not in self._methods:
             method = _SERVICE.methods_by_name[name]
-            bind = self.channel.unary_stream if method.server_streaming else self.channel.unary_unary
+            bind = self.channel.unary_stream if name in _STREAMING else self.channel.unary_unary
             request, reply = getattr(apps_pb2, method.input_type.name), getattr(apps_pb2, method.output_type.name)
             self._methods[name] = bind(f"/{_SERVICE.full_name}/{name}", request.SerializeToString, reply.FromString)
         return self._methods[name]

@@ -36,6 +36,8 @@ def encode(value: Any) -> Encoded:
     """
     if value is None:
         return _NO_VALUE
+    if type(value) is int and value.bit_length() < 64:
+        return JSON, (b"%d" % value,)
     if type(value) is bytes:
         return BYTES, (value,)
     try:

@@ -12,6 +12,7 @@ import json
 import select
 import socket
 import struct
+import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -24,6 +25,7 @@ PREFIX = struct.Struct(">QII")
 _READ_BYTES = 256 << 10
 _LARGE_BYTES = 64 << 10
 _STALL_MS = 20
+_MAX_BATCH_SECONDS = 0.005
 _NO_CONTEXT = contextvars.Context()
 _parse_header = json.JSONDecoder().raw_decode
 
@@ -47,6 +49,7 @@ class Connection:
         self._unsent: deque[memoryview] = deque()
         self._flush_scheduled = False
         self._blocked = False
+        self._batch_deadline = 0.0
 
     def listen(self, receive: Callable[[int, Header, Body], None]) -> None:
         """Calls `receive` for each frame."""
@@ -62,7 +65,11 @@ class Connection:
             self._write_large(parts)
             return
         self._batch.extend(map(bytes, parts))
-        if not self._flush_scheduled:
+        if time.monotonic() > self._batch_deadline:
+            # A role that computes between its sends may not let the loop iterate for a long time.
+            self._close_batch()
+            self._drain()
+        elif not self._flush_scheduled:
             self._schedule_flush()
 
     def _schedule_flush(self) -> None:
@@ -78,6 +85,7 @@ class Connection:
     def _close_batch(self) -> None:
         self._unsent.append(memoryview(b"".join(self._batch)))
         self._batch.clear()
+        self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
 
     def _write_large(self, parts: Sequence[Part]) -> None:
         """Sends from the caller's memory while the agent keeps reading, and copies only what is left if it stalls."""
@@ -117,6 +125,7 @@ class Connection:
         return True
 
     def _on_readable(self) -> None:
+        self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
         try:
             if self._large is None:
                 self._read_frames()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections import deque
 from collections.abc import Sequence
 from json.encoder import encode_basestring_ascii as quote
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 _INITIAL_CREDIT_BYTES = 8 << 20
 _FRAME_COST_BYTES = 64
 _RECANCEL_INTERVAL = 0.05
+_TIME_SLICE = 0.01
 _LOG_CHARACTERS = 16_000
 _NO_VALUE: Encoded = ("", ())
 
@@ -62,6 +64,7 @@ class Instance:
         self._credit_waiters: list[Answer] = []
         self._answers: deque[tuple[str, Header, Body]] = deque()
         self._concurrent = False
+        self._slice_end = time.monotonic() + _TIME_SLICE
         self._changed: Answer | None = None
         context = host.context.copy()
         context.run(current_instance.set, self)
@@ -83,15 +86,20 @@ class Instance:
         self.host.idle.watch(self)
         return self._requests
 
-    def try_emit(self, fields: str, encoded: Encoded) -> bool:
-        """Sends a frame that costs credit. Returns False if it has to wait."""
+    async def emit(self, fields: str, encoded: Encoded) -> None:
+        """Sends a frame that costs credit."""
         if self._credit_bytes <= 0 or self._credit_waiters:
-            return False
+            await self._emit_later(fields, encoded)
+            return
         self._spend(fields, encoded)
-        return True
+        # A role that emits without ever waiting must let other instances run. One with several tasks is exempt,
+        # because yielding by the clock would interleave them differently on replay.
+        if not self._concurrent and time.monotonic() > self._slice_end:
+            await asyncio.sleep(0)
+            self._slice_end = time.monotonic() + _TIME_SLICE
 
-    async def emit_later(self, fields: str, encoded: Encoded) -> None:
-        """Waits for credit, first come first served, and sends the frame."""
+    async def _emit_later(self, fields: str, encoded: Encoded) -> None:
+        """Waits for credit, first come first served."""
         content_type, body = codecs.join(encoded)
         turn = Answer(loop=self.loop)
         self._credit_waiters.append(turn)
@@ -121,6 +129,7 @@ class Instance:
     def receive(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame."""
         self.seen += 1
+        self._slice_end = time.monotonic() + _TIME_SLICE
         self.host.idle.watch(self)
         if self._aborted:
             return

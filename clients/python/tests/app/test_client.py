@@ -51,9 +51,7 @@ def serve():
         handlers = {}
         for name, function in functions.items():
             method = pb.DESCRIPTOR.services_by_name["Applications"].methods_by_name[name]
-            wrap = (
-                grpc.unary_stream_rpc_method_handler if method.server_streaming else grpc.unary_unary_rpc_method_handler
-            )
+            wrap = grpc.unary_stream_rpc_method_handler if name == "Stream" else grpc.unary_unary_rpc_method_handler
             handlers[name] = wrap(
                 function, getattr(pb, method.input_type.name).FromString, lambda m: m.SerializeToString()
             )

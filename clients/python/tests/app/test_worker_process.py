@@ -13,7 +13,7 @@ import pytest
 from rekindle import codecs
 
 APP = """
-import asyncio, logging, os, rekindle
+import asyncio, logging, os, time, rekindle
 app = rekindle.App("demo")
 
 @app.role()
@@ -58,6 +58,12 @@ async def counting(ctx):
     for number in range(ctx.restored or 0, 5):
         await ctx.checkpoint(number)
         await ctx.output(number)
+
+@app.role()
+async def producer(ctx):
+    while True:
+        time.sleep(0.02)
+        await ctx.send("peer", "item")
 
 @app.role()
 async def debugged(ctx):
@@ -180,6 +186,13 @@ def test_checkpoint_every_saves_without_being_asked(agent):
     agent.send("restore", frames[4]["body"], instance=2, content_type=frames[4]["content_type"])
     agent.start("counting", instance=2)
     assert [agent.expect("output")["body"] for _ in range(2)] == [b"3", b"4"]
+
+
+def test_a_role_that_never_waits_still_sends_and_can_be_aborted(agent):
+    agent.start("producer")
+    agent.expect("send")
+    agent.send("abort")
+    assert any(agent.expect(None)["type"] == "aborted" for _ in range(1000))
 
 
 def test_breakpoint_uses_the_named_terminal_and_stdin_is_free(agent, tmp_path):
