@@ -58,6 +58,7 @@ class Undoing:
         """Reads what was done since the state was saved that has this mark. `undo` undoes a step."""
         coroutines.refuse_generator(undo, "`undo`")
         self._worker, self._undo = worker, undo
+        self._last: int
         self._last, left = (0, []) if mark is None else mark
         self._steps = {number: _Step(*step) for number, *step in left}
         while True:
