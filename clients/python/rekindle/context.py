@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import codecs
 from .durations import Duration, seconds
-from .errors import Timeout, UsageError, printable
+from .errors import Aborted, Timeout, UsageError, printable
 from .message import Message
 from .retry import Retry
 from .worker.compensations import Compensation
@@ -295,6 +295,8 @@ class Context:
                 f"`ctx.{call}` cannot be used inside a step, because a replay skips the step; call it in the role"
             )
         if instance.closed or (instance.cancelled and not while_cancelled):
+            if instance.aborted:
+                raise Aborted
             raise asyncio.CancelledError(f"`ctx.{call}` is not possible because the role is stopping")
         return instance
 

@@ -78,6 +78,13 @@ class OutcomeUnknown(StepError):
     code = "OUTCOME_UNKNOWN"
 
 
+class Aborted(BaseException):
+    """Unwinds a role that leaves its process: it was evicted, rolled back, paused or terminated. Do not catch it.
+
+    It is not a `CancelledError`, so that handlers for the cancellation of the session do not run.
+    """
+
+
 class SessionError(RekindleError):
     """A session has no result.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import random
 import threading
@@ -61,6 +62,7 @@ class Router:
         self._api = api
         self._channels: dict[str, list[_Channel]] = {}
         self._next = 0
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._closed = False
         # Reentrant, because the garbage collector may close an abandoned stream at any point.
         self._lock = threading.RLock()
@@ -71,6 +73,9 @@ class Router:
         with self._lock:
             if self._closed:
                 raise UsageError("the client is closed")
+            # An asyncio channel belongs to one event loop, and a client may outlive a call of `asyncio.run`.
+            if self._api is grpc.aio and self._loop is not (loop := asyncio.get_running_loop()):
+                self._loop, self._channels = loop, {}
             channels = self._channels.setdefault(endpoint, [])
             channel = next((channel for channel in channels if channel.calls < _CALLS_PER_CHANNEL), None)
             if channel is None:
@@ -109,6 +114,8 @@ class Router:
         with self._lock:
             self._closed = True
             channels, self._channels = self._channels, {}
+        if self._loop is not None and self._loop.is_closed():
+            return []
         return [channel.channel for group in channels.values() for channel in group]
 
     def _connect(self, endpoint: str) -> _Channel:

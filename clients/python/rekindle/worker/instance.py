@@ -14,7 +14,7 @@ from .. import codecs
 from ..codecs import failures
 from ..codecs.envelope import Body, Encoded, Part
 from ..context import Context
-from ..errors import AppError, PayloadError, TerminalError, summary
+from ..errors import Aborted, AppError, PayloadError, TerminalError, summary
 from . import introspection
 from .compensations import Compensation
 from .connection import Header
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 _INITIAL_CREDIT_BYTES = 8 << 20
 _FRAME_COST_BYTES = 64
 _RECANCEL_INTERVAL = 0.05
+_UNWIND_ITERATIONS = 20
 _TIME_SLICE = 0.01
 _LOG_CHARACTERS = 16_000
 _NO_VALUE: Encoded = ("", ())
@@ -56,7 +57,7 @@ class Instance:
         self.cancelled = False
         self.closed = False
         """The role's code may no longer call the agent, because the instance has failed or ended."""
-        self._aborted = False
+        self.aborted = False
         self._gone = False
         self._in_role = False
         self._requests = 0
@@ -75,7 +76,7 @@ class Instance:
 
     def write(self, header: str, parts: Sequence[Part] = ()) -> None:
         """Sends a frame, unless the agent has given up on the instance."""
-        if not self._aborted and not self._gone:
+        if not self.aborted and not self._gone:
             self.host.write(self.id, header, parts)
 
     def request(self, kind: str, fields: str) -> int:
@@ -131,7 +132,7 @@ class Instance:
         self.seen += 1
         self._slice_end = time.monotonic() + _TIME_SLICE
         self.host.idle.watch(self)
-        if self._aborted:
+        if self.aborted:
             return
         if kind == "credit":
             self._credit_bytes += header["bytes"]
@@ -198,6 +199,8 @@ class Instance:
 
     def _on_task_done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
+        if self.aborted and not task.cancelled():
+            task.exception()
         if not self._gone:
             self.host.idle.watch(self)
             self.notify()
@@ -209,6 +212,15 @@ class Instance:
     async def _finish_steps(self) -> None:
         while self.steps:
             await self._change()
+
+    async def _finish_cleanup(self) -> None:
+        """Waits while other tasks react to `cancel` with steps."""
+        while self._tasks:
+            for _ in range(_UNWIND_ITERATIONS):
+                await asyncio.sleep(0)
+            if not self.steps:
+                return
+            await self._finish_steps()
 
     async def _finish_tasks(self) -> None:
         for task in self._tasks:
@@ -229,12 +241,12 @@ class Instance:
                 while self.compensations:
                     await self.compensations.pop().run(self)
                 self._send_done(_NO_VALUE, None)
-            if not self._aborted:
+            if not self.aborted:
                 self._leave()
         except GeneratorExit:
             raise
         except BaseException as error:
-            if not self._aborted:
+            if not self.aborted:
                 self._fail(error)
         finally:
             self.progress.close()
@@ -251,14 +263,13 @@ class Instance:
             raise
         except BaseException as error:
             failure = error
-        if self._aborted:
-            raise asyncio.CancelledError
+        if self.aborted:
+            raise Aborted
         terminal = None if failure is None else _terminal_error(failure)
         # A replay does not repeat a crash, so cleanup that the crash triggers must have no recorded effects.
         self.closed = failure is not None and terminal is None and not self._stopping()
-        while self.cancelled and self.steps:
-            await self._finish_steps()
-            await asyncio.sleep(0)
+        if self.cancelled:
+            await self._finish_cleanup()
         if self._tasks or self.steps:
             await self._finish_tasks()
             for step in list(self.steps.values()):
@@ -320,12 +331,13 @@ class Instance:
         self._answers.clear()
         self.host.remove(self, failure)
 
-    def _forget_requests(self) -> None:
-        self.mailbox.cancel()
-        for answer in (*self.timers.values(), *self._credit_waiters, *(step.answer for step in self.steps.values())):
-            answer.cancel()
+    def _forget_requests(self) -> list[Answer]:
+        """Returns the futures that still wait."""
+        answers = [*self.mailbox.clear(), *self.timers.values(), *self._credit_waiters]
+        answers += [step.answer for step in self.steps.values()]
         self.timers.clear()
         self.steps.clear()
+        return [answer for answer in answers if not answer.done()]
 
     def _cancel(self, reason: str) -> None:
         self.write('{"type":"cancelled"}')
@@ -334,13 +346,16 @@ class Instance:
         self.cancelled = True
         if self._in_role:
             self._main.cancel(reason)
-        self._forget_requests()
+        for answer in self._forget_requests():
+            answer.cancel()
         self.notify()
 
     def _abort(self) -> None:
-        self.closed = self._aborted = True
+        self.closed = self.aborted = True
         self._answers.clear()
-        self._forget_requests()
+        for answer in self._forget_requests():
+            answer.set_exception(Aborted())
+            answer.exception()  # Marks it as retrieved, because not every future has a waiter.
         # The loop holds only a weak reference to a task.
         self._aborting = self.host.context.copy().run(asyncio.Task, self._confirm_abort(), loop=self.loop)
 
@@ -349,11 +364,16 @@ class Instance:
         return [task for task in (self._main, *self._tasks, *steps) if task.cancel()]
 
     async def _confirm_abort(self) -> None:
-        """Cancels the tasks again and again until all have ended. Threads can only be waited for."""
+        """Lets `Aborted` unwind the tasks, and cancels the others until they end. Threads can only be waited for."""
+        for _ in range(_UNWIND_ITERATIONS):
+            if not self._in_role and not self._tasks:
+                break
+            await asyncio.sleep(0)
         while (remaining := self._cancel_tasks()) or self.running_steps:
-            await (
-                asyncio.wait(remaining, timeout=_RECANCEL_INTERVAL) if remaining else asyncio.sleep(_RECANCEL_INTERVAL)
-            )
+            if remaining:
+                await asyncio.wait(remaining, timeout=_RECANCEL_INTERVAL)
+            else:
+                await asyncio.sleep(_RECANCEL_INTERVAL)
         self.host.write(self.id, '{"type":"aborted"}', ())
         self._leave()
 

@@ -50,12 +50,12 @@ class Mailbox:
         if not self._offer(delivery):
             self.unclaimed.insert(0, delivery)
 
-    def cancel(self) -> None:
-        """Cancels all calls."""
-        for _, answer in self.requests.values():
-            answer.cancel()
+    def clear(self) -> list[Answer]:
+        """Forgets everything, and returns the futures of the calls."""
+        answers = [answer for _, answer in self.requests.values()]
         self.requests.clear()
         self.unclaimed.clear()
+        return answers
 
     def _offer(self, delivery: Delivery) -> bool:
         for expected, answer in self.requests.values():

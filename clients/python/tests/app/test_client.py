@@ -184,6 +184,12 @@ def test_the_async_client_pages_lazily(serve):
     asyncio.run(test())
 
 
+def test_the_async_client_outlives_an_event_loop(serve):
+    client = rekindle.AsyncClient(serve(Start=lambda *_: pb.AppStartReply(created=True)))
+    assert [asyncio.run(client.start("app")).created for _ in range(2)] == [True, True]
+    asyncio.run(client.close())
+
+
 def test_both_clients_have_the_same_methods():
     for blocking, asynchronous in [(rekindle.Client, rekindle.AsyncClient), (rekindle.Handle, rekindle.AsyncHandle)]:
         assert {n for n in vars(blocking) if n[0] != "_"} == {n for n in vars(asynchronous) if n[0] != "_"}

@@ -192,6 +192,39 @@ def test_cleanup_runs_before_compensations_of_any_arity(solo):
     assert UNDONE == ["cleanup", "Cc", "nothing", "A"]
 
 
+@pytest.mark.parametrize("concurrent", [False, True])
+def test_a_rollback_is_not_a_cancellation(solo, concurrent, caplog):
+    async def wait(ctx):
+        try:
+            await ctx.sleep(1)
+        except asyncio.CancelledError:
+            undo("cancelled")
+            raise
+
+    async def role(ctx):
+        await ctx.output("waiting")
+        await (asyncio.gather(wait(ctx), wait(ctx)) if concurrent else wait(ctx))
+
+    run(solo(role), crash="everywhere")
+    assert UNDONE == [] and caplog.records == []
+
+
+def test_cancellation_reaches_background_tasks_and_lets_them_clean_up(solo):
+    async def background(ctx):
+        try:
+            await ctx.sleep("1d")
+        except asyncio.CancelledError:
+            for name in ("one", "two"):
+                await ctx.step("cleanup", undo, name)
+
+    async def role(ctx):
+        await asyncio.wait([asyncio.create_task(background(ctx))])
+
+    with pytest.raises(rekindle.SessionCancelled):
+        run(solo(role), cancel_after=1, crash="everywhere")
+    assert UNDONE == ["one", "two"]
+
+
 def test_a_failing_compensation_is_tried_again_after_a_restart(solo):
     def stubborn(result):
         undo(result)
