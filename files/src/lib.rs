@@ -1,4 +1,4 @@
-//! Files in folders that others may have touched, and files that users name.
+//! Safe file access, and the parsers for what users write: text files, sizes, durations and paths.
 //!
 //! Invariants
 //! * nothing is read without an end, and nothing waits for a writer: only regular files of a bounded size are read;
@@ -6,6 +6,9 @@
 //! * what Rekindle keeps is for its own user alone.
 
 mod torn_log;
+mod paths;
+mod text;
+mod units;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -15,7 +18,10 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::statvfs::statvfs;
 
-pub use torn_log::open_despite_torn_log;
+pub use self::torn_log::open_despite_torn_log;
+pub use self::paths::{has_extension, parse_path};
+pub use self::text::{abridge, decode_text, json_error, read_document, read_text, syntax_error};
+pub use self::units::{format_size, parse_duration, parse_size};
 
 /// Whether the last part of a path may be a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,12 +61,6 @@ pub fn read(path: &Path, limit: u64, links: Links) -> io::Result<Vec<u8>> {
         return Ok(bytes);
     }
     Err(io::Error::new(ErrorKind::FileTooLarge, format!("it has more than {limit} bytes, which is the limit for it")))
-}
-
-/// The same, as text.
-pub fn read_text(path: &Path, limit: u64, links: Links) -> io::Result<String> {
-    String::from_utf8(read(path, limit, links)?)
-        .map_err(|_| io::Error::new(ErrorKind::InvalidData, "it is not UTF-8 text"))
 }
 
 /// Makes a file that does not exist yet, for this user alone.

@@ -129,7 +129,7 @@ pub(crate) fn run(socket: OwnedFd, group: PathBuf) {
 fn become_worker(program: &Program, files: Vec<OwnedFd>, group: Option<&Group>) -> Obstacle {
     match worker::command(program, files) {
         // The C library would have the shell run it, which it does nowhere else.
-        Ok((path, _)) if worker::is_plain_text(&path) => worker::obstacle(&path, &Errno::ENOEXEC.into()),
+        Ok((path, _)) if crate::script::defect(&path).is_some() => worker::obstacle(&path, &Errno::ENOEXEC.into()),
         Ok((path, mut command)) => {
             let error = limits::while_limited(&program.limits, group, || command.exec());
             worker::obstacle(&path, &error)

@@ -34,6 +34,7 @@ pub mod lookup;
 pub mod orders;
 mod requirements;
 mod sentinel;
+pub mod script;
 mod starvation;
 mod worker;
 

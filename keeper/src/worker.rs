@@ -1,8 +1,7 @@
 //! The thread of one process: starts it, and waits for its end.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -25,12 +24,11 @@ use crate::launcher::{Failed, Launcher};
 use crate::limits;
 use crate::lookup::Places;
 use crate::orders::{End, Obstacle, Program, Used};
+use crate::script;
 
 /// Of a thread that does little.
 const STACK: usize = 128 << 10;
 const KILLED: i32 = Signal::SIGKILL as i32;
-/// As much of it as the kernel reads.
-const FIRST_LINE: u64 = 256;
 
 /// A process that was started.
 #[derive(Debug)]
@@ -158,36 +156,11 @@ pub(crate) fn obstacle(path: &Path, error: &io::Error) -> Obstacle {
         matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::ENOENT | Errno::EACCES | Errno::ENOEXEC));
     let why = match error.raw_os_error().map(Errno::from_raw) {
         // The program is there: it was found. What is not is named in its first line.
-        Some(Errno::ENOENT) => missing_interpreter(path),
-        Some(Errno::ENOEXEC) => {
-            "it is no program of this machine, and no script: those begin with a line such as `#!/bin/sh`".to_owned()
-        }
+        Some(Errno::ENOENT) => script::missing_interpreter(path),
+        Some(Errno::ENOEXEC) => script::defect(path).unwrap_or(script::NOT_A_PROGRAM).to_owned(),
         _ => error.to_string(),
     };
     Obstacle { message: format!("`{}` does not start: {why}", path.display()), lasts }
-}
-
-/// How a file begins; what cannot be read has no first line.
-fn beginning(file: &Path) -> Vec<u8> {
-    let mut start = Vec::new();
-    let _ = fs::File::open(file).and_then(|file| file.take(FIRST_LINE).read_to_end(&mut start));
-    start
-}
-
-/// Whether a file is a text that does not say what it is to be run by.
-pub(crate) fn is_plain_text(file: &Path) -> bool {
-    let start = beginning(file);
-    !start.is_empty() && !start.starts_with(b"#!") && !start.contains(&0)
-}
-
-/// Says what a script is to be run by.
-fn missing_interpreter(script: &Path) -> String {
-    let start = beginning(script);
-    let line = start.strip_prefix(b"#!").and_then(|start| start.split(|&byte| byte == b'\n').next());
-    let Some(line) = line else { return "its loader, or a library that it is linked to, is missing".to_owned() };
-    let ends =
-        if line.ends_with(b"\r") { "; its lines end as on Windows, which is taken for a part of the name" } else { "" };
-    format!("`{}`, which its first line names, is missing{ends}", String::from_utf8_lossy(line).trim())
 }
 
 /// The file of a program, and how to run it.

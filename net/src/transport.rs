@@ -36,7 +36,7 @@ use tonic::transport::{Channel, Endpoint};
 pub use self::coalescing::Coalescing;
 pub use self::errors::is_refusal;
 use self::files::Loaded;
-pub use self::files::{TlsError, TlsFiles};
+pub use self::files::{TlsError, TlsFiles, certificates};
 use self::network::Through;
 pub use self::network::{Line, Network};
 pub use self::opened::Opened;

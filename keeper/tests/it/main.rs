@@ -358,7 +358,7 @@ fn what_cannot_be_started_is_said() {
         .launch(3, Program { folder: "/no/such/folder".to_owned(), ..missing.clone() }, &files())
         .expect("an order");
     let folder = tempfile::tempdir().expect("a folder");
-    for (number, text) in [(4, "#!/no/such/shell\r\n"), (5, "echo\n")] {
+    for (number, text) in [(4, "#!/no/such/shell\n"), (5, "echo\n"), (6, "#!/usr/bin/env sh\r\n")] {
         let script = folder.path().join(number.to_string());
         std::fs::write(&script, text).expect("writable");
         std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("ours");
@@ -366,7 +366,7 @@ fn what_cannot_be_started_is_said() {
         connection.launch(number, Program { command, ..missing.clone() }, &files()).expect("an order");
     }
     let mut said = BTreeMap::new();
-    while said.len() < 4 {
+    while said.len() < 5 {
         match connection.next().expect("the keeper lives") {
             Event::NotStarted { number, obstacle } => {
                 assert!(obstacle.lasts);
@@ -378,9 +378,7 @@ fn what_cannot_be_started_is_said() {
     }
     assert!(said[&2].starts_with("`no-such-program` is not found"), "{said:?}");
     assert!(said[&3].contains("`/no/such/folder`, which is no folder on this host"), "{said:?}");
-    assert!(
-        said[&4].contains("`/no/such/shell`, which its first line names, is missing; its lines end as"),
-        "{said:?}"
-    );
+    assert!(said[&4].contains("`/no/such/shell`, which its first line names, is missing"), "{said:?}");
+    assert!(said[&6].contains("Windows line ends"), "{said:?}");
     assert!(said[&5].contains("no script"), "{said:?}");
 }

@@ -30,7 +30,8 @@ pub fn read(path: &Path, malformed: impl Fn() -> SecretError) -> Result<Vec<u8>,
     }
     let mut text = Vec::new();
     file.take(LONGEST).read_to_end(&mut text).map_err(io)?;
-    Ok(text.trim_ascii().to_vec())
+    let text = rekindle_files::decode_text(text).map_err(|_| malformed())?;
+    Ok(text.trim().as_bytes().to_vec())
 }
 
 /// Whether only the owner has access, or root has granted a group read access.

@@ -108,9 +108,12 @@ fn stamp(files: &TlsFiles) -> Stamp {
     })
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+/// The certificates in a PEM file.
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let io = |source| TlsError::Io { path: path.to_owned(), source };
-    let text = rekindle_files::read(path, LONGEST, Links::Followed).map_err(io)?;
+    let bytes = rekindle_files::read(path, LONGEST, Links::Followed).map_err(io)?;
+    // Comments between the certificates of a bundle may be in any encoding.
+    let text = rekindle_files::decode_text(bytes.clone()).map_or(bytes, String::into_bytes);
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     found
         .ok()
