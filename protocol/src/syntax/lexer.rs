@@ -73,6 +73,7 @@ impl Lexer<'_> {
                     self.at += self.arrow();
                     self.push(TokenKind::Arrow, start);
                 }
+                _ if self.space() > 0 => self.at += self.space(),
                 _ => self.unknown(),
             }
         }
@@ -95,6 +96,13 @@ impl Lexer<'_> {
         }
         let shaft = rest.iter().take_while(|byte| matches!(byte, b'-' | b'=')).count();
         if shaft > 0 && rest.get(shaft) == Some(&b'>') { shaft + 1 } else { 0 }
+    }
+
+    /// The length of a non-ASCII space or invisible character that starts here, as copied web pages have them; 0 if none does.
+    fn space(&self) -> usize {
+        let rest = &self.bytes[self.at..];
+        let first = rest[..rest.len().min(4)].utf8_chunks().next().and_then(|chunk| chunk.valid().chars().next());
+        first.filter(|it| it.is_whitespace() || *it == '\u{200b}').map_or(0, char::len_utf8)
     }
 
     fn next(&self) -> Option<u8> {
@@ -178,9 +186,11 @@ impl Lexer<'_> {
         let shown = String::from_utf8_lossy(&self.bytes[start..self.at]).into_owned();
         let shown: String = shown.chars().take(20).collect();
         let message = format!("`{}` cannot stand here", shown.escape_debug());
-        self.findings.push(
-            Diagnostic::new(Code::Syntax, self.span(start), message)
-                .hint("names are made of letters, digits, underscores and, after the first character, `'`"),
-        );
+        let hint = match shown.chars().next() {
+            Some('\u{2018}'..='\u{201f}') => "this is a typographic (curly) quote; write `\"`",
+            Some('\u{ff01}'..='\u{ff5e}') => "this is a full-width character; retype it in ASCII",
+            _ => "names are made of letters, digits, underscores and, after the first character, `'`",
+        };
+        self.findings.push(Diagnostic::new(Code::Syntax, self.span(start), message).hint(hint));
     }
 }

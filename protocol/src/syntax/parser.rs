@@ -147,6 +147,9 @@ impl Parser<'_> {
     /// Reports that `what` was expected here, and says what is here instead.
     fn expected(&mut self, what: &str, after: &str) -> Broken {
         let token = self.token();
+        if let Some(feature) = self.stray_feature() {
+            return self.unsupported(token.span, feature);
+        }
         let found = match token.kind {
             TokenKind::End => "the end of the file".to_owned(),
             _ => format!("`{}`", self.text_of(token).chars().take(40).collect::<String>().escape_debug()),

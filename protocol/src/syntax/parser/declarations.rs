@@ -1,7 +1,7 @@
 //! Modules, imports, declared types and signatures, protocol headers.
 
 use super::refused::{DYNAMIC, INDEXED, INSTANTIATES, VALUES};
-use super::{Parsed, Parser};
+use super::{Broken, Parsed, Parser};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
 use crate::syntax::ast::{Declaration, External, Import, Module, ParameterKind, Protocol, QName, RoleDeclaration};
@@ -32,8 +32,11 @@ impl Parser<'_> {
         }
         let mut section = Section::Imports;
         while self.token().kind != TokenKind::End {
-            if self.item(&mut module, &mut section).is_err() {
-                self.next_item();
+            let start = self.token().span;
+            match self.item(&mut module, &mut section) {
+                Ok(()) => {}
+                Err(Broken::Refused) => self.skip_item(start),
+                Err(Broken::Syntax) => self.next_item(),
             }
         }
         module

@@ -68,12 +68,26 @@ const CONDITIONAL: Feature = feature("conditions", "let a role choose: `choice a
 const ASSERT: Feature = feature("`assert`", "leave the condition out, and check it in the worker");
 const COLLECTIVE: Feature = feature("collective operations", "write the messages out, one for each role");
 const BLOCK: Feature = feature("a block behind a message", "begin it with `choice at A`, `rec X` or `par`");
+const PARALLEL: Feature = feature("`parallel`", "write `par { … } and { … }`");
+const LOOPS: Feature = feature("`while`, `for` and `loop`", "write `rec X { choice at A { … continue X; } or { … } }`");
+const PACKAGE: Feature = feature("`package`", "write `module a.b.FileName;`");
+const END: Feature = feature("`end`, `break` and `return`", "leave it out: a branch without `continue` ends its loop");
+const QUALIFIERS: Feature =
+    feature("role qualifiers other than `reliable`", "leave it out: every role may crash, and is recovered");
+const DIRECTED_CHOICE: Feature = feature("`choice from`", "write `choice at A { m() from A to B; … } or { … }`");
+const SENDERS: Feature = feature("messages with several senders", "write one message for each sender");
+const DISCONNECT_FROM: Feature = feature("`disconnect … from`", "write `disconnect A and B;`");
+const ALIASES: Feature =
+    feature("type aliases and definitions", "declare it: `type <schema> \"name\" from \"file\" as T;`");
+const MEMBER_IMPORT: Feature = feature("`from … import`", "import the whole module: `import a.b.Module;`");
+const ANNOTATIONS: Feature =
+    feature("annotations without double quotes", "leave it out, or write `@\"text\"`, which is ignored");
 const ARROW: Feature = feature("arrows", "write `M() from A to B;`");
 
 /// Of a statement that begins with such a word and is no message.
 fn by_first_word(word: &str) -> Option<Feature> {
     Some(match word {
-        "timed" => TIMED,
+        "timed" | "timer" | "delay" | "deadline" => TIMED,
         "foreach" => FOREACH,
         "const" => CONST,
         "group" => GROUP,
@@ -88,7 +102,12 @@ fn by_first_word(word: &str) -> Option<Feature> {
         "run" | "spawn" => RUN,
         "if" | "oneof" => CONDITIONAL,
         "assert" => ASSERT,
-        "multicast" | "allreduce" | "barrier" => COLLECTIVE,
+        "multicast" | "allreduce" | "barrier" | "broadcast" | "scatter" | "gather" | "reduce" => COLLECTIVE,
+        "parallel" => PARALLEL,
+        "while" | "for" | "loop" => LOOPS,
+        "end" | "break" | "return" => END,
+        "new" | "dynamic" | "invite" => DYNAMIC,
+        "local" => LOCAL,
         _ => return None,
     })
 }
@@ -111,7 +130,20 @@ fn by_last_word(word: &str) -> Option<Feature> {
         "within" | "using" | "resetting" | "reset" | "timeout" => TIMED,
         "returning" => CALL,
         "throws" | "interrupts" => EXCEPTIONS,
+        "transient" => TRANSIENT,
+        "where" | "when" => REFINEMENTS,
         _ => return None,
+    })
+}
+
+/// The construct that a word belongs to, wherever the grammar has no place for that word.
+fn by_stray_word(word: &str) -> Option<Feature> {
+    let known = by_first_word(word).or_else(|| by_second_word(word)).or_else(|| by_last_word(word));
+    known.filter(|_| word != "protocol").or(match word {
+        "package" => Some(PACKAGE),
+        "param" => Some(VALUES),
+        "instantiates" => Some(INSTANTIATES),
+        _ => None,
     })
 }
 
@@ -172,6 +204,8 @@ impl Parser<'_> {
             feature
         } else if let Some(feature) = by_second_word(self.word(1)) {
             feature
+        } else if self.word(0) == "choice" && self.word(1) == "from" && self.mark_at(5, b'{') {
+            DIRECTED_CHOICE
         } else if self.arrow_ahead() {
             let hint = self.without_arrow().unwrap_or_else(|| ARROW.hint.to_owned());
             self.unsupported_with(span, ARROW, hint);
@@ -221,10 +255,43 @@ impl Parser<'_> {
         if self.mark_at(0, b'{') {
             return Err(self.unsupported(span, BLOCK));
         }
+        if self.mark_at(0, b'[') {
+            return Err(self.unsupported(span, REFINEMENTS));
+        }
         match by_last_word(self.word(0)) {
             Some(feature) => Err(self.unsupported(span, feature)),
             None => Ok(()),
         }
+    }
+
+    /// The construct of another dialect that explains why the grammar has no place for the current token, if there is one.
+    ///
+    /// Every syntax error is tried here first, so a construct is named wherever it appears.
+    pub(super) fn stray_feature(&self) -> Option<Feature> {
+        let behind = |back: usize| self.at.checked_sub(back).map_or("", |at| self.text_of(self.tokens[at]));
+        let (here, next) = (self.text_of(self.token()), self.text_of(self.peek(1)));
+        let is_word = self.token().kind == TokenKind::Word;
+        if let Some(feature) = by_stray_word(here).filter(|_| behind(1) == ")" || !self.message_ahead()) {
+            return Some(feature);
+        }
+        Some(match (behind(3), behind(2), behind(1), here) {
+            (.., "new", _) if is_word => DYNAMIC,
+            (_, "disconnect", _, "from") => DISCONNECT_FROM,
+            (_, "protocol", _, "[") => VALUES,
+            (_, "rec" | "continue", _, "(" | "<") => REFINEMENTS,
+            (_, "connect" | "disconnect" | "to" | "and", _, "[") => INDEXED,
+            (_, "from", _, ",") => SENDERS,
+            (_, "protocol", _, "at" | "@") | (")", "from", _, ";") => LOCAL,
+            (.., ")", "to") if self.mark_at(2, b';') => LOCAL,
+            (_, "import" | ".", _, "from") | (.., "" | ";", "from") if self.depth == 0 => MEMBER_IMPORT,
+            (.., "type" | "data", _) if is_word && self.depth == 0 && !matches!(next, "<" | ">") => ALIASES,
+            (.., "(" | ",", _) if is_word && next == "role" => QUALIFIERS,
+            (.., "(" | "," | "<", _) if is_word && next == ":" => VALUES,
+            (.., "(" | "," | "<", "int" | "nat" | "bool" | "string") if self.depth == 0 => VALUES,
+            (.., ")", "(" | "[") | (.., ";" | "{" | "}", "[") if self.depth > 0 => REFINEMENTS,
+            (.., "@") => ANNOTATIONS,
+            _ => return None,
+        })
     }
 
     /// Refuses and skips the declaration here, if it is known and not supported; says whether it was.

@@ -208,6 +208,9 @@ impl Parser<'_> {
         if self.eat_mark(b';').is_some() {
             return Ok(());
         }
+        if let Some(feature) = self.stray_feature() {
+            return Err(self.unsupported(self.token().span, feature));
+        }
         let end = self.previous();
         let at = Span { start: end.end.saturating_sub(1), ..end };
         let finding = Diagnostic::new(Code::Syntax, at, format!("expected `;` after {after}"));

@@ -212,3 +212,59 @@ fn a_comment_ends_with_its_line_whatever_ends_that() {
     let text = "module p;\r// a comment\rglobal protocol P(role A, role B) { m() from A to C; }";
     assert!(said(Dialect::Lenient, "p.scr", text).has_errors());
 }
+
+#[test]
+fn a_construct_of_another_dialect_is_named_wherever_it_appears() {
+    let body = "{ m() from A to B; }";
+    let headers = [
+        ("global protocol P(transient role A, role B)", "`transient`"),
+        ("global protocol P(role A, role B transient)", "`transient`"),
+        ("global protocol P(role A, new role B)", "dynamic participants"),
+        ("global protocol P(robust role A, role B)", "role qualifiers"),
+        ("global protocol P(role A, role B, n: int)", "values"),
+        ("global protocol P<int N>(role A, role B)", "values"),
+        ("global protocol P(role A, group B)", "`group`"),
+        ("global timed protocol P(role A, role B)", "time"),
+        ("aux local protocol P(role A, role B)", "local protocols"),
+        ("protocol P at A(role A, role B)", "local protocols"),
+        ("package a.b; global protocol P(role A, role B)", "`package`"),
+        ("type Id = int; global protocol P(role A, role B)", "type aliases"),
+        ("from a.b import C; global protocol P(role A, role B)", "import"),
+    ];
+    let statements = [
+        ("m() from A to B transient;", "`transient`"),
+        ("m() transient from A to B;", "`transient`"),
+        ("do P(A, new B);", "dynamic participants"),
+        ("do P(A, B)(n + 1);", "refinement"),
+        ("parallel { m() from A to B; } and { n() from A to B; }", "`parallel`"),
+        ("choice from A to B { m(): n() from B to A; }", "`choice from`"),
+        ("choice at A within [0;5] { m() from A to B; }", "time"),
+        ("while (n < 3) { m() from A to B; }", "`while`"),
+        ("rec X(n: int) { m() from A to B; }", "refinement"),
+        ("m(int) from A to B where x > 0;", "refinement"),
+        ("[x > 0] m() from A to B;", "refinement"),
+        ("m() from A to B @{x > 0};", "annotations"),
+        ("m() from A, B to A;", "several senders"),
+        ("m() to B;", "local protocols"),
+        ("m() from A;", "local protocols"),
+        ("connect A[1] to B;", "indexed roles"),
+        ("disconnect A from B;", "`disconnect"),
+        ("m() from A to B; end;", "`end`"),
+    ];
+    let headers = headers.map(|(header, name)| (format!("{header} {body}"), name));
+    let statements = statements.map(|(text, name)| (format!("global protocol P(role A, role B) {{ {text} }}"), name));
+    let mut unnamed = String::new();
+    for (text, name) in headers.into_iter().chain(statements) {
+        let report = said(Dialect::Lenient, "p.scr", &text);
+        if codes(&report) != [(Severity::Error, Code::Unsupported)] || !report.diagnostics[0].message.contains(name) {
+            unnamed.push_str(&format!("{text}\n{report}\n"));
+        }
+    }
+    assert!(unnamed.is_empty(), "{unnamed}");
+}
+
+#[test]
+fn spaces_copied_from_a_web_page_separate_words() {
+    let text = "global\u{a0}protocol P(role A, role B) {\u{3000}m() from\u{200b} A to B; }";
+    assert_eq!(codes(&said(Dialect::Strict, "p.scr", text)), []);
+}
