@@ -45,7 +45,7 @@ fn is_as_foretold(image: &Arc<Image>, deployment: &Deployment) {
     assert!((foretold - measured).abs() < 0.01, "foretold {foretold}, measured {measured}");
 }
 
-/// As `examples/crawler/crawler.toml` deploys it.
+/// The crawler with an indexer that is replayed from its start.
 #[test]
 fn crashes_of_the_crawler_cost_what_is_foretold() {
     let image = compiled(include_str!("../../../examples/crawler/crawler.scr"));

@@ -32,6 +32,8 @@ pub use self::text::analysis_text;
 
 /// Each crash looks at every event of its run. So many are looked at in all.
 const EVENTS_LOOKED_AT: u64 = 40_000_000;
+/// Each role adds as much to the cost of a crash as so many events.
+const EVENTS_PER_ROLE: u64 = 20;
 /// Plays of a protocol.
 const RUNS: u64 = 24;
 /// A protocol that has no end is played for as many events as would pass through each state of each role so often, …
@@ -173,23 +175,60 @@ impl Analysis {
 
 /// Plays a protocol, and lets each role crash in each state that it comes to.
 pub fn analyse(image: &Image, deployment: &Deployment) -> Analysis {
-    within(image, deployment, EVENTS_LOOKED_AT)
+    within(image, deployment, Sampling::full(image))
 }
 
-fn within(image: &Image, deployment: &Deployment, looked_at: u64) -> Analysis {
-    let states: usize = image.machines.iter().map(|machine| machine.states.len()).sum();
-    let most = (states * ROUNDS).clamp(FEWEST_EVENTS, MOST_EVENTS);
-    // Every crash of a moment looks at the whole run up to it, which is half of it on average.
-    let moments = looked_at * 2 / RUNS / (most as u64) / (image.roles.len() as u64 + 1);
-    let stride = (most as u64).div_ceil(moments.max(1));
+/// Which crashes are looked at, so that the work stays within a budget of events.
+#[derive(Clone, Copy)]
+struct Sampling {
+    runs: u64,
+    /// Events of one run, at most.
+    most: u64,
+    /// Events between two moments of a run at which roles crash.
+    stride: u64,
+    /// At each moment one role in so many crashes; the runs take turns.
+    thinning: u64,
+}
+
+impl Sampling {
+    /// Every role crashes in some run.
+    fn full(image: &Image) -> Self {
+        let sampling = Sampling::of(image, EVENTS_LOOKED_AT, |_| RUNS);
+        Sampling { thinning: sampling.thinning.min(RUNS), ..sampling }
+    }
+
+    /// Enough to compare two deployments. Playing an event costs about as much as looking at ten.
+    fn rough(image: &Image, budget: u64) -> Self {
+        Sampling::of(image, budget, |most| (budget / 10 / most).clamp(2, RUNS))
+    }
+
+    fn of(image: &Image, budget: u64, runs: impl Fn(u64) -> u64) -> Self {
+        let states: usize = image.machines.iter().map(|machine| machine.states.len()).sum();
+        let most = (states * ROUNDS).clamp(FEWEST_EVENTS, MOST_EVENTS) as u64;
+        let (runs, roles) = (runs(most), image.roles.len() as u64);
+        // A crash looks at the run up to its moment, which is half of it on average, and has a fixed cost for each role.
+        let crashes = (budget / runs / (most / 2 + roles * EVENTS_PER_ROLE)).max(1);
+        let stride = most.div_ceil((crashes / (roles + 1)).max(1));
+        Sampling { runs, most, stride, thinning: roles.div_ceil(crashes).max(1) }
+    }
+}
+
+fn within(image: &Image, deployment: &Deployment, sampling: Sampling) -> Analysis {
+    let Sampling { runs, most, mut stride, thinning } = sampling;
+    if stride > runs && !image.machines.iter().any(crate::image::Machine::has_loop) {
+        // The moments are spread over the events that a run really has, which may be far fewer.
+        let mut play = Play::new(image, deployment, 0);
+        let length = (0..most).take_while(|_| play.step()).count() as u64;
+        stride = (stride * length).div_ceil(most).max(1);
+    }
     let (mut crashes, mut longest) = (BTreeMap::new(), 0);
-    for seed in 0..RUNS {
+    for seed in 0..runs {
         let mut play = Play::new(image, deployment, seed);
-        let mut next = seed % stride;
-        for done in 0..most as u64 {
+        let mut next = if stride > runs { stride * (2 * seed + 1) / (2 * runs) } else { seed % stride };
+        for done in 0..most {
             if done == next {
                 next += stride;
-                crash_everybody(image, &play, &mut crashes);
+                crash_roles(image, &play, |role| (u64::from(role.0) + seed) % thinning == 0, &mut crashes);
             }
             if !play.step() {
                 break;
@@ -200,22 +239,26 @@ fn within(image: &Image, deployment: &Deployment, looked_at: u64) -> Analysis {
     Analysis { crashes: crashes.into_values().collect(), longest, timed: deployment.event_us.is_some() }
 }
 
-/// Lets each role crash, one instead of the other.
-fn crash_everybody(image: &Image, play: &Play<'_>, crashes: &mut BTreeMap<(RoleId, StateId), Crash>) {
+/// Lets each of the chosen roles crash, one instead of the other.
+fn crash_roles(
+    image: &Image,
+    play: &Play<'_>,
+    chosen: impl Fn(RoleId) -> bool,
+    crashes: &mut BTreeMap<(RoleId, StateId), Crash>,
+) {
     let mut run = play.run();
     let Ok(stable) = stable_line(run.clone()) else { return };
     let positions: Vec<u64> = run.roles.iter().flatten().map(|role| role.history.position()).collect();
     let undone = image.role_ids().zip(positions.iter().zip(&stable));
     let all = undone.map(|(role, (now, back))| play.work(role, now - back)).sum();
-    for role in image.role_ids() {
+    for role in image.role_ids().filter(|role| chosen(*role)) {
         let state = play.state(role);
         if image.machines[role.index()].state(state).is_none_or(crate::image::State::is_final) {
             continue;
         }
         let cost = Cost { crashes: 1, all, ..Cost::default() };
-        let effects = vec![Effect::default(); image.roles.len()];
-        let crash =
-            crashes.entry((role, state)).or_insert_with(|| Crash { role, state, cost: Cost::default(), effects });
+        let new = || Crash { role, state, cost: Cost::default(), effects: vec![Effect::default(); image.roles.len()] };
+        let crash = crashes.entry((role, state)).or_insert_with(new);
         crash.cost.add(&cost);
         take_back(&mut run, play, role, &positions, crash);
     }

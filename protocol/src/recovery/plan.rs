@@ -57,7 +57,7 @@ pub struct PlanInput {
 #[serde(remote = "Self", deny_unknown_fields)]
 pub struct PlanRole {
     /// Its recovery mode.
-    #[serde(default, deserialize_with = "objects::word")]
+    #[serde(default, deserialize_with = "objects::word", alias = "mode")]
     pub recovery: Mode,
     /// Positions of its checkpoints, in any order. Those before what is forgotten do not matter.
     #[serde(default, deserialize_with = "objects::positions")]

@@ -1,6 +1,9 @@
 //! Which single change of a deployment would make crashes cheapest: each is tried.
+//!
+//! A protocol does not show whether a worker has state. So `stateless` and `fresh_at_borders` are never advised: they always look
+//! cheapest, and they silently lose the state of a worker that has any.
 
-use super::{Analysis, Deployment, RoleDeployment, analyse, within};
+use super::{Analysis, Deployment, RoleDeployment, Sampling, analyse, within};
 use crate::image::{Image, RoleId};
 use crate::recovery::policy::{Mode, Retention};
 
@@ -14,10 +17,10 @@ const WORTH: f64 = 0.05;
 /// A change of one key of the deployment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// `recovery` of a role.
+    /// `mode` of a role.
     Mode(RoleId, Mode),
-    /// `fresh_at_borders = true`, which only whoever knows the worker can say.
-    Fresh(RoleId),
+    /// Mode `checkpoint` for every role in mode `restart`. One of them alone gains nothing if its peers start over.
+    CheckpointAll,
     /// `retention`.
     Retention(Retention),
     /// `checkpoint_every = 1`.
@@ -38,12 +41,18 @@ pub fn advise(image: &Image, deployment: &Deployment, analysis: &Analysis) -> Op
     let mut roles: Vec<(u64, RoleId)> =
         image.role_ids().map(|role| (analysis.cost_of(|other| other == role).redone, role)).collect();
     roles.sort_by_key(|(redone, role)| (std::cmp::Reverse(*redone), *role));
-    let changes = roles.iter().take(ROLES).flat_map(|(_, role)| changes_of(*role, deployment.roles[role.index()]));
+    let changes =
+        roles.iter().take(ROLES).flat_map(|(_, role)| changes_of(image, *role, deployment.roles[role.index()]));
     let retention = (deployment.retention == Retention::Volatile).then_some(Change::Retention(Retention::Retained));
     let every = (deployment.checkpoint_every > 1).then_some(Change::EveryBorder);
-    let cost = |deployment: &Deployment| within(image, deployment, EVENTS_LOOKED_AT).cost().redone_each();
+    let restarting = deployment.roles.iter().filter(|role| role.mode == Mode::Restart).count();
+    let all = (restarting > 1).then_some(Change::CheckpointAll);
+    let cost = |deployment: &Deployment| {
+        within(image, deployment, Sampling::rough(image, EVENTS_LOOKED_AT)).cost().redone_each()
+    };
     let now = cost(deployment);
-    let tried = changes.chain(retention).chain(every).map(|change| (change, cost(&changed(deployment, change))));
+    let tried =
+        changes.chain(retention).chain(every).chain(all).map(|change| (change, cost(&changed(deployment, change))));
     // The first of equals, so that the same protocol gives the same advice.
     let best = tried.reduce(|best, next| if next.1 < best.1 { next } else { best });
     let (change, _) = best.filter(|(_, then)| *then < now * (1.0 - WORTH))?;
@@ -52,19 +61,26 @@ pub fn advise(image: &Image, deployment: &Deployment, analysis: &Analysis) -> Op
     Some(Advice { change, redone_each: (now.redone_each(), then.redone_each()) })
 }
 
-/// What could be said of a role instead. Any program can be made to save its state; the other modes ask for more, and so come
-/// later.
-fn changes_of(role: RoleId, now: RoleDeployment) -> impl Iterator<Item = Change> {
-    let modes = [Mode::Checkpoint, Mode::Replay, Mode::Stateless].into_iter().filter(move |mode| *mode != now.mode);
-    let fresh = matches!(now.mode, Mode::Checkpoint | Mode::Replay) && !now.fresh_at_borders;
-    modes.map(move |mode| Change::Mode(role, mode)).chain(fresh.then_some(Change::Fresh(role)))
+/// The modes that a role could have instead. Any worker can save checkpoints; `replay` needs determinism, so it comes second.
+fn changes_of(image: &Image, role: RoleId, now: RoleDeployment) -> impl Iterator<Item = Change> {
+    // In a loop a replay from the start costs ever more, which the short runs played here do not show.
+    let bounded = now.fresh_at_borders || !image.machines[role.index()].has_loop();
+    let modes =
+        [Mode::Checkpoint].into_iter().chain(bounded.then_some(Mode::Replay)).filter(move |mode| *mode != now.mode);
+    modes.map(move |mode| Change::Mode(role, mode))
 }
 
 fn changed(deployment: &Deployment, change: Change) -> Deployment {
     let mut changed = deployment.clone();
     match change {
         Change::Mode(role, mode) => changed.roles[role.index()].mode = mode,
-        Change::Fresh(role) => changed.roles[role.index()].fresh_at_borders = true,
+        Change::CheckpointAll => {
+            changed
+                .roles
+                .iter_mut()
+                .filter(|role| role.mode == Mode::Restart)
+                .for_each(|role| role.mode = Mode::Checkpoint);
+        }
         Change::Retention(retention) => changed.retention = retention,
         Change::EveryBorder => changed.checkpoint_every = 1,
     }

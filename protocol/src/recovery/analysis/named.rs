@@ -113,8 +113,8 @@ impl NamedCost {
 impl NamedAdvice {
     fn new(advice: &Advice, image: &Image, timed: bool) -> Self {
         let (role, key) = match advice.change {
-            Change::Mode(role, mode) => (Some(role), format!("recovery = {}", quoted(&mode))),
-            Change::Fresh(role) => (Some(role), "fresh_at_borders = true".to_owned()),
+            Change::Mode(role, mode) => (Some(role), format!("mode = {}", quoted(&mode))),
+            Change::CheckpointAll => (None, "mode = \"checkpoint\"".to_owned()),
             Change::Retention(retention) => (None, format!("retention = {}", quoted(&retention))),
             Change::EveryBorder => (None, "checkpoint_every = 1".to_owned()),
         };

@@ -21,6 +21,8 @@ pub(super) struct Play<'a> {
     deployment: &'a Deployment,
     chance: Chance,
     roles: Vec<Player>,
+    /// The roles that can do an event now, in their order.
+    able: Vec<RoleId>,
     /// For each role which of its states lie on a loop together: those with the same number.
     loops: Vec<Vec<u32>>,
     /// Whether the protocol has rounds.
@@ -51,21 +53,29 @@ impl<'a> Play<'a> {
         let roles = image.roles.iter().map(|_| Player::default()).collect();
         let (loops, has_rounds) =
             (image.machines.iter().map(loops).collect(), image.machines.iter().any(Machine::has_loop));
-        Play { image, deployment, chance: Chance(seed), roles, loops, has_rounds, channels: BTreeMap::new() }
+        let (chance, channels) = (Chance(seed), BTreeMap::new());
+        let mut play = Play { image, deployment, chance, roles, able: Vec::new(), loops, has_rounds, channels };
+        image.role_ids().for_each(|role| play.update_able(role));
+        play
     }
 
     /// Lets one role do an event. `false` if nobody can do any more.
     pub(super) fn step(&mut self) -> bool {
-        let able: Vec<(RoleId, Vec<u16>)> = self
-            .image
-            .role_ids()
-            .map(|role| (role, self.possible(role)))
-            .filter(|(_, possible)| !possible.is_empty())
-            .collect();
-        let Some((role, possible)) = self.chance.one_of(&able).cloned() else { return false };
-        let Some(edge) = self.choose(role, possible) else { return false };
+        let Some(&role) = self.chance.one_of(&self.able) else { return false };
+        let Some(edge) = self.choose(role, self.possible(role)) else { return false };
+        let taken = self.machine(role).state(self.state(role)).and_then(|state| state.edges.get(usize::from(edge)));
         self.act(role, edge);
+        // An event changes only its role and its channel.
+        std::iter::once(role).chain(taken.map(|edge| edge.action.peer)).for_each(|role| self.update_able(role));
         true
+    }
+
+    fn update_able(&mut self, role: RoleId) {
+        match (self.able.binary_search(&role), self.possible(role).is_empty()) {
+            (Ok(at), true) => _ = self.able.remove(at),
+            (Err(at), false) => self.able.insert(at, role),
+            (Ok(_), false) | (Err(_), true) => {}
+        }
     }
 
     fn choose(&mut self, role: RoleId, possible: Vec<u16>) -> Option<u16> {

@@ -68,7 +68,7 @@ fn the_predicted_share_is_that_of_other_runs() {
     for seed in 1_000..2_000 {
         let mut play = Play::new(&image, &deployment, seed);
         (0..seed % 300).for_each(|_| assert!(play.step(), "it has no end"));
-        crash_everybody(&image, &play, &mut crashes);
+        crash_roles(&image, &play, |_| true, &mut crashes);
     }
     let crashes = crashes.into_values().collect();
     let measured = Analysis { crashes, longest: 300, timed: false }.cost().share().expect("a share");
@@ -85,4 +85,33 @@ fn a_picture_names_every_crash_point_and_holds_no_markup_of_others() {
     assert!(!picture.contains("<b>") && picture.contains("&lt;b&gt; at"));
     let points = picture.matches(" at ").count();
     assert!(points >= analysis.crashes.len());
+}
+
+#[test]
+fn a_role_that_may_have_state_is_never_advised_to_drop_it() {
+    let image = compile(
+        "global protocol P(role Server, role W1, role W2) { rec Step {
+            weights() from Server to W1, W2; gradient() from W1 to Server; gradient() from W2 to Server; continue Step;
+        } }",
+    );
+    let advised =
+        |deployment: &Deployment| advise(&image, deployment, &analyse(&image, deployment)).map(|it| it.change);
+    let saving = Deployment { checkpoint_every: 10, ..deployment(&image, Mode::Checkpoint, Retention::Retained) };
+    assert_eq!(advised(&saving), Some(Change::EveryBorder));
+    assert_eq!(advised(&deployment(&image, Mode::Restart, Retention::Retained)), Some(Change::CheckpointAll));
+}
+
+#[test]
+fn in_a_wide_protocol_every_role_crashes_and_crashes_are_spread_over_the_run() {
+    let roles: Vec<String> = (0..60).map(|number| format!("role W{number}")).collect();
+    let round: String = (0..60).map(|number| format!("a() from S to W{number}; b() from W{number} to S; ")).collect();
+    let image =
+        compile(&format!("global protocol P(role S, {}) {{ rec X {{ {round} continue X; }} }}", roles.join(", ")));
+    let deployment = deployment(&image, Mode::Restart, Retention::Retained);
+    let sampling = Sampling::rough(&image, 1_000_000);
+    let analysis = within(&image, &deployment, sampling);
+    assert!(analysis.cost().crashes * sampling.most / 2 <= 1_000_000, "the budget holds");
+    assert!(image.role_ids().all(|role| analysis.cost_of(|other| other == role).crashes > 0));
+    let (mean, longest) = (analysis.cost().all / analysis.cost().crashes, analysis.longest);
+    assert!((longest * 4 / 10..longest * 6 / 10).contains(&mean), "{mean} of {longest}");
 }

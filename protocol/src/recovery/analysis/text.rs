@@ -40,7 +40,12 @@ pub fn analysis_text(analysis: &NamedAnalysis) -> String {
 }
 
 fn advice_text(advice: &NamedAdvice, unit: &str) -> String {
-    let role = advice.role.as_ref().map(|role| format!(" for {role}, if its worker can do that")).unwrap_or_default();
+    let role = match &advice.role {
+        Some(role) if advice.key.contains("replay") => format!(" for {role}, if its worker is deterministic"),
+        Some(role) => format!(" for {role}"),
+        None if advice.key.starts_with("mode") => " for every role in mode `restart`".to_owned(),
+        None => String::new(),
+    };
     let (now, then) = (work(advice.redone, unit), work(advice.redone_then, unit));
     format!("what would help most: `{}`{role}: {then} done again instead of {now}\n", advice.key)
 }

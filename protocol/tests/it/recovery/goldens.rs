@@ -26,8 +26,8 @@ fn uniform(image: &Image, mode: Mode, retention: Retention) -> Deployment {
 /// As `examples/crawler/crawler.toml` has it.
 fn crawler(image: &Image) -> Deployment {
     let role = |name: &String| match name.as_str() {
-        "M" => RoleDeployment { mode: Mode::Checkpoint, fresh_at_borders: false },
-        name => RoleDeployment { mode: Mode::Replay, fresh_at_borders: name != "I" },
+        "M" | "I" => RoleDeployment { mode: Mode::Checkpoint, fresh_at_borders: false },
+        _ => RoleDeployment { mode: Mode::Replay, fresh_at_borders: true },
     };
     let roles = image.roles.iter().map(role).collect();
     Deployment { retention: Retention::Retained, roles, checkpoint_every: 4, event_us: None }

@@ -113,8 +113,9 @@ fn malformed_input_names_line_and_column() {
     assert!(mode.starts_with("run: unknown variant `again`, expected one of `restart`, `checkpoint`"), "{mode}");
     let inner = with(r#""recovery""#, r#""recover""#);
     assert!(
-        inner
-            .starts_with("run: unknown field `recover`, expected one of `recovery`, `checkpoints`, `fresh_at_borders`"),
+        inner.starts_with(
+            "run: unknown field `recover`, expected one of `mode`, `recovery`, `checkpoints`, `fresh_at_borders`"
+        ),
         "{inner}"
     );
     let negative = with("[0, 1]", "[-1]");
