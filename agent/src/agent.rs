@@ -159,9 +159,8 @@ impl Agent {
         descriptors::raise();
         // Workers, which are told of files there, run in other folders.
         config.data_dir = config.data_dir.map(|folder| std::path::absolute(&folder).unwrap_or(folder));
-        let (transport, credential) = (config.transport, Credential::new(config.secret.as_ref()));
-        let approach = Approach { transport: transport.clone(), credential };
-        let cluster = cluster.with_approach(approach.clone());
+        let approach = Approach { transport: config.transport, credential: Credential::new(config.secret.as_ref()) };
+        let (cluster, transport) = (cluster.with_approach(approach.clone()), approach.transport.clone());
         let (lock, records) = config.data_dir.as_deref().map(open_data_dir).transpose()?.unzip();
         let held = outlive_processes(config.data_dir.as_deref()).await?;
         let blobs = config.blobs.as_deref().map(|url| open_blobs(url, config.data_dir.as_deref())).transpose()?;
@@ -201,7 +200,7 @@ impl Agent {
             store: store.clone(),
             blobs: blobs.clone(),
         });
-        remove_garbage(blobs.as_ref(), cluster, &tasks, &stop);
+        remove_garbage(blobs.as_ref(), cluster.clone(), &tasks, &stop);
         let sessions = Sessions::new(host);
 
         let incoming = transport.secured(listener, config.connections.connections);
@@ -213,6 +212,7 @@ impl Agent {
             address,
             endpoints: config.endpoints,
             approach,
+            client: cluster,
             token,
             store,
             belonging,

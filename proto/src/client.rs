@@ -7,6 +7,7 @@
 
 mod changes;
 mod dial;
+mod discovery;
 mod error;
 mod members;
 mod reads;
@@ -50,6 +51,7 @@ const DETOUR: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct Client {
     seeds: Arc<BTreeSet<String>>,
+    members: Arc<Mutex<discovery::Members>>,
     leader: Arc<Mutex<Option<Node>>>,
     /// Held by who looks for the leader, while others wait for what it finds: a thousand that came to every node at once would
     /// keep the cluster from anything else. It guards no data.
@@ -107,6 +109,7 @@ impl Client {
         let (seeds, approach) = (Arc::new(seeds), Approach::default());
         Ok(Client {
             seeds,
+            members: Arc::default(),
             leader: Arc::default(),
             search: Arc::default(),
             revision: Arc::default(),
@@ -160,7 +163,7 @@ impl Client {
 
     /// Asks all endpoints at once, again and again, until one of them, or one that they name, leads.
     pub async fn find_leader(&self) -> Result<Leader, ClientError> {
-        let found = self.approach.search(BTreeSet::clone(&self.seeds), Instant::now() + self.timeout, Relays::WillNot);
+        let found = self.approach.search(self.candidate_set(), Instant::now() + self.timeout, Relays::WillNot);
         match found.await {
             Ok(Found::Leader(node) | Found::Relay(node)) => Ok(node),
             Err(unfound) => Err(self.unreached(None, Doubt::None, unfound)),
@@ -268,7 +271,13 @@ impl Client {
                 self.note_revision(answer.as_ref().map_or_else(Status::metadata, Response::metadata));
             }
             let status = match answer {
-                Ok(Ok(reply)) => return Ok(reply.into_inner()),
+                Ok(Ok(reply)) => {
+                    // A stale read is for the node at hand, which may have been removed.
+                    if !any {
+                        self.refresh_members_if_due(&node);
+                    }
+                    return Ok(reply.into_inner());
+                }
                 Ok(Err(status)) => status,
                 Err(_) => Status::deadline_exceeded("no answer in time"),
             };
@@ -323,6 +332,7 @@ impl Client {
         }
         let Ok(channel) = self.approach.connect(&endpoint, DIAL).await else { return false };
         self.remember(Node::new(endpoint, channel));
+        self.expire_members();
         true
     }
 
@@ -341,7 +351,10 @@ impl Client {
         if let Some(node) = self.known() {
             return Ok(node);
         }
-        let node = match self.approach.search(BTreeSet::clone(&self.seeds), deadline, Relays::Will).await? {
+        let found = self.approach.search(self.candidate_set(), deadline, Relays::Will).await?;
+        let (Found::Leader(answered) | Found::Relay(answered)) = &found;
+        self.learn_members(&answered.members);
+        let node = match found {
             Found::Leader(leader) => Node::new(leader.endpoint, leader.channel),
             Found::Relay(relay) => {
                 Node { endpoint: relay.endpoint, channel: relay.channel, relays: Some(Instant::now()) }
@@ -359,7 +372,7 @@ impl Client {
         let mut backoff = retry::backoff();
         loop {
             let (mut complaints, mut shut) = (Vec::new(), true);
-            for endpoint in self.seeds.iter() {
+            for endpoint in &self.candidates() {
                 match self.approach.connect(endpoint, DIAL).await {
                     Ok(channel) => return Ok(Node::new(endpoint.clone(), channel)),
                     Err(error) => {

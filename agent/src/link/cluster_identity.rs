@@ -7,6 +7,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use rekindle_files::Links;
+use rekindle_proto::client::normalise;
+use tokio::task::JoinHandle;
 
 use crate::blocking::blocking;
 
@@ -14,12 +16,20 @@ const FILE: &str = "cluster";
 /// Many times what it has.
 const BYTES: u64 = 1 << 10;
 
+/// Holds the members' endpoints, one on each line.
+const MEMBERS_FILE: &str = "members";
+const MEMBERS_BYTES: u64 = 1 << 20;
+
+/// The identity and the members of an agent's cluster, kept in its data directory.
 #[derive(Debug, Default)]
 pub(crate) struct Belonging {
     /// Where the next process on this folder finds it.
     file: Option<PathBuf>,
     /// Empty before there was one.
     cluster: Vec<u8>,
+    members: Vec<String>,
+    /// The latest write of `members`, which waits for the one before it.
+    writing: Option<JoinHandle<()>>,
 }
 
 impl Belonging {
@@ -33,7 +43,35 @@ impl Belonging {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
         };
-        Ok(Belonging { file: Some(file), cluster })
+        // The list only supplements --endpoints, so an unreadable one does not keep the agent from starting.
+        let members = rekindle_files::read_text(&file.with_file_name(MEMBERS_FILE), MEMBERS_BYTES, Links::Refused);
+        let members = members.ok().filter(|_| !cluster.is_empty()).unwrap_or_default();
+        let members = members.lines().filter_map(|line| normalise(line).ok()).collect();
+        Ok(Belonging { file: Some(file), cluster, members, writing: None })
+    }
+
+    /// The members that the cluster reported last, to this process or an earlier one.
+    pub(crate) fn members(&self) -> &[String] {
+        &self.members
+    }
+
+    /// Remembers the members. The write runs in the background: a slow disk must not delay the renewal of the lease.
+    pub(crate) fn set_members(&mut self, members: Vec<String>) {
+        if members == self.members {
+            return;
+        }
+        let text = members.join("\n") + "\n";
+        self.members = members;
+        let Some(file) = self.file.as_ref().map(|file| file.with_file_name(MEMBERS_FILE)) else { return };
+        let previous = self.writing.take();
+        self.writing = Some(tokio::spawn(async move {
+            if let Some(previous) = previous {
+                drop(previous.await);
+            }
+            if let Err(error) = blocking(move || rekindle_files::replace(&file, text.as_bytes())).await {
+                tracing::warn!(%error, "cannot save the cluster's members: after a restart this agent knows only --endpoints");
+            }
+        }));
     }
 
     pub(crate) fn cluster(&self) -> &[u8] {

@@ -40,6 +40,9 @@ const LONG_SEARCH: Duration = Duration::from_secs(5);
 /// Rounds in which only the leader itself will do. An election takes about as many.
 const DIRECT_ROUNDS: u32 = 3;
 
+/// In every so many rounds the fallback endpoints are tried even though a preferred one answers: it may have been removed.
+const FALLBACK_ROUNDS: u32 = 8;
+
 /// Whether a node that passes everything on to the leader will do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Relays {
@@ -50,7 +53,12 @@ enum Relays {
 /// The nodes of the cluster.
 #[derive(Debug)]
 pub(crate) struct Endpoints {
+    /// The endpoints that the agent was started with.
+    seeds: Vec<String>,
+    /// Tried in every round: the members if their addresses are known to work from here, otherwise the seeds.
     known: Vec<String>,
+    /// The rest of both, tried when no node of `known` answers.
+    fallback: Vec<String>,
     approach: Approach,
     channels: HashMap<String, Channel>,
     /// Where to ask next, besides the known ones in turn.
@@ -112,8 +120,11 @@ impl Search {
 impl Endpoints {
     /// Each `host:port`, with or without `http://`.
     pub(crate) fn new(known: &[String], approach: Approach) -> Self {
+        let seeds: Vec<String> = known.iter().map(|endpoint| bare(endpoint)).collect();
         Endpoints {
-            known: known.iter().map(|endpoint| bare(endpoint)).collect(),
+            known: seeds.clone(),
+            seeds,
+            fallback: Vec::new(),
             approach,
             channels: HashMap::new(),
             hint: None,
@@ -125,6 +136,20 @@ impl Endpoints {
         }
     }
 
+    /// Takes over the cluster's current members.
+    ///
+    /// Behind address translation the agent cannot reach the members at their own addresses, and waiting for them would cost its
+    /// lease. So they come before the seeds only while the agent is attached at one of them.
+    pub(crate) fn set_members(&mut self, members: &[String]) {
+        let reachable = self.current.as_ref().is_some_and(|current| members.contains(current));
+        let (known, others) = if reachable { (members, &self.seeds[..]) } else { (&self.seeds[..], members) };
+        self.fallback = others.iter().filter(|endpoint| !known.contains(endpoint)).cloned().collect();
+        self.known = known.to_vec();
+        let (seeds, current) = (&self.seeds, self.current.as_ref());
+        self.channels
+            .retain(|endpoint, _| Some(endpoint) == current || members.contains(endpoint) || seeds.contains(endpoint));
+    }
+
     /// Attaches to the leader, however long it takes to find one.
     pub(crate) async fn attach(&mut self, hello: &v1::Hello) -> Attached {
         let mut patience = MIN_ATTACH_TIMEOUT;
@@ -134,10 +159,15 @@ impl Endpoints {
             // A leader that cannot be reached from here is reached through the others. That is a detour, so it comes last.
             let relays = if rounds < DIRECT_ROUNDS { Relays::WillNot } else { Relays::Will };
             rounds += 1;
-            let (mut silent, mut refused) = (false, false);
+            let (mut silent, mut refused, mut answered) = (false, false, false);
+            let tries_all = rounds % FALLBACK_ROUNDS == 0 && !self.fallback.is_empty();
             // One more than there are, for a hint.
-            for _ in 0..=self.known.len() {
-                let endpoint = self.next();
+            let preferred = std::iter::repeat_n(None, self.known.len() + 1);
+            for fallback in preferred.chain(self.fallback.clone().into_iter().map(Some)) {
+                if fallback.is_some() && answered && !tries_all {
+                    break;
+                }
+                let endpoint = fallback.unwrap_or_else(|| self.next());
                 match tokio::time::timeout(patience, self.try_one(&endpoint, hello, relays)).await {
                     Ok(Ok(attached)) => {
                         self.current = Some(endpoint);
@@ -146,9 +176,10 @@ impl Endpoints {
                     }
                     Ok(Err(status)) => {
                         tracing::trace!(endpoint, status = status.message(), "not attached");
-                        refused = self.learn(&status);
+                        answered |= matches!(verdict(&status), Verdict::NotLeader { .. });
+                        refused |= self.learn(&status);
                         search.failed_at(endpoint, status.message());
-                        if refused {
+                        if refused && !tries_all {
                             break;
                         }
                     }
@@ -268,6 +299,18 @@ fn bare(endpoint: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn members_come_before_the_seeds_only_if_their_addresses_work() {
+        let list = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        let mut endpoints = Endpoints::new(&list("proxy:1 a:1"), Approach::default());
+        endpoints.current = Some("proxy:1".to_owned());
+        endpoints.set_members(&list("a:1 b:1"));
+        assert_eq!((&endpoints.known, &endpoints.fallback), (&list("proxy:1 a:1"), &list("b:1")));
+        endpoints.current = Some("b:1".to_owned());
+        endpoints.set_members(&list("b:1 c:1"));
+        assert_eq!((&endpoints.known, &endpoints.fallback), (&list("b:1 c:1"), &list("proxy:1 a:1")));
+    }
 
     #[test]
     fn the_last_leader_and_the_hint_come_before_the_turn() {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Approach;
 use rekindle_os::load::LoadMeter;
+use rekindle_proto::client::Client;
 use rekindle_proto::payload::{decode_order, decode_reply};
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as Say;
@@ -63,6 +64,8 @@ pub(crate) struct Link {
     labels: Vec<String>,
     capacity: Option<NonZeroU32>,
     endpoints: Endpoints,
+    /// Used by the agent's other parts; the link tells it the members.
+    client: Client,
     sessions: Sessions,
     reports: mpsc::Receiver<Report>,
     leader: watch::Sender<Option<NodeId>>,
@@ -102,6 +105,7 @@ pub(crate) struct LinkSetup {
     pub(crate) address: String,
     pub(crate) endpoints: Vec<String>,
     pub(crate) approach: Approach,
+    pub(crate) client: Client,
     pub(crate) token: ClusterSecret,
     /// What is on disk here.
     pub(crate) store: Option<Store>,
@@ -135,6 +139,9 @@ enum Over {
 
 impl Link {
     pub(crate) fn new(setup: LinkSetup) -> Self {
+        let mut endpoints = Endpoints::new(&setup.endpoints, setup.approach);
+        endpoints.set_members(setup.belonging.members());
+        setup.client.learn_members(setup.belonging.members());
         Link {
             agent: setup.agent,
             instance: new_instance(),
@@ -145,7 +152,8 @@ impl Link {
             belonging: setup.belonging,
             labels: setup.labels,
             capacity: setup.capacity,
-            endpoints: Endpoints::new(&setup.endpoints, setup.approach),
+            endpoints,
+            client: setup.client,
             sessions: setup.sessions,
             reports: setup.reports,
             leader: setup.leader,
@@ -347,6 +355,11 @@ impl Link {
                 // Those that run go on while all orders come, which may be many. Those that are stopped wait for them.
                 if !self.sessions.said().suspended {
                     self.prolong();
+                }
+                if !granted.members.is_empty() {
+                    self.endpoints.set_members(&granted.members);
+                    self.client.learn_members(&granted.members);
+                    self.belonging.set_members(granted.members);
                 }
                 for v1::KeptSession { session, generation } in granted.forgotten {
                     self.sessions.archive().forget((SessionId(session), Generation(generation)));

@@ -220,6 +220,7 @@ impl State {
                 settled: true,
                 forgotten: Vec::new(),
                 cluster: vec![1; 16],
+                members: Vec::new(),
             })
         };
         match message.kind.unwrap() {

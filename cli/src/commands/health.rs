@@ -45,11 +45,12 @@ pub(crate) fn run(agent: Option<&str>, global: &Global, output: &Output) -> Resu
     Ok(if health.healthy { ExitCode::SUCCESS } else { ExitCode::from(NOT_SERVING) })
 }
 
-/// A node serves while it knows of a leader: only then can it answer, or say who can.
+/// A node is healthy while it is, or hears from, a leader with a quorum.
 async fn nodes(client: &Client) -> Vec<Check> {
     let statuses = client.statuses(false).await;
     let check = |(of, status): (String, Result<v1::Status, String>)| match status {
         Ok(status) if status.leader_id == 0 => Check { of, healthy: false, says: "knows of no leader".to_owned() },
+        Ok(status) if !status.not_ready.is_empty() => Check { of, healthy: false, says: status.not_ready },
         Ok(status) => {
             let says = format!("node {} serves, node {} leads", status.node_id, status.leader_id);
             Check { of, healthy: true, says }

@@ -32,3 +32,38 @@ fn health_says_who_serves_and_who_does_not() {
     node.kill();
     assert_eq!(health(&endpoint, &["--agent", "east"]).status.code(), Some(4), "no leader is there");
 }
+
+/// Whether the survivor was the leader or a follower.
+#[test]
+fn a_node_without_a_quorum_is_not_healthy() {
+    for leader_survives in [true, false] {
+        let folder = tempfile::tempdir().expect("a directory");
+        let endpoints = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+        let peers = format!("1={},2={},3={}", endpoints[0], endpoints[1], endpoints[2]);
+        let start = |index: usize| {
+            let id = (index + 1).to_string();
+            let mut node = rekindle(["node", "start", "--id", &id, "--peers", &peers, "--data-dir"]);
+            Running::start(node.arg(folder.path().join(id)).stderr(Stdio::null()))
+        };
+        let mut nodes = [0, 1, 2].map(start);
+        let health = |endpoint: &str| finish(&mut rekindle(["health", "-o", "json", "--endpoints", endpoint]));
+        let mut survivor = None;
+        wait_for("all nodes to serve", || {
+            let shown = last_json(&health(&endpoints.join(",")));
+            survivor = (0..3).find(|index| {
+                let leads = json!(format!("node {0} serves, node {0} leads", index + 1));
+                shown["checks"].as_array().expect("checks").iter().any(|check| check["says"] == leads)
+                    == leader_survives
+            });
+            shown["healthy"] == true && survivor.is_some()
+        });
+        let survivor = survivor.expect("a node");
+        (1..3).for_each(|offset| nodes[(survivor + offset) % 3].kill());
+        wait_for("the loss of the quorum to be reported", || {
+            let says = last_json(&health(&endpoints[survivor]))["checks"][0]["says"].to_string();
+            says.contains("no quorum") || says.contains("no leader")
+        });
+        let _back = start((survivor + 1) % 3);
+        wait_for("the node to serve again", || health(&endpoints[survivor]).status.success());
+    }
+}

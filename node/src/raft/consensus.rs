@@ -220,6 +220,11 @@ impl Consensus {
         effective.map_err(|_| stopping())
     }
 
+    /// The endpoints of all members, learners included.
+    pub(crate) fn member_endpoints(&self) -> Vec<String> {
+        endpoints(&self.raft.server_metrics().borrow_watched().membership_config).into_values().collect()
+    }
+
     /// The other nodes, as the log here has them; without a log, those that this node was started with.
     pub(crate) fn others(&self) -> BTreeMap<NodeId, String> {
         let logged = self.raft.metrics().borrow_watched().membership_config.clone();
@@ -430,6 +435,21 @@ impl Consensus {
     /// Whether a majority has confirmed this node as leader so recently that no other can lead yet.
     pub(crate) async fn is_confirmed(&self) -> bool {
         self.reads.has_lease(&self.raft).await
+    }
+
+    /// Why this node cannot serve requests now, if it cannot: it needs a leader with a quorum.
+    pub(crate) fn ready(&self) -> Result<(), String> {
+        let leadership = self.leadership.borrow().clone();
+        match leadership {
+            Leadership::Unknown => Err("it knows of no leader".to_owned()),
+            Leadership::Leading { term } if !self.reads.has_quorum(&self.raft, term) => {
+                Err("no quorum: it was the leader, and a majority of the nodes does not answer".to_owned())
+            }
+            Leadership::Following(leader) if !self.heard.is_in_contact() => {
+                Err(format!("no quorum: its last leader, node {}, is unreachable or has no majority", leader.id))
+            }
+            Leadership::Leading { .. } | Leadership::Following(_) => Ok(()),
+        }
     }
 
     /// How the log stands here.

@@ -11,7 +11,7 @@
 //! Invariant: a node whose disk hangs does not stand for election.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use openraft::async_runtime::AsyncRuntime;
 use rand::RngExt;
@@ -37,6 +37,8 @@ pub(super) struct Heard {
     broken_at: Arc<AtomicU64>,
     /// Looks that are left of [`Heard::stand_back`].
     stands_back: Arc<AtomicU32>,
+    /// The latest verdict of [`Contact`].
+    in_contact: Arc<AtomicBool>,
 }
 
 impl Heard {
@@ -71,6 +73,11 @@ impl Heard {
         self.stands_back.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |looks| looks.checked_sub(1)).is_ok()
     }
 
+    /// Whether this node hears a leader that has a quorum.
+    pub(super) fn is_in_contact(&self) -> bool {
+        self.in_contact.load(Ordering::Relaxed)
+    }
+
     /// How often.
     pub(super) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
@@ -97,14 +104,45 @@ impl Silence {
     }
 }
 
+/// Tells from the leader's messages whether it has a quorum.
+///
+/// A leader without one alternates between silence and heartbeats, each for four election timeouts. So after a silence the contact
+/// counts again only when an entry is committed, or when the heartbeats have lasted longer than such a phase.
+#[derive(Debug)]
+struct Contact {
+    /// Polls in the longest election timeout.
+    timeout_polls: u32,
+    /// Since the last silence: the commit index then, and the polls that have passed. `None` while in contact.
+    doubt: Option<(u64, u32)>,
+}
+
+impl Contact {
+    fn new(timeout_polls: u32) -> Self {
+        Contact { timeout_polls, doubt: Some((0, 0)) }
+    }
+
+    fn poll(&mut self, silent_polls: u32, committed: u64) -> bool {
+        self.doubt = if silent_polls >= 2 * self.timeout_polls {
+            Some((committed, 0))
+        } else {
+            let doubt = self.doubt.filter(|(then, polls)| committed <= *then && *polls < 8 * self.timeout_polls);
+            doubt.map(|(then, polls)| (then, polls + 1))
+        };
+        self.doubt.is_none()
+    }
+}
+
 /// Lets the library call elections when this node may. Ends with the consensus.
 pub(super) async fn listen(raft: Raft, heard: Heard, hangs: watch::Receiver<bool>, timings: Timings) {
     let look = timings.election_min / LOOKS;
     let mut silence = Silence::default();
+    let timeout_polls = timings.election_max.as_micros() / look.as_micros().max(1);
+    let mut contact = Contact::new(u16::try_from(timeout_polls).unwrap_or(u16::MAX).into());
     loop {
         let stands_back = heard.is_standing_back();
         let may = silence.look(heard.count()) && !*hangs.borrow() && !stands_back;
         raft.runtime_config().elect(may);
+        heard.in_contact.store(contact.poll(silence.looks, heard.committed()), Ordering::Relaxed);
         // By chance, so that not all stand at once.
         let is_free = may && look * silence.looks >= timings.election_max && NodeRuntime::thread_rng().random();
         if is_free && heard.take_break() && raft.trigger().elect(true).await.is_err() {
@@ -117,6 +155,19 @@ pub(super) async fn listen(raft: Raft, heard: Heard, hangs: watch::Receiver<bool
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_leader_that_alternates_between_silence_and_heartbeats_has_no_quorum() {
+        let mut contact = Contact::new(10);
+        assert!(!contact.poll(0, 0) && contact.poll(0, 7));
+        assert!(!contact.poll(20, 7));
+        for _ in 0..3 {
+            assert!((0..40).map(|_| 0).chain(0..40).all(|silent| !contact.poll(silent, 7)));
+        }
+        assert!(contact.poll(0, 8), "a commit proves the quorum");
+        assert!(!contact.poll(20, 8));
+        assert!((0..100).any(|_| contact.poll(0, 8)), "so do steady heartbeats");
+    }
 
     #[test]
     fn silence_is_counted_in_looks() {

@@ -43,6 +43,12 @@ impl Reads {
         leads && is_witnessed(raft, &self.witnesses, term, lease)
     }
 
+    /// Whether a majority has answered this leader within the last few election timeouts.
+    pub(super) fn has_quorum(&self, raft: &Raft, term: u64) -> bool {
+        let recently = Since::Last(Duration::from_millis(4 * raft.config().election_timeout_max));
+        is_witnessed(raft, &self.witnesses, term, recently)
+    }
+
     /// Returns once the applied state here holds everything that was committed when this was called.
     pub(super) async fn barrier(&self) -> Result<(), RequestError> {
         let (tell, told) = oneshot::channel();

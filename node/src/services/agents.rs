@@ -313,6 +313,7 @@ impl AgentsService {
             settled: state.has_settled(agent),
             forgotten: Vec::new(),
             cluster: self.participation.part().identity().map(ClusterIdentity::to_wire).unwrap_or_default(),
+            members: self.consensus.member_endpoints(),
         };
         if state.duty(agent) == Duty::Draining {
             outlet.assign(Duty::Draining);

@@ -46,6 +46,8 @@ pub(crate) trait Asked {
 /// What a request is about.
 pub(crate) enum About<'a> {
     Session(&'a str),
+    /// Something that all sessions share, so a token that is limited to some of them may not change it.
+    Shared(&'a str),
     Other(Cow<'a, str>),
 }
 
@@ -89,7 +91,7 @@ asked! {
     Read ListLogsRequest None, |asked| About::Session(&asked.session);
     Read ReadLogsRequest None, |asked| About::Session(&asked.session);
     Operate RegisterProtocolRequest Some("register a protocol"), |asked| named(&asked.main);
-    Operate DeleteProtocolRequest Some("delete a protocol"), |asked| named(&asked.protocol_id);
+    Operate DeleteProtocolRequest Some("delete a protocol"), |asked| About::Shared(&asked.protocol_id);
     Operate StartSessionRequest Some("start a session"), |asked| About::Session(&asked.session);
     Operate CancelSessionRequest Some("cancel a session"), |asked| About::Session(&asked.session);
     Operate DeleteSessionRequest Some("delete a session"), |asked| About::Session(&asked.session);
@@ -264,6 +266,15 @@ impl Caller {
                 self.within(&access, session)?;
                 Cow::Borrowed(session)
             }
+            About::Shared(_) if !access.sessions.is_empty() => {
+                let (prefix, change) = (&access.sessions, T::CHANGE.unwrap_or("do this"));
+                let message = format!(
+                    "{self} is limited to sessions whose names begin with `{prefix}`, and may not {change}: other sessions may need it\n\
+                     hint: use a token that was created without --sessions"
+                );
+                return Err(RequestError::Forbidden { message });
+            }
+            About::Shared(what) => Cow::Borrowed(what),
             About::Other(what) => what,
         };
         if let Some(change) = T::CHANGE

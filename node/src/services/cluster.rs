@@ -248,9 +248,15 @@ impl v1::cluster_server::Cluster for ClusterService {
         &self,
         request: Request<v1::ListProtocolsRequest>,
     ) -> Result<Response<v1::ListProtocolsReply>, Status> {
-        let (_, request) = self.admission.admit(request).await?;
+        let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
-        let protocols = self.replica.view().protocols().map(|(id, image)| view::protocol(id, image)).collect();
+        let (access, state) = (caller.access()?, self.replica.view());
+        // A token that is limited to some sessions sees only their protocols.
+        let own: Option<std::collections::BTreeSet<_>> = (!access.sessions.is_empty()).then(|| {
+            state.sessions().filter(|session| access.covers(&session.id.0)).map(|session| &session.protocol).collect()
+        });
+        let visible = state.protocols().filter(|(id, _)| own.as_ref().is_none_or(|own| own.contains(id)));
+        let protocols = visible.map(|(id, image)| view::protocol(id, image)).collect();
         Ok(Response::new(v1::ListProtocolsReply { protocols }))
     }
 

@@ -84,7 +84,7 @@ fn cause(role: &v1::Role) -> Option<String> {
     }
     let idle = role.waiting.is_empty() && !role.done && now.idle_ms >= LONG_MS;
     if role.outside {
-        return idle.then(|| format!("nobody has said anything for `{name}` (`rekindle session say`)"));
+        return idle.then(|| format!("nobody has said anything for `{name}` (`rekindle session signal`)"));
     }
     idle.then(|| format!("the process of `{name}` could go on, and has done no event for {} s", now.idle_ms / 1_000))
 }
@@ -124,7 +124,7 @@ mod tests {
         );
         assert_eq!(
             told_of(v1::Role { outside: true, ..role("B") }, Some(runs(12_000, ""))),
-            "waits for a message: nobody has said anything for `B` (`rekindle session say`)"
+            "waits for a message: nobody has said anything for `B` (`rekindle session signal`)"
         );
         // It is no cause of its own that it waits itself.
         assert_eq!(told(Some(waits(1, &[0]))), "waits for a message");

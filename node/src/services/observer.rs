@@ -15,7 +15,7 @@ use rekindle_statemachine::events::{Happened, SessionEventKind};
 use tokio::time::Instant;
 
 use crate::leases::Leases;
-use crate::raft::consensus::{Consensus, Leadership};
+use crate::raft::consensus::Consensus;
 use crate::raft::inspection::{Logged, NodeNow};
 use crate::state::journal::Compacted;
 use crate::state::metrics::Look;
@@ -137,9 +137,6 @@ impl Observer {
     /// Why the node serves nobody now, if it does not.
     pub fn ready(&self) -> Result<(), String> {
         let observed = self.0.upgrade().ok_or("it is stopping")?;
-        match *observed.consensus.leadership().borrow() {
-            Leadership::Unknown => Err("it knows of no leader".to_owned()),
-            Leadership::Leading { .. } | Leadership::Following(_) => Ok(()),
-        }
+        observed.consensus.ready()
     }
 }

@@ -73,6 +73,7 @@ pub(super) fn status(service: &ClusterService, access: Access, digest: bool) -> 
         level: service.levels.in_force().0,
         highest_level: service.levels.highest().0,
         level_waits_for: if leads { service.levels.waits_for() } else { Vec::new() },
+        not_ready: consensus.ready().err().unwrap_or_default(),
     }
 }
 

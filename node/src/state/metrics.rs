@@ -34,6 +34,9 @@ fn long() -> Histogram {
     Histogram::new(exponential_buckets(0.001, 2.0, 15))
 }
 
+/// The values of the label `phase`.
+const PHASES: [&str; 4] = ["detect", "decide", "restore", "total"];
+
 type Labels = [(&'static str, String); 1];
 type Level = Gauge<f64, AtomicU64>;
 
@@ -94,6 +97,10 @@ impl Metrics {
         let (commit, fsync, apply, levels) = (short(), short(), short(), Levels::default());
         let [leader_changes, restarted, spared, redone]: [Counter; 4] = Default::default();
         let recoveries = Family::<Labels, Histogram, fn() -> Histogram>::new_with_constructor(long);
+        // Prometheus sees no increase in a series' first sample, so every series exists from the start.
+        for phase in PHASES {
+            drop(recoveries.get_or_create(&[("phase", phase.to_owned())]));
+        }
         let r = &mut registry;
         let seconds = || Unit::Seconds;
         r.register_with_unit("commit", "From a command's submission here to its answer", seconds(), commit.clone());
@@ -177,13 +184,13 @@ impl Metrics {
         };
         let opening = recovery.opening;
         let took = |from: EntryTime, to: EntryTime| Duration::from_millis(to.0.saturating_sub(from.0)).as_secs_f64();
-        let phases = [
-            ("detect", took(opening.detected, opening.opened)),
-            ("decide", took(opening.opened, decision.time)),
-            ("restore", took(decision.time, resumed)),
-            ("total", took(opening.detected, resumed)),
+        let durations = [
+            took(opening.detected, opening.opened),
+            took(opening.opened, decision.time),
+            took(decision.time, resumed),
+            took(opening.detected, resumed),
         ];
-        for (phase, seconds) in phases {
+        for (phase, seconds) in PHASES.into_iter().zip(durations) {
             self.0.recoveries.get_or_create(&[("phase", phase.to_owned())]).observe(seconds);
         }
         let restarted = decision.line.roles.iter().filter(|line| line.restarted).count();
@@ -264,5 +271,19 @@ impl Disk for Measured {
 
     fn last(&self, table: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
         self.disk.last(table)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recovery_series_exist_before_the_first_recovery() {
+        let mut text = String::new();
+        encode(&mut text, &Metrics::new().0.registry).expect("text");
+        for phase in PHASES {
+            assert!(text.contains(&format!("rekindle_recovery_seconds_count{{phase=\"{phase}\"}} 0")), "{text}");
+        }
     }
 }

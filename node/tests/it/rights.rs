@@ -100,6 +100,20 @@ async fn whoever_shows_nothing_is_refused_before_its_message_comes() {
 }
 
 #[tokio::test]
+async fn a_limited_token_neither_sees_nor_deletes_the_protocols_of_others() {
+    let cluster = guarded(1);
+    let theirs = cluster.client().register_protocol(ping("Theirs")).await.expect("registered");
+    let team = client(&cluster, &token(&cluster, "team", v1::Right::Operate, "a-").await);
+    let own = team.register_protocol(ping("Own")).await.expect("registered");
+    team.start_session(session("a-1", &own)).await.expect("started");
+    let listed = team.list_protocols(false).await.expect("a list");
+    assert_eq!(listed.iter().map(|protocol| &protocol.protocol_id).collect::<Vec<_>>(), [&own]);
+    let delete = v1::DeleteProtocolRequest { protocol_id: theirs, ..Default::default() };
+    refused(team.delete_protocol(delete).await, Code::PermissionDenied, "without --sessions");
+    assert_eq!(cluster.client().list_protocols(false).await.expect("a list").len(), 2);
+}
+
+#[tokio::test]
 async fn a_token_is_good_for_what_it_was_made_for() {
     let cluster = guarded(1);
     let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");

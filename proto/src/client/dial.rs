@@ -43,6 +43,8 @@ pub struct Leader {
     pub node_id: u64,
     /// The term it leads.
     pub term: u64,
+    /// The endpoints of the cluster's members, as it reported them.
+    pub members: Vec<String>,
 }
 
 /// Whom a client can speak to.
@@ -236,7 +238,9 @@ impl Dial for Approach {
                 ..complain(words(&status))
             })?
             .into_inner();
-        let leader = Leader { endpoint: endpoint.to_owned(), channel, node_id: status.node_id, term: status.term };
+        let members = status.nodes.iter().map(|node| node.endpoint.clone()).collect();
+        let leader =
+            Leader { endpoint: endpoint.to_owned(), channel, node_id: status.node_id, term: status.term, members };
         Ok((leader, status))
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::{Stream, stream};
 use rekindle_net::backoff::Backoff;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Code, Response, Status, Streaming};
 
 use super::dial::{Asked, Dial};
@@ -15,6 +15,9 @@ use super::{ATTEMPT, Client, ClientError, Doubt, Node, retry};
 use crate::status::COMPACTED;
 use crate::v1;
 use crate::v1::session_event::Kind;
+
+/// How often a watch refreshes the cluster's members.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a watch asks for: all that it has not heard yet.
 pub(super) trait Subject: Clone + Send + Sync {
@@ -88,6 +91,7 @@ struct Watch<S: Subject> {
     failing: Option<Instant>,
     /// Nodes that failed since then, so that the next one is tried.
     failed: VecDeque<String>,
+    refresh_at: Instant,
     over: bool,
 }
 
@@ -102,6 +106,7 @@ pub(super) fn follow<S: Subject>(
         backoff: retry::backoff(),
         failing: None,
         failed: VecDeque::new(),
+        refresh_at: Instant::now() + REFRESH_INTERVAL,
         over: false,
     };
     stream::unfold(watch, |mut watch| async move {
@@ -125,7 +130,7 @@ impl<S: Subject> Watch<S> {
                 Some(open) => open,
                 None => self.reopen().await?,
             };
-            match events.message().await {
+            match self.receive(&node, &mut events).await {
                 Ok(Some(event)) => {
                     self.open = Some((node, events));
                     if !is_greeting {
@@ -140,6 +145,23 @@ impl<S: Subject> Watch<S> {
                 Ok(None) => self.after(&node, &Status::unavailable("the watch ended early")).await?,
                 Err(status) => self.after(&node, &status).await?,
             }
+        }
+    }
+
+    /// The next item. Meanwhile the members are refreshed: the node that serves the watch may be the last one of the seeds.
+    async fn receive(&mut self, node: &Node, events: &mut Streaming<S::Item>) -> Result<Option<S::Item>, Status> {
+        let (client, due) = (&self.client, &mut self.refresh_at);
+        let refreshing = async {
+            loop {
+                sleep_until(*due).await;
+                *due = Instant::now() + REFRESH_INTERVAL;
+                client.spawn_refresh(node);
+            }
+        };
+        tokio::select! {
+            biased;
+            never = refreshing => never,
+            event = events.message() => event,
         }
     }
 
@@ -168,7 +190,7 @@ impl<S: Subject> Watch<S> {
                 .await
                 .map_err(|unfound| self.client.unreached(None, Doubt::None, unfound));
         }
-        for endpoint in self.client.seeds.iter().filter(|endpoint| !self.failed.contains(*endpoint)) {
+        for endpoint in self.client.candidates().iter().filter(|endpoint| !self.failed.contains(*endpoint)) {
             if let Ok(channel) = self.client.approach.connect(endpoint, super::DIAL).await {
                 return Ok(Node::new(endpoint.clone(), channel));
             }

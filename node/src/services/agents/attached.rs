@@ -179,6 +179,7 @@ impl Attached {
                 settled: false,
                 forgotten: service.forgotten(kept),
                 cluster: Vec::new(),
+                members: service.consensus.member_endpoints(),
             });
         }
         true
