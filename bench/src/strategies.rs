@@ -52,15 +52,20 @@ use crate::scratch::Scratch;
 const STUCK: Duration = Duration::from_millis(600);
 /// The same where nobody can wait for ever: a busy machine is given time.
 const LATE: Duration = Duration::from_secs(60);
+/// Beside the marks of a run: the directory with a file for each crash that has happened.
+const SPENT: &str = "spent";
 /// What is compared: the strategy, and the mode of all roles.
-const STRATEGIES: [(&str, Strategy, Mode); 5] = [
+const STRATEGIES: [(&str, Strategy, Mode); 6] = [
     ("protocol", Strategy::Protocol, Mode::Stateless),
     ("protocol, workers start over", Strategy::Protocol, Mode::Restart),
+    (RESTART_ALL, Strategy::AllForOne, Mode::Stateless),
     ("one-for-one", Strategy::OneForOne, Mode::Restart),
     ("rest-for-one", Strategy::RestForOne, Mode::Restart),
     (ALL_FOR_ONE, Strategy::AllForOne, Mode::Restart),
 ];
-/// What the others are compared with.
+/// The baseline: the same workers as under `protocol`, all restarted from their last common checkpoint.
+const RESTART_ALL: &str = "restart-all from checkpoint";
+/// The baseline for workers that save nothing.
 const ALL_FOR_ONE: &str = "all-for-one";
 
 /// One run.
@@ -190,12 +195,11 @@ impl Case {
 
     /// Writes down what the workers are to do, and an empty file for their marks.
     fn plan(&self, folder: &Path) -> Result<(PathBuf, PathBuf)> {
-        let (plan, marks, spent) = (folder.join("plan"), folder.join("marks"), folder.join("spent"));
+        // A directory for each run: the workers of a cancelled run may still be alive.
+        let folder = folder.join(random_session());
+        let (plan, marks, spent) = (folder.join("plan"), folder.join("marks"), folder.join(SPENT));
+        std::fs::create_dir_all(&spent)?;
         std::fs::write(&marks, "")?;
-        if spent.exists() {
-            std::fs::remove_dir_all(&spent)?;
-        }
-        std::fs::create_dir(&spent)?;
         let (steps, crashes) = (self.workload.steps(), self.crashes.clone());
         let (downloaders, site) = (self.workload.downloaders.clone(), self.site);
         let known = Plan { steps, downloaders, site, unit: self.unit(), crashes, marks: marks.clone(), spent };
@@ -225,10 +229,11 @@ impl Case {
 
 impl Counts {
     fn read(marks: &Path) -> Result<Self> {
+        let hit = std::fs::read_dir(marks.with_file_name(SPENT))?.count() as u64;
         let marks = std::fs::read_to_string(marks)?;
         let count = |mark: char| marks.matches(mark).count() as u64;
         ensure!(count('w') == 0, "a worker has received what nobody sent");
-        Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), hit: count('c') })
+        Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), hit })
     }
 }
 
@@ -297,10 +302,12 @@ async fn play(client: &Client, case: &Case, by: (&str, Strategy, Mode), folder: 
     }
     let launch_ms = launched.map(|launched| as_ms(launched - begin));
     let counts = Counts::read(&marks)?;
-    let Counts { sent, received, hit, .. } = counts;
+    let Counts { sent, received, hit, starts } = counts;
+    // A worker that is killed from outside may have done one event without marking it, and then resumes after that event.
+    let unmarked = if name == RESTART_ALL { starts.saturating_sub(case.workload.roles.len() as u64) } else { 0 };
     ensure!(
         outcome != Outcome::Done
-            || (sent.min(received) >= case.workload.events() / 2 && hit == case.crashes.len() as u64),
+            || (sent.min(received) + unmarked >= case.workload.events() / 2 && hit == case.crashes.len() as u64),
         "{:?} has ended under `{name}` with a part left out: {sent} messages sent, {received} received, {hit} crashes",
         case.kind
     );

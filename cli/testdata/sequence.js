@@ -77,5 +77,22 @@
     const drawn = sequence.recoveries.map(({ recovery }) => recovery.number);
     check(drawn.join() === recoveries.map(({ number }) => number).slice(-8).join(), `recoveries ${drawn} are drawn`);
   }
+
+  // A page is opened after the end. A and B exchanged 20 messages; B crashed after the 6th and the 14th, and A was never asked.
+  for (const told of [20, 4]) {
+    const role = (name, peer, first) => {
+      const event = (_, at) => ({ position: at + 1, sent: at % 2 === first, peer, label: "m", message: (at >> 1) + 1 });
+      return { role: name, events: Array.from({ length: 20 }, event).slice(-told), now: { position: 20 }, done: true, proven: 20 };
+    };
+    const crash = (B, at) => ({ number: at + 1, decided_ms: 1, resumed_ms: 2, restarted: ["B"], line: { B }, undone: {} });
+    const sequence = new Sequence();
+    sequence.take({ roles: [role("A", "B", 0), role("B", "A", 1)], recoveries_in_short: [6, 14].map(crash), ended_at_ms: 1 });
+    const above = ({ row }) => {
+      const gaps = sequence.gaps.filter((gap) => gap.lane === 1 && gap.row < row).map(({ count }) => count);
+      return gaps.reduce((sum, count) => sum + count, sequence.messages.filter((message) => message.row < row).length);
+    };
+    const places = sequence.recoveries.map(above).join();
+    if (places !== "6,14" || sequence.messages.length !== told) problems.push(`${told} events: crashes are drawn after ${places}`);
+  }
   return problems;
 })()

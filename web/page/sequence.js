@@ -97,17 +97,17 @@ export class Sequence {
       lane.waiting.push({ ...event, role, look: this.#look });
     }
     const reached = now?.position ?? (done && this.#isOver ? proven : 0);
-    if (reached <= upTo) miss(reached);
+    miss(Math.min(reached, upTo));
   }
 
   /** Places what can be placed. */
-  #settle() {
+  #settle(all = this.#isOver) {
     const lanes = [...this.lanes.values()];
     for (;;) {
       while (lanes.filter((lane) => lane.waiting.length > 0 && this.#place(lane)).length > 0);
       // Two messages may cross. Or one is not taken for long, which keeps others waiting, and those again others.
-      const isLong = this.#isOver || lanes.some(({ waiting }) => waiting.length > PATIENCE);
-      const old = lanes.filter(({ waiting }) => waiting[0] && (this.#isOver || waiting[0].look < this.#look));
+      const isLong = all || lanes.some(({ waiting }) => waiting.length > PATIENCE);
+      const old = lanes.filter(({ waiting }) => waiting[0] && (all || waiting[0].look < this.#look));
       const sends = old.filter(({ waiting }) => waiting[0].sent && (isLong || this.#other(waiting[0])));
       const [first] = isLong ? [...sends, ...old] : sends;
       if (!first) return;
@@ -200,14 +200,17 @@ export class Sequence {
 
   /** Draws the line of recoveries that were decided since the last look. */
   #recover(decided, look) {
-    const stands = (role) => {
-      const restarted = decided.filter((recovery) => recovery.restarted.includes(role));
-      return Math.min(Infinity, ...restarted.map((recovery) => recovery.line[role] ?? this.lanes.get(role).known));
-    };
-    // Whatever stands was there before.
-    look.roles.forEach((role) => this.#read(role, stands(role.role)));
-    this.#settle();
-    for (const recovery of decided) {
+    const isOver = this.#isOver;
+    for (const [at, recovery] of decided.entries()) {
+      // A page that is opened later sees many events that came after the recovery.
+      const isPast = this.#look === 1 || at < decided.length - 1;
+      const cut = this.#cut(decided.slice(at), look, isPast);
+      // Whatever stands was there before.
+      look.roles.forEach((role) => this.#read(role, cut.get(role.role)));
+      // Messages that cross the cut are received later.
+      this.#isOver = false;
+      this.#settle(isPast || isOver);
+      this.#isOver = isOver;
       this.#seen.add(recovery.number);
       const line = [...this.lanes.values()].map((lane) => this.#goBack(lane, recovery));
       const row = Math.max(this.bottom(), this.floor) + 1;
@@ -215,6 +218,32 @@ export class Sequence {
       this.lanes.forEach((lane) => (lane.row = row));
       this.floor = row;
     }
+  }
+
+  /** For each role, the position up to which its events came before the first of these recoveries. */
+  #cut(recoveries, look, isPast) {
+    const [{ line }] = recoveries;
+    const limit = (role) => {
+      const restarted = recoveries.filter((recovery) => recovery.restarted.includes(role));
+      return Math.min(Infinity, ...restarted.map((recovery) => recovery.line[role] ?? this.lanes.get(role).known));
+    };
+    if (!isPast) return new Map(look.roles.map(({ role }) => [role, limit(role)]));
+    const cut = new Map(look.roles.map(({ role }) => [role, Math.min(limit(role), line[role] ?? this.lanes.get(role).known)]));
+    // The position of a role that was not asked is not recorded. It had sent what the others had received.
+    const before = new Set();
+    const key = (role, { sent, peer, message }) => (sent ? channel(role, peer, message) : channel(peer, role, message));
+    for (let size = -1; size < before.size; ) {
+      size = before.size;
+      for (const { role, events = [] } of look.roles) {
+        for (const event of events) {
+          const follows = event.sent || event.position === cut.get(role) + 1;
+          const belongs = line[role] === undefined && follows && event.position <= limit(role) && before.has(key(role, event));
+          if (belongs) cut.set(role, Math.max(cut.get(role), event.position));
+        }
+        events.filter(({ position }) => position <= cut.get(role)).forEach((event) => before.add(key(role, event)));
+      }
+    }
+    return cut;
   }
 
   /** Where the line crosses a lane: below `row`, or where the recovery is if the role goes on (`spared`). */

@@ -2,7 +2,7 @@
 //!
 //! Work is a pause, as if each role had a machine of its own, or the wait for a page.
 //! What happens is counted in a file to which every process appends
-//! letters: `s` for a start, `m` for a message that it sends, `r` for one that it receives, `c` for a crash, `w` for a message that
+//! letters: `s` for a start, `m` for a message that it sends, `r` for one that it receives, `w` for a message that
 //! carries something else than was sent under its label.
 
 use std::collections::BTreeMap;
@@ -80,7 +80,7 @@ pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
     let steps = plan.steps.get(&start.role).context("no such role")?;
     let mut output = io::stdout().lock();
     for (number, step) in steps.iter().enumerate().skip(start.position) {
-        plan.crash_if_due(&start.role, number, &mut marks)?;
+        plan.crash_if_due(&start.role, number)?;
         match step {
             Step::Send(units, to, label) => {
                 let payload = stamped(plan.work(&start.role, *units)?, label);
@@ -115,15 +115,15 @@ impl Plan {
     }
 
     /// Dies in a step, unless it has done so before.
-    fn crash_if_due(&self, role: &str, step: usize, marks: &mut File) -> Result<()> {
+    fn crash_if_due(&self, role: &str, step: usize) -> Result<()> {
         for (number, crash) in self.crashes.iter().enumerate() {
             let spent = self.spent.join(number.to_string());
             if crash.role != role || crash.step != step || spent.exists() {
                 continue;
             }
             std::thread::sleep(crash.after);
+            // The only record of the crash: another recovery may kill this process between any two system calls.
             File::create_new(spent)?;
-            marks.write_all(b"c")?;
             raise(Signal::SIGKILL)?;
         }
         Ok(())

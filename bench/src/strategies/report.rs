@@ -10,7 +10,7 @@ use rekindle_client::terminal::output::columns;
 use serde::Serialize;
 
 use super::workload::{Kind, Workload};
-use super::{ALL_FOR_ONE, Outcome, Run, STRATEGIES, erlang};
+use super::{ALL_FOR_ONE, Outcome, RESTART_ALL, Run, STRATEGIES, erlang};
 use crate::plot::{Chart, Line};
 
 /// Those whose gain is told.
@@ -66,6 +66,8 @@ struct Gain {
     workload: Kind,
     unit_ms: u64,
     crashes: usize,
+    /// Compared with restarting all from the last common checkpoint. The other figures compare with a restart from the start.
+    protocol_over_restart_all: Option<f64>,
     protocol: Option<f64>,
     workers_start_over: Option<f64>,
     /// If crashes cost nothing, and neither did starting and stopping anything.
@@ -130,8 +132,13 @@ impl Report {
             text.push_str(&table("WORKLOAD|UNIT|WORK ALONE|PLAIN PIPES|SESSION|OF IT UNTIL ALL RAN", rows));
         }
         if !self.gains.is_empty() {
+            text.push_str("\nLess time than restarting all from the last common checkpoint, with the same workers\n\n");
+            let rows = self.gains.iter().map(|it| {
+                vec![name(it.workload), unit(it.unit_ms), it.crashes.to_string(), percent(it.protocol_over_restart_all)]
+            });
+            text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL", rows));
             text.push_str(
-                "\nLess time than all-for-one, and the most that could be if crashes and sessions cost nothing\n\n",
+                "\nLess time than all-for-one from the start, without checkpoints; at most: if crashes and sessions cost nothing\n\n",
             );
             let rows = self.gains.iter().map(|it| {
                 let shares = [it.protocol, it.workers_start_over, it.at_most].map(percent);
@@ -175,6 +182,9 @@ impl Report {
         let lines = vec![
             line(PROTOCOL, false, |gain| gain.protocol),
             line(START_OVER, false, |gain| gain.workers_start_over),
+            line(RESTART_ALL, false, |gain| {
+                Some(1.0 - (1.0 - gain.protocol?) / (1.0 - gain.protocol_over_restart_all?))
+            }),
             line(ALL_FOR_ONE, false, |_| Some(0.0)),
             line("work alone", true, |gain| gain.at_most),
         ];
@@ -251,6 +261,7 @@ fn gain((workload, unit_ms): (Kind, u64), length: u16, rows: &[Row]) -> Option<G
         workload,
         unit_ms,
         crashes,
+        protocol_over_restart_all: median(PROTOCOL).zip(median(RESTART_ALL)).map(|(time, all)| 1.0 - time / all),
         protocol: median(PROTOCOL).map(less),
         workers_start_over: median(START_OVER).map(less),
         at_most: Some(less(work_ms(workload, length, unit_ms))),

@@ -21,11 +21,14 @@ pub(crate) fn run(recovery: Recovery, global: &Global, output: &Output) -> Resul
         Recovery::List { session } => list(&recoveries(&session, global)?, output)?,
         Recovery::Watch(many) => return changes::watch(&many, changes::is_of_a_recovery, global, output),
         Recovery::Show { session, number } => {
-            let recovery = find(&session, number, global)?;
+            let (recovery, _) = find(&session, number, global)?;
             let text = watch::recovery_text(&recovery, output)?;
             output.value(&RecoverySummary::new(&recovery)?, |_| text)?;
         }
-        Recovery::Explain { session, number } => explain(&find(&session, number, global)?, output)?,
+        Recovery::Explain { session, number } => {
+            let (recovery, session) = find(&session, number, global)?;
+            explain(&recovery, &session, output)?;
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -34,13 +37,11 @@ fn recoveries(session: &str, global: &Global) -> Result<Vec<v1::Recovery>> {
     block_on(async { Ok(client(global)?.get_session(session, false).await?.recoveries) })
 }
 
-fn find(session: &str, number: u32, global: &Global) -> Result<v1::Recovery> {
-    let recoveries = recoveries(session, global)?;
-    let count = recoveries.len();
-    recoveries
-        .into_iter()
-        .find(|recovery| recovery.number == number)
-        .with_context(|| format!("session `{session}` has no recovery {number}; it has {count}"))
+fn find(name: &str, number: u32, global: &Global) -> Result<(v1::Recovery, v1::Session)> {
+    let session = block_on(async { Ok(client(global)?.get_session(name, false).await?) })?;
+    let count = session.recoveries.len();
+    let found = session.recoveries.iter().find(|recovery| recovery.number == number).cloned();
+    Ok((found.with_context(|| format!("session `{name}` has no recovery {number}; it has {count}"))?, session))
 }
 
 fn list(recoveries: &[v1::Recovery], output: &Output) -> Result<()> {
@@ -81,7 +82,7 @@ fn took_ms(recovery: &v1::Recovery) -> Option<u64> {
     recovery.resumed_ms.zip(recovery.detected_ms).map(|(end, start)| end.saturating_sub(start))
 }
 
-fn explain(recovery: &v1::Recovery, output: &Output) -> Result<()> {
+fn explain(recovery: &v1::Recovery, session: &v1::Session, output: &Output) -> Result<()> {
     #[derive(Serialize)]
     struct Explained<'a> {
         number: u32,
@@ -106,7 +107,7 @@ fn explain(recovery: &v1::Recovery, output: &Output) -> Result<()> {
         state: &line.state,
         because: &line.because,
     });
-    let (took_ms, strategies) = (took_ms(recovery), strategies::costs(recovery));
+    let (took_ms, strategies) = (took_ms(recovery), strategies::costs(recovery, session));
     let explained = Explained { number: recovery.number, reasons: lines.collect(), took_ms, strategies };
     output.value(&explained, |explained| {
         if explained.reasons.is_empty() {

@@ -109,6 +109,8 @@ fn text_output_tells_who_where_and_why() {
         assert!(text.contains(wanted), "`{wanted}` is missing in\n{text}");
     }
     assert!(!text.contains('\u{1b}'), "colour is off");
+    let logged = String::from_utf8_lossy(&output.stderr);
+    assert!(!logged.contains("warning:"), "the demo runs without a warning: {logged}");
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn recovery_by_the_protocol_always_ends_and_does_nothing_again_that_it_need_not(
         found.unwrap_or_else(|| panic!("no row for {workload}, {strategy}: {report}"))
     };
     for workload in ["ring", "crawler"] {
-        for strategy in ["protocol", "protocol, workers start over", "all-for-one"] {
+        for strategy in ["protocol", "protocol, workers start over", "restart-all from checkpoint", "all-for-one"] {
             let row = of(workload, strategy);
             assert_eq!(
                 (&row["deadlocks"], &row["violations"]),

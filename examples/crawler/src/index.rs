@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use rekindle_examples::file::write_atomically;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::message::{Links, Parsed};
 
 /// The index of a site.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Index {
     /// By path.
     pages: BTreeMap<String, Entry>,
@@ -20,7 +20,7 @@ pub(crate) struct Index {
 }
 
 /// What the index says of a page besides its words.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Entry {
     status: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]

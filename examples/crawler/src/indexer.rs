@@ -11,8 +11,9 @@ use crate::message::{Document, Progress, Summary};
 
 pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
     let file = setting::text("INDEX").unwrap_or_else(|| "crawler-index.json".to_owned());
-    let mut index = Index::default();
+    let mut index: Index = worker.checkpoint()?.unwrap_or_default();
     loop {
+        worker.at_border(&index)?;
         let first = worker.receive_from("P1")?;
         match first.label.as_str() {
             "text" => {

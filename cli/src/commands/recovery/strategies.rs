@@ -1,7 +1,10 @@
 //! What a recovery cost, and what it would have cost to restart by a fixed rule instead.
 //!
 //! Work is the time that roles had spent on what they do again, waits included: the part of the time since the session began that
-//! those events are of all that the role had done. Whoever restarts by a fixed rule starts over.
+//! those events are of all that the role had done.
+//!
+//! The baseline is to restart all roles from their last common checkpoint, the stable line. A recovery does not record that line,
+//! so its cost is estimated from below: it is no later than where this recovery restarted roles, nor than the stable line now.
 
 use rekindle_client::terminal::output::columns;
 use rekindle_proto::convert::closed::Closed;
@@ -9,66 +12,110 @@ use rekindle_proto::v1;
 use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
 
+const THIS: &str = "this";
+const RESTART_ALL: &str = "restart-all";
+
 /// What one way to recover costs.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Cost {
     /// `this` for what was done.
     strategy: &'static str,
     restarted: Vec<String>,
+    /// Where the restarted roles resume.
+    from: &'static str,
     redone_ms: u64,
-    /// Whoever starts over may wait for ever for what the others do not say again.
+    /// A role that starts over may wait for ever for messages that the others do not send again.
     may_wait_for_ever: bool,
 }
 
-/// What was done and each fixed rule; nothing before the decision, or if the session has forgotten it.
-pub(super) fn costs(recovery: &v1::Recovery) -> Vec<Cost> {
+/// This recovery, the baseline, and each fixed rule; nothing before the decision, or if the session has forgotten it.
+pub(super) fn costs(recovery: &v1::Recovery, session: &v1::Session) -> Vec<Cost> {
     // The launch is a recovery in which nobody failed.
     let is_decided = !recovery.line.is_empty() && !recovery.failed.is_empty();
     let Some(since_start_ms) = recovery.detected_ms.filter(|_| is_decided) else { return Vec::new() };
-    let done = |line: &v1::RoleLine| line.position.map(|position| position + line.undone);
-    let this = recovery.line.iter().filter(|line| line.restarted);
-    let redone = this.clone().map(|line| {
-        let done = done(line).unwrap_or_default();
-        since_start_ms * done.saturating_sub(line.base) / done.max(1)
-    });
+    let restarted = || recovery.line.iter().filter(|line| line.restarted);
     let this = Cost {
-        strategy: "this",
-        redone_ms: redone.sum(),
-        restarted: this.map(|line| line.role.clone()).collect(),
+        strategy: THIS,
+        restarted: restarted().map(|line| line.role.clone()).collect(),
+        from: "the recovery line",
+        redone_ms: restarted().map(|line| work_since(line, line.base, since_start_ms)).sum(),
         may_wait_for_ever: false,
     };
     let has_failed = |line: &v1::RoleLine| recovery.failed.iter().any(|failed| failed.role == line.role);
     let first = recovery.line.iter().position(has_failed).unwrap_or_default();
-    let rule = |strategy: Strategy| {
+    let starting_over = |strategy: Strategy| {
         let restarts = |(at, line): &(usize, &v1::RoleLine)| match strategy {
-            Strategy::Protocol | Strategy::OneForOne => has_failed(line),
             Strategy::RestForOne => *at >= first,
-            Strategy::AllForOne => true,
+            _ => has_failed(line),
         };
         let restarted = || recovery.line.iter().enumerate().filter(restarts).map(|(_, line)| line);
         let redone_ms = since_start_ms * restarted().filter(|line| done(line) != Some(0)).count() as u64;
         Cost {
             strategy: strategy.word(),
-            redone_ms,
             restarted: restarted().map(|line| line.role.clone()).collect(),
+            from: "the start",
+            redone_ms,
             may_wait_for_ever: redone_ms > 0 && restarted().count() < recovery.line.len(),
         }
     };
-    let rules = [Strategy::OneForOne, Strategy::RestForOne, Strategy::AllForOne].map(rule);
-    std::iter::once(this).chain(rules).collect()
+    let baseline = restart_all(recovery, session, since_start_ms);
+    // The strategy of that name also resumes from the stable line.
+    let all_for_one = Cost { strategy: Strategy::AllForOne.word(), ..baseline.clone() };
+    vec![this, baseline, starting_over(Strategy::OneForOne), starting_over(Strategy::RestForOne), all_for_one]
+}
+
+/// Events of a role before the recovery, if it was asked.
+fn done(line: &v1::RoleLine) -> Option<u64> {
+    line.position.map(|position| position + line.undone)
+}
+
+/// The part of `since_start_ms` that a role spent after a position.
+fn work_since(line: &v1::RoleLine, position: u64, since_start_ms: u64) -> u64 {
+    let done = done(line).unwrap_or_default();
+    since_start_ms * done.saturating_sub(position) / done.max(1)
+}
+
+fn restart_all(recovery: &v1::Recovery, session: &v1::Session, since_start_ms: u64) -> Cost {
+    // A session that has ended no longer knows its stable line.
+    let phase = session.summary.as_ref().map(v1::SessionSummary::phase);
+    let ended =
+        matches!(phase, Some(v1::SessionPhase::Completed | v1::SessionPhase::Failed | v1::SessionPhase::Cancelled));
+    let saves_nothing = session.roles.iter().any(|role| role.mode() == v1::Mode::Restart);
+    let stable = |line: &v1::RoleLine| {
+        let now = session.roles.iter().find(|role| role.name == line.role && !ended).map(|role| role.stable_position);
+        let bound = if saves_nothing { 0 } else { now.unwrap_or(u64::MAX) };
+        if line.restarted { bound.min(line.base) } else { bound }
+    };
+    let own_work = |line: &v1::RoleLine| work_since(line, stable(line), since_start_ms);
+    let checkpoint_age_ms = recovery.line.iter().map(own_work).max().unwrap_or_default();
+    let work = |line: &v1::RoleLine| match done(line) {
+        Some(0) => 0,
+        _ if stable(line) == 0 => since_start_ms,
+        _ if line.restarted => own_work(line),
+        _ => checkpoint_age_ms,
+    };
+    let from_start = recovery.line.iter().all(|line| stable(line) == 0);
+    Cost {
+        strategy: RESTART_ALL,
+        restarted: recovery.line.iter().map(|line| line.role.clone()).collect(),
+        from: if from_start { "the start (no common checkpoint)" } else { "the last common checkpoint" },
+        redone_ms: recovery.line.iter().map(work).sum(),
+        may_wait_for_ever: false,
+    }
 }
 
 /// As a table.
 pub(super) fn text(costs: &[Cost], took_ms: Option<u64>) -> String {
     let Some(all) = costs.last().map(|all| all.restarted.len()) else { return String::new() };
-    let heading = ["STRATEGY", "RESTARTS", "WORK DONE AGAIN", ""].map(str::to_owned).to_vec();
+    let heading = ["STRATEGY", "RESTARTS", "FROM", "WORK DONE AGAIN", ""].map(str::to_owned).to_vec();
     let rows = costs.iter().map(|cost| {
         let restarts = if cost.restarted.len() == all { format!("all {all}") } else { cost.restarted.join(", ") };
-        let waits = if cost.may_wait_for_ever { "may wait for ever for what others do not say again" } else { "" };
-        vec![cost.strategy.to_owned(), restarts, format!("{:.1} s", seconds(cost.redone_ms)), waits.to_owned()]
+        let work = format!("{:.1} s", seconds(cost.redone_ms));
+        let waits = if cost.may_wait_for_ever { "may wait for ever for messages that are not sent again" } else { "" };
+        vec![cost.strategy.to_owned(), restarts, cost.from.to_owned(), work, waits.to_owned()]
     });
     let mut text = columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>());
-    text.push_str("work is the time of all restarted roles together, their waits included\n");
+    text.push_str("work is the time of all restarted roles together, their waits included; from a common checkpoint it is a low estimate\n");
     if let Some(took_ms) = took_ms {
         text.push_str(&format!("from the crash until all went on: {took_ms} ms\n"));
     }
@@ -96,23 +143,38 @@ mod tests {
         let roles = [line("A", None, false, 0), line("B", Some(9), true, 1), line("C", Some(15), true, 5)];
         let roles = roles.into_iter().chain([line("D", None, false, 0)]).collect();
         let recovery = v1::Recovery { failed, line: roles, detected_ms: Some(2_000), ..Default::default() };
-        assert_eq!(
-            text(&costs(&recovery), Some(40)),
-            "\
-STRATEGY      RESTARTS  WORK DONE AGAIN
-this          B, C      0.7 s
-one-for-one   B         2.0 s            may wait for ever for what others do not say again
-rest-for-one  B, C, D   6.0 s            may wait for ever for what others do not say again
-all-for-one   all 4     8.0 s
-work is the time of all restarted roles together, their waits included
-from the crash until all went on: 40 ms
-"
-        );
+        let table = |phase: v1::SessionPhase, mode: v1::Mode, stable_position| {
+            let role = |name: &str| v1::Role {
+                name: name.to_owned(),
+                mode: mode.into(),
+                stable_position,
+                ..Default::default()
+            };
+            let summary = Some(v1::SessionSummary { phase: phase.into(), ..Default::default() });
+            costs(
+                &recovery,
+                &v1::Session { summary, roles: ["A", "B", "C", "D"].map(role).into(), ..Default::default() },
+            )
+        };
+        let ended = table(v1::SessionPhase::Completed, v1::Mode::Checkpoint, 0);
+        let figures: Vec<_> =
+            ended.iter().map(|cost| (cost.strategy, cost.redone_ms, cost.may_wait_for_ever)).collect();
+        let expected = [
+            ("this", 700, false),
+            ("restart-all", 1_700, false),
+            ("one-for-one", 2_000, true),
+            ("rest-for-one", 6_000, true),
+            ("all-for-one", 1_700, false),
+        ];
+        assert_eq!(figures, expected);
+        assert!(text(&ended, Some(40)).contains("restart-all   all 4     the last common checkpoint  1.7 s"));
+        assert_eq!(table(v1::SessionPhase::Running, v1::Mode::Checkpoint, 5)[1].redone_ms, 5_500);
+        assert_eq!(table(v1::SessionPhase::Completed, v1::Mode::Restart, 0)[1].redone_ms, 8_000);
     }
 
     #[test]
     fn of_what_is_not_decided_nothing_is_said() {
-        assert_eq!(costs(&v1::Recovery { detected_ms: Some(1), ..Default::default() }), []);
+        assert_eq!(costs(&v1::Recovery { detected_ms: Some(1), ..Default::default() }, &v1::Session::default()), []);
         assert_eq!(text(&[], None), "");
     }
 }
