@@ -4,9 +4,6 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-/// How a machine is reached from itself.
-pub(crate) const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-
 /// `tls`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Tls {
@@ -20,8 +17,9 @@ pub(crate) enum Tls {
 pub(crate) struct TlsCreate {
     /// The folder to write to
     pub(crate) folder: PathBuf,
-    /// Names or addresses of all hosts of the cluster, as others reach them, separated by commas
-    #[arg(long = "host", value_name = "HOSTS", value_delimiter = ',', default_values = HERE)]
+    /// Names or addresses of all hosts of the cluster, as others reach them, separated by commas. Without it, those of the
+    /// existing certificates; in a new directory `localhost,127.0.0.1,::1`
+    #[arg(long = "host", value_name = "HOSTS", value_delimiter = ',')]
     pub(crate) hosts: Vec<String>,
     /// How many days the certificates are good for
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3_650))]

@@ -3,6 +3,7 @@
 mod checkpoints;
 mod level;
 pub(crate) mod members;
+mod node_command;
 mod snapshots;
 mod tokens;
 

@@ -1,12 +1,14 @@
 //! `rekindle tls create`: certificates for a cluster that has none from elsewhere.
 
+mod existing;
+
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
@@ -16,11 +18,13 @@ use rekindle_files::Links;
 use rekindle_net::secret::{ClusterSecret, SecretError};
 use serde::Serialize;
 
-use crate::args::HERE;
 use crate::args::{Tls, TlsCreate};
 use crate::join_token::{JoinToken, Unpacked};
+use rekindle_client::terminal::stderr_log::say;
 
 const DAY: Duration = Duration::from_hours(24);
+/// How a machine is reached from itself.
+const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// What nobody but the authority needs.
 const AUTHORITY_KEY: &str = "ca-key.pem";
 /// Clocks differ.
@@ -49,14 +53,21 @@ pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
     let Tls::Create(TlsCreate { folder, hosts, days }) = tls;
     rekindle_files::own_folder(folder, &[AUTHORITY_KEY], Links::Followed)
         .with_context(|| format!("cannot use the folder {}", folder.display()))?;
+    let issued = existing::is_issued(folder);
     let authority = Authority::open(folder, *days)?;
-    for (part, purposes) in PARTS {
-        authority.certify(&folder.join(part), hosts, purposes)?;
-    }
+    let hosts = &hosts_for(folder, hosts)?;
     let secret = folder.join("secret");
     match ClusterSecret::generate().write(&secret) {
+        Ok(()) if issued => say(&format!(
+            "warning: {} was missing, so it and the join token now hold a new secret, which a running cluster rejects\n\
+             hint: copy the cluster's secret there, and run this command again",
+            secret.display()
+        )),
         Ok(()) | Err(SecretError::Exists { .. }) => {}
         Err(error) => return Err(error.into()),
+    }
+    for (part, purposes) in PARTS {
+        authority.certify(&folder.join(part), hosts, purposes)?;
     }
     let absolute = folder.canonicalize()?;
     let token = absolute.join("join-token");
@@ -76,6 +87,25 @@ pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The hosts to certify: those given, else those of the existing certificates, else this machine.
+fn hosts_for(folder: &Path, given: &[String]) -> Result<Vec<String>> {
+    if given.is_empty() {
+        let before = existing::hosts(folder)
+            .context("cannot read the hosts of the existing certificates\nhint: name them with --host")?;
+        return Ok(if before.is_empty() { HERE.map(str::to_owned).into() } else { before });
+    }
+    let given: Vec<String> = given.iter().map(|host| host.trim().to_owned()).collect();
+    let mut dropped = existing::hosts(folder).unwrap_or_default();
+    dropped.retain(|host| !given.contains(host));
+    if !dropped.is_empty() {
+        say(&format!(
+            "warning: the new certificates are not valid for {}\nhint: --host lists all hosts; to keep these, add them",
+            dropped.join(", ")
+        ));
+    }
+    Ok(given)
+}
+
 /// The key that signs certificates, and how long these are to be good.
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -86,7 +116,16 @@ struct Authority {
 impl Authority {
     /// That of the folder; a new one if there is none.
     fn open(folder: &Path, days: u32) -> Result<Self> {
-        let key = key(&folder.join(AUTHORITY_KEY))?;
+        let file = folder.join(AUTHORITY_KEY);
+        if file.symlink_metadata().is_err() && existing::is_issued(folder) {
+            bail!(
+                "{} is missing, and a running cluster would reject certificates of a new CA\n\
+                 hint: put the key back to renew the certificates, or name an empty directory to create a new CA",
+                file.display()
+            );
+        }
+        let key = key(&file)?;
+        existing::check_ca(folder, key.public_key_raw())?;
         let mut params = lasting(days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];

@@ -221,3 +221,25 @@ fn the_commands_that_come_with_certificates_start_a_cluster() {
     assert!(again.status.success(), "{}", String::from_utf8_lossy(&again.stderr));
     assert!(finish(&mut shell(status)).status.success());
 }
+
+#[test]
+fn renewal_keeps_the_hosts_and_the_ca() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let create = |name: &str, flags: &[&str]| {
+        finish(rekindle(["tls", "create", name, "-o", "json"]).args(flags).current_dir(folder.path()))
+    };
+    let hosts = ["one.example", "192.0.2.7", "2001:db8::1"];
+    assert!(create("tls", &["--host", &hosts.join(",")]).status.success());
+    assert_eq!(last_json(&create("tls", &[]))["hosts"], serde_json::json!(hosts));
+    let fewer = create("tls", &["--host", "one.example"]);
+    assert!(String::from_utf8_lossy(&fewer.stderr).contains("not valid for 192.0.2.7"), "{fewer:?}");
+
+    let (key, ca) = (folder.path().join("tls/ca-key.pem"), folder.path().join("tls/node/ca.pem"));
+    let before = fs::read(&ca).expect("a certificate");
+    fs::remove_file(&key).expect("a key");
+    assert!(last_json(&create("tls", &[]))["error"].to_string().contains("ca-key.pem is missing"));
+    assert!(!key.exists() && create("other", &[]).status.success());
+    fs::copy(folder.path().join("other/ca-key.pem"), &key).expect("a key");
+    assert!(last_json(&create("tls", &[]))["error"].to_string().contains("another CA"));
+    assert_eq!(fs::read(&ca).expect("a certificate"), before);
+}

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::{Client, ClientError};
+use rekindle_proto::client::{Client, ClientError, normalise};
 use rekindle_proto::convert::closed::{Closed, NoValue, NodeRole};
 use rekindle_proto::v1;
 use serde::Serialize;
 use tokio::time::sleep;
 
+use super::node_command;
 use crate::args::{Global, Newcomer};
 use crate::commands::{block_on, client};
 
@@ -76,7 +77,7 @@ pub(super) fn add(endpoint: &str, newcomer: &Newcomer, global: &Global, output: 
     block_on(async {
         let client = client(global)?;
         let node = client.add_node(endpoint).await?;
-        await_newcomer(&client, node, endpoint, newcomer, output).await
+        await_newcomer(&client, node, endpoint, newcomer, global, output).await
     })
 }
 
@@ -103,7 +104,7 @@ pub(super) fn replace(
         };
         let new = client.replace_node(node, &endpoint).await?;
         say(&format!("node {node} is no member any more"));
-        await_newcomer(&client, new, &endpoint, newcomer, output).await
+        await_newcomer(&client, new, &endpoint, newcomer, global, output).await
     })
 }
 
@@ -113,14 +114,15 @@ async fn await_newcomer(
     node: u64,
     endpoint: &str,
     newcomer: &Newcomer,
+    global: &Global,
     output: &Output,
 ) -> Result<ExitCode> {
-    let through: Vec<&str> = client.endpoints().filter(|other| *other != endpoint).collect();
-    say(&format!(
-        "there is a place for node {node}; start it with an empty folder:\n  rekindle node start --join {} --listen {endpoint} \
-         --data-dir FOLDER",
-        through.join(",")
-    ));
+    let endpoint = &normalise(endpoint)?;
+    // This client's endpoints may be dead, replaced, or reachable only from here.
+    let members = client.get_status(v1::GetStatusRequest::default()).await?.nodes;
+    let through: Vec<String> = members.into_iter().map(|member| member.endpoint).filter(|it| it != endpoint).collect();
+    let command = node_command::joining(node, endpoint, &through, global);
+    say(&format!("there is a place for node {node}; start it on its host, with an empty data directory:\n  {command}"));
     let votes = !newcomer.no_wait;
     if votes {
         follow(client, None, endpoint).await?;

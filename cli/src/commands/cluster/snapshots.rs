@@ -45,7 +45,7 @@ pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -
             let (stores, missing) = block_on(restore_checkpoints(file, restoration.cluster(), blobs.as_deref()))?;
             let restored = restoration.write(&endpoint)?;
             let notes = about_checkpoints(&restored, &stores, missing);
-            output.value(&restored, |restored| how_it_begins(restored, data_dir, &endpoint) + &notes)?;
+            output.value(&restored, |restored| how_it_begins(restored, data_dir, &endpoint, global) + &notes)?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -174,14 +174,14 @@ fn about_checkpoints(restored: &Restored, stores: &[String], missing: usize) -> 
     text
 }
 
-fn how_it_begins(restored: &Restored, folder: &Path, endpoint: &str) -> String {
+fn how_it_begins(restored: &Restored, folder: &Path, endpoint: &str, global: &Global) -> String {
     let Restored { node, cluster, from, .. } = restored;
-    let name = if cluster == "rekindle" { String::new() } else { format!(" --cluster {cluster}") };
+    let command = super::node_command::founding(*node, endpoint, cluster, folder, global);
     let folder = shell_word(folder);
     format!(
         "{folder} is that of node {node}, which begins a new cluster `{cluster}` with {} sessions that go on. Start it:\n  \
-         rekindle node start --id {node} --peers {node}={endpoint}{name} --data-dir {folder}\n\
-         then others, with empty folders:\n  rekindle node start --join {endpoint} --listen HOST:PORT --data-dir FOLDER\n\
+         {command}\n\
+         then further nodes, for which `rekindle cluster add` prints the commands,\n\
          and local supervisors, with empty folders too. No node and no local supervisor of the old cluster may run any more\n",
         from.sessions
     )
