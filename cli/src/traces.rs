@@ -7,51 +7,46 @@
 //! * ids follow from the recovery: sent twice, it is the same trace;
 //! * a collector that is slow or away holds nothing up, and costs one line of the log.
 
+mod exporter;
+
 use std::pin::pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{Stream, StreamExt};
-use rekindle_net::backoff::Backoff;
 use rekindle_node::{NodeId, Recovered};
 use rekindle_proto::v1;
 use serde_json::{Value, json};
-use ureq::http::Uri;
 
-const PATH: &str = "/v1/traces";
+pub(crate) use self::exporter::{Exporter, collector};
+
 /// Recoveries in one request.
 const AT_ONCE: usize = 64;
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Of one request, before its traces are given up.
-const TRIES: u32 = 6;
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(8);
 /// `SPAN_KIND_INTERNAL`
 const INTERNAL: u8 = 1;
 
-/// Where traces are sent for a collector at this address.
-pub(crate) fn collector(url: &str) -> Result<String, String> {
-    let is_web = |uri: Uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none();
-    if !url.parse().is_ok_and(is_web) {
-        return Err("write it like http://localhost:4318".to_owned());
-    }
-    Ok(format!("{}{PATH}", url.trim_end_matches('/').trim_end_matches(PATH)))
-}
-
 /// Sends the recoveries of a node until there are no more.
-pub(crate) async fn export(url: String, (cluster, node): (String, NodeId), recoveries: impl Stream<Item = Recovered>) {
-    let agent: ureq::Agent = ureq::Agent::config_builder().timeout_global(Some(EXPORT_TIMEOUT)).build().into();
-    let resource = json!({ "attributes": [
-        text("service.name", "rekindle"),
-        text("service.namespace", &cluster),
-        text("service.instance.id", &node.to_string()),
-        text("service.version", env!("CARGO_PKG_VERSION")),
-    ]});
-    let mut traces = pin!(recoveries.map(|recovered| spans(&recovered, SystemTime::now())).ready_chunks(AT_ONCE));
+pub(crate) async fn export(
+    exporter: Exporter,
+    (cluster, node): (String, NodeId),
+    recoveries: impl Stream<Item = Recovered>,
+) {
+    let own = [
+        ("service.name", "rekindle".to_owned()),
+        ("service.namespace", cluster),
+        ("service.instance.id", node.to_string()),
+        ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+    ];
+    let own = own.into_iter().filter(|(key, _)| !exporter.resource.contains_key(*key));
+    let configured = exporter.resource.iter().map(|(key, value)| text(key, value));
+    let attributes: Vec<Value> = own.map(|(key, value)| text(key, &value)).chain(configured).collect();
+    let resource = json!({ "attributes": attributes });
+    let sampled = recoveries.filter(|_| std::future::ready(rand::random_bool(exporter.sample_ratio)));
+    let mut traces = pin!(sampled.map(|recovered| spans(&recovered, SystemTime::now())).ready_chunks(AT_ONCE));
     let mut is_away = false;
     while let Some(some) = traces.next().await {
         let scope = json!({ "scope": { "name": "rekindle" }, "spans": some.concat() });
         let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [scope] }] });
-        let sent = send(&agent, &url, &body.to_string()).await;
+        let sent = exporter.send(&body.to_string()).await;
         match (std::mem::replace(&mut is_away, sent.is_err()), sent) {
             (false, Err(error)) => {
                 tracing::warn!(%error, "the collector of --otlp takes no traces: they are lost until it does");
@@ -59,20 +54,6 @@ pub(crate) async fn export(url: String, (cluster, node): (String, NodeId), recov
             (true, Ok(())) => tracing::warn!("the collector of --otlp takes traces again"),
             (false, Ok(())) | (true, Err(_)) => {}
         }
-    }
-}
-
-async fn send(agent: &ureq::Agent, url: &str, body: &str) -> anyhow::Result<()> {
-    let (mut backoff, mut tries) = (Backoff::new(FIRST_PAUSE, LONGEST_PAUSE), 0);
-    loop {
-        let (request, body) = (agent.post(url).content_type("application/json"), body.to_owned());
-        let Err(error) = tokio::task::spawn_blocking(move || request.send(body)).await? else { return Ok(()) };
-        tries += 1;
-        let is_final = matches!(error, ureq::Error::StatusCode(status) if !matches!(status, 429 | 502..=504));
-        if is_final || tries == TRIES {
-            return Err(error.into());
-        }
-        tokio::time::sleep(backoff.next_wait()).await;
     }
 }
 

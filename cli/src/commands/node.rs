@@ -109,9 +109,9 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         if let Some((page, site)) = page {
             rekindle_web::serve(page, site)?;
         }
-        if let Some(collector) = &start.otlp {
+        if let Some(exporter) = traces::Exporter::from_environment(start.otlp.as_deref()) {
             // It ends with the node.
-            tokio::spawn(traces::export(collector.clone(), (cluster, node.id()), node.observer().recoveries()));
+            tokio::spawn(traces::export(exporter, (cluster, node.id()), node.observer().recoveries()));
         }
         let told = tokio::spawn(tell_how_it_joins(joins, endpoint, node.id()));
         let ended = tokio::select! {
