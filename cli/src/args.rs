@@ -4,6 +4,7 @@
 mod agent;
 mod cluster;
 mod debug;
+mod log_filter;
 mod node;
 mod protocol;
 mod recovery;
@@ -36,7 +37,6 @@ pub(crate) use self::protocol::{
 pub(crate) use self::recovery::Recovery;
 pub(crate) use self::run::{Crash, Run};
 pub(crate) use self::session::{Many, ResumeFrom, Session, SessionLogs, SessionOutput};
-pub(crate) use self::tls::HERE;
 pub(crate) use self::tls::{Tls, TlsCreate};
 
 /// Restarts just what must be restarted when one of several cooperating processes crashes.
@@ -68,7 +68,7 @@ pub(crate) struct Global {
     #[arg(short, long, global = true, env = "REKINDLE_OUTPUT", value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
     /// How long to try to reach the cluster and get an answer
-    #[arg(long, global = true, env = "REKINDLE_TIMEOUT", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, global = true, env = "REKINDLE_TIMEOUT", default_value = "10s", value_parser = rekindle_files::parse_duration)]
     pub(crate) timeout: Duration,
     /// File with a token, which says who asks a cluster that has a secret; see `cluster token create`
     #[arg(long, global = true, env = variables::TOKEN_FILE, value_name = "FILE")]
@@ -84,7 +84,7 @@ pub(crate) struct Global {
     pub(crate) color: Colour,
     /// Log filter, for example `info` or `rekindle_node=debug`; the log goes to standard error. The consensus' library says
     /// errors only, unless its name, `openraft`, is in the filter
-    #[arg(long, global = true, env = "REKINDLE_LOG", default_value = "warn")]
+    #[arg(long, global = true, env = "REKINDLE_LOG", default_value = "warn", value_parser = log_filter::parse)]
     pub(crate) log: String,
     /// Format of the log; with `json` every line on standard error is an object, the words of workers too
     #[arg(long, global = true, env = "REKINDLE_LOG_FORMAT", value_enum, default_value_t = LogFormat::Text)]

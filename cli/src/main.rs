@@ -5,6 +5,7 @@ mod commands;
 mod descriptors;
 mod join_token;
 mod monitoring;
+mod preflight;
 mod traces;
 mod trust;
 
@@ -54,7 +55,8 @@ fn run() -> ExitCode {
 fn start_log(global: &Global) -> anyhow::Result<()> {
     // Filters written for earlier releases name the agent's crate `rekindle_supervisor`.
     let wanted = global.log.replace("rekindle_supervisor", "rekindle_agent");
-    let filter = format!("{},{},{wanted}", rekindle_node::LIBRARY_LOG, rekindle_node::AUDIT_LOG);
+    // Later directives override earlier ones, so a filter for one target leaves the warnings of the others on.
+    let filter = format!("warn,{},{},{wanted}", rekindle_node::LIBRARY_LOG, rekindle_node::AUDIT_LOG);
     let filter = EnvFilter::try_new(filter).map_err(|error| exit::usage(format!("--log `{}`: {error}", global.log)))?;
     stderr_log::start(global.log_format).context("cannot start the thread that writes to standard error")?;
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| stderr_log::LogWriter);

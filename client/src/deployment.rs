@@ -2,6 +2,8 @@
 //!
 //! Every key is listed in `docs/reference/deployment.md`; a test compares the two.
 
+mod values;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::num::{NonZeroU32, NonZeroU64};
@@ -9,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use rekindle_files::Links;
+use rekindle_files::{has_extension, parse_path};
 use rekindle_proto::convert::request::{BACKOFF, LOST_AFTER_MS};
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
@@ -22,7 +24,9 @@ use rekindle_statemachine::spec::{
 };
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use toml::de::DeTable;
 
+use self::values::{bytes_text, duration_text, optional_duration_text, span_text};
 use crate::external_role;
 
 /// Most of a deployment file's size.
@@ -46,8 +50,8 @@ pub struct DeploymentFile {
     #[serde(default)]
     pub retention: Retention,
     /// Who is restarted when a role fails.
-    #[serde(default)]
-    pub recovery: StrategyName,
+    #[serde(default, alias = "recovery")]
+    pub strategy: StrategyName,
     #[serde(default = "default_max_restarts")]
     pub max_restarts: u32,
     #[serde(default = "default_window", with = "duration_text")]
@@ -85,8 +89,8 @@ pub struct DeploymentFile {
 #[serde(deny_unknown_fields)]
 pub struct RoleTable {
     pub command: CommandLine,
-    #[serde(default)]
-    pub recovery: Mode,
+    #[serde(default, alias = "recovery")]
+    pub mode: Mode,
     #[serde(default)]
     pub fresh_at_borders: bool,
     #[serde(default)]
@@ -107,7 +111,7 @@ pub struct RoleTable {
     pub env: BTreeMap<String, String>,
     #[serde(default)]
     pub(crate) secrets: BTreeMap<String, SecretTable>,
-    #[serde(default, with = "size_text")]
+    #[serde(default, deserialize_with = "values::memory")]
     pub memory: Option<u64>,
     #[serde(default)]
     pub(crate) open_files: Option<u64>,
@@ -171,15 +175,15 @@ impl From<&PlaceTable> for Wanted {
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackoffTable {
-    #[serde(default = "default_first", with = "duration_text")]
-    pub first: Duration,
-    #[serde(default = "default_most", with = "duration_text")]
-    pub most: Duration,
+    #[serde(default = "default_initial", with = "duration_text", alias = "first")]
+    pub initial: Duration,
+    #[serde(default = "default_max", with = "duration_text", alias = "most")]
+    pub max: Duration,
 }
 
 impl Default for BackoffTable {
     fn default() -> Self {
-        BackoffTable { first: default_first(), most: default_most() }
+        BackoffTable { initial: default_initial(), max: default_max() }
     }
 }
 
@@ -239,11 +243,11 @@ fn default_grace() -> Duration {
     Duration::from_secs(1)
 }
 
-fn default_first() -> Duration {
+fn default_initial() -> Duration {
     Duration::from_millis(BACKOFF.first_ms)
 }
 
-fn default_most() -> Duration {
+fn default_max() -> Duration {
     Duration::from_millis(BACKOFF.most_ms)
 }
 
@@ -274,6 +278,27 @@ fn default_window() -> Duration {
 /// A program alone, or a program with its arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandLine(pub Vec<String>);
+
+impl CommandLine {
+    /// Rejects a shell command line in the place of the program, unless a file in `directory` has that name.
+    fn check(&self, directory: &Path) -> Result<()> {
+        let Some((program, arguments)) = self.0.split_first() else { return Ok(()) };
+        let Some((first, _)) = program.trim().split_once(char::is_whitespace) else { return Ok(()) };
+        // A path with a space may exist only on the agents' hosts.
+        let may_be_a_path = first.contains('/') && !first.contains('=') && !directory.join(first).is_file();
+        if may_be_a_path || directory.join(program).exists() {
+            return Ok(());
+        }
+        let needs_shell = first.contains('=') || program.contains(|character| "'\"|&;<>$*`~".contains(character));
+        let words = if needs_shell { vec!["sh", "-c", program] } else { program.split_whitespace().collect() };
+        let words: Vec<String> =
+            words.into_iter().chain(arguments.iter().map(String::as_str)).map(|word| format!("{word:?}")).collect();
+        bail!(
+            "`command` is not run by a shell, so a program with arguments is a list\nhint: write command = [{}]",
+            words.join(", ")
+        )
+    }
+}
 
 impl<'de> Deserialize<'de> for CommandLine {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -315,102 +340,6 @@ impl Serialize for CommandLine {
     }
 }
 
-/// `"90s"`, `"2m"`, `"1h 30m"`.
-mod duration_text {
-    use std::time::Duration;
-
-    use serde::{Deserialize, Deserializer, Serializer, de};
-
-    pub(super) fn serialize<S: Serializer>(value: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&humantime::format_duration(*value))
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let duration = humantime::parse_duration(&text)
-            .map_err(|error| de::Error::custom(format!("`{text}` is not a duration such as \"30s\": {error}")))?;
-        if duration.as_millis() == 0 {
-            return Err(de::Error::custom("a duration must be at least 1ms"));
-        }
-        Ok(duration)
-    }
-}
-
-/// The same, and `"0s"`.
-mod span_text {
-    use std::time::Duration;
-
-    use serde::{Deserialize, Deserializer, Serializer, de};
-
-    pub(super) fn serialize<S: Serializer>(value: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
-        super::duration_text::serialize(value, serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        humantime::parse_duration(&text)
-            .map_err(|error| de::Error::custom(format!("`{text}` is not a duration such as \"5s\" or \"0s\": {error}")))
-    }
-}
-
-/// `"512MiB"`.
-mod size_text {
-    use serde::{Deserialize, Deserializer, Serializer, de};
-
-    /// Of the memory of a worker.
-    const LEAST: u64 = 1 << 20;
-
-    #[allow(clippy::ref_option, reason = "serde calls it so")]
-    pub(super) fn serialize<S: Serializer>(value: &Option<u64>, serializer: S) -> Result<S::Ok, S::Error> {
-        match value {
-            Some(bytes) => serializer.serialize_u64(*bytes),
-            None => serializer.serialize_none(),
-        }
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let bytes = crate::parse::size(&text).map_err(de::Error::custom)?;
-        if bytes < LEAST {
-            return Err(de::Error::custom(format!("{bytes} bytes, and no program runs with so few: say `\"512MiB\"`")));
-        }
-        Ok(Some(bytes))
-    }
-}
-
-/// The same where there is always one.
-mod bytes_text {
-    use serde::{Deserialize, Deserializer, Serializer, de};
-
-    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
-    pub(super) fn serialize<S: Serializer>(bytes: &u64, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(&crate::parse::size_text(*bytes))
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        crate::parse::size(&text).map_err(de::Error::custom)
-    }
-}
-
-mod optional_duration_text {
-    use std::time::Duration;
-
-    use serde::{Deserializer, Serializer};
-
-    #[allow(clippy::ref_option, reason = "serde calls it so")]
-    pub(super) fn serialize<S: Serializer>(value: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
-        match value {
-            Some(value) => super::duration_text::serialize(value, serializer),
-            None => serializer.serialize_none(),
-        }
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
-        super::duration_text::deserialize(deserializer).map(Some)
-    }
-}
-
 /// Whether a key stands at the top of a file. An unknown one there is answered with all that there are.
 fn is_key_of_the_file(key: &str) -> bool {
     let unknown = toml::from_str::<DeploymentFile>("unknown-key = 1").err();
@@ -420,33 +349,71 @@ fn is_key_of_the_file(key: &str) -> bool {
 impl DeploymentFile {
     /// Reads and parses a deployment file.
     pub fn read(path: &Path) -> Result<Self> {
-        if path.extension().is_some_and(|extension| extension == "scr") {
+        if has_extension(path, "scr") {
             bail!(
                 "{} is a protocol, and this takes the deployment file that names it and the programs of its roles\n\
                  hint: `rekindle protocol check` reads protocols",
                 path.display()
             );
         }
-        let text = rekindle_files::read_text(path, FILE_BYTES, Links::Followed)
+        let text = rekindle_files::read_document(path, FILE_BYTES)
             .with_context(|| format!("cannot read the deployment file {}", path.display()))?;
-        Self::parse(&text).with_context(|| format!("{} is not a valid deployment file", path.display()))
+        let file = Self::parse(&text).and_then(|file| file.expanded(path.parent().unwrap_or(Path::new(""))));
+        file.with_context(|| format!("{} is not a valid deployment file", path.display()))
     }
 
     fn parse(text: &str) -> Result<Self> {
-        toml::from_str(text).map_err(|error: toml::de::Error| {
+        if text.trim().is_empty() {
+            bail!(
+                "it is empty\nhint: it needs `protocol = \"FILE.scr\"`, and a [roles.NAME] with a `command` for each role"
+            );
+        }
+        let parsed = DeTable::parse(text).and_then(|mut table| {
+            values::quote_scalars(table.get_mut(), text);
+            Self::deserialize(toml::de::Deserializer::from(table))
+        });
+        parsed.map_err(|error| {
+            let offset = error.span().map_or(0, |span| span.start);
+            let message = rekindle_files::syntax_error(text, offset, &values::reworded(error.message()));
             let key = error.message().strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
             match key.filter(|key| is_key_of_the_file(key)) {
                 Some(key) => {
-                    anyhow!("{error}hint: `{key}` is a key of the whole file: it stands above the first `[…]`")
+                    anyhow!("{message}\nhint: `{key}` is a key of the whole file: put it above the first `[…]`")
                 }
-                None => error.into(),
+                None => anyhow!(message),
             }
         })
+    }
+
+    /// Expands `~` in every path. Relative paths stay relative to `directory`, that of the file.
+    fn expanded(mut self, directory: &Path) -> Result<Self> {
+        let expand = |key: &str, path: &Path| {
+            let parsed = parse_path(directory, path).map_err(|error| anyhow!("`{key}`: {error}"))?;
+            anyhow::Ok(if parsed == directory.join(path) { path.to_owned() } else { parsed })
+        };
+        self.protocol = expand("protocol", &self.protocol)?;
+        for path in self.include.iter_mut().filter(|path| !path.as_os_str().is_empty()) {
+            *path = expand("include", path)?;
+        }
+        for (name, role) in &mut self.roles {
+            let program = role.command.0.iter_mut().take(1).map(|program| ("command", program));
+            let secrets = role.secrets.values_mut().filter_map(|secret| match secret {
+                SecretTable::File(file) => Some(("secrets", file)),
+                SecretTable::Env(_) => None,
+            });
+            for (key, text) in program.chain(secrets).chain(role.version.iter_mut().map(|file| ("version", file))) {
+                *text = expand(&format!("roles.{name}.{key}"), Path::new(text))?.to_string_lossy().into_owned();
+            }
+        }
+        Ok(self)
     }
 
     /// The spec of a session of `image`: roles in the order of the protocol, all of them and no others.
     pub fn spec(&self, image: &Image, folder: &Path) -> Result<SessionSpec> {
         self.check_roles(image)?;
+        for (name, role) in &self.roles {
+            role.command.check(folder).with_context(|| format!("[roles.{name}]"))?;
+        }
         let roles = image.roles.iter().filter_map(|name| self.roles.get(name)).map(|role| self.role_spec(role));
         Ok(SessionSpec {
             retention: self.retention,
@@ -456,8 +423,8 @@ impl DeploymentFile {
                 window_ms: milliseconds(self.window),
                 widen: self.widen,
                 backoff: Some(Backoff {
-                    first_ms: milliseconds(self.backoff.first),
-                    most_ms: milliseconds(self.backoff.most),
+                    first_ms: milliseconds(self.backoff.initial),
+                    most_ms: milliseconds(self.backoff.max),
                 }),
             },
             folder: folder.to_str().context("the path of the deployment file is not UTF-8")?.to_owned(),
@@ -465,7 +432,7 @@ impl DeploymentFile {
             lost_after_ms: milliseconds(self.lost_after),
             sizes: self.sizes()?,
             rules: Rules::Current,
-            strategy: self.recovery.into(),
+            strategy: self.strategy.into(),
             placement: self.placement(image)?,
             max_rollback: self.max_rollback,
         })
@@ -504,7 +471,7 @@ impl DeploymentFile {
             if external_role::is_meant(&role.command.0) {
                 external_role::POLICY
             } else {
-                (role.recovery, role.fresh_at_borders)
+                (role.mode, role.fresh_at_borders)
             }
         };
         Ok(roles.map(policy).collect())
@@ -532,7 +499,7 @@ impl DeploymentFile {
         let mut environment = self.env.clone();
         environment.extend(role.env.clone());
         RoleSpec {
-            mode: role.recovery,
+            mode: role.mode,
             command: role.command.0.clone(),
             environment,
             agent: role.agent.clone().map(AgentId),

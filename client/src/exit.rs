@@ -18,6 +18,8 @@ use crate::terminal::stderr_log::say_error;
 
 /// Characters of an error that are shown.
 const LONGEST: usize = 20_000;
+/// Characters that are shown of one line of it.
+const LINE_CHARS: usize = 2_000;
 /// Exit status of wrong usage.
 const USAGE: u8 = 2;
 
@@ -92,6 +94,7 @@ impl Failure {
             return Failure { error, hints: Vec::new(), reason, errors, exit_status };
         }
         let (error, hints) = words(error);
+        let (error, hints) = (bounded(&error), hints.iter().map(|hint| bounded(hint)).collect());
         Failure { error, hints, reason, errors: Vec::new(), exit_status }
     }
 
@@ -99,6 +102,12 @@ impl Failure {
         let hints = self.hints.iter().map(|hint| format!("{HINT}{hint}"));
         std::iter::once(self.error.clone()).chain(hints).collect()
     }
+}
+
+/// An error message of limited length, however much input it repeats.
+pub fn bounded(message: &str) -> String {
+    let lines: Vec<_> = message.split('\n').map(|line| rekindle_files::abridge(line, LINE_CHARS)).collect();
+    rekindle_files::abridge(&lines.join("\n"), LONGEST).into_owned()
 }
 
 /// What stands in front of a hint in a message.
@@ -161,9 +170,9 @@ fn status(error: &anyhow::Error) -> u8 {
 
 /// Prints what clap answers instead of a command: help, the version, wrong usage; gives the exit status.
 pub fn clap(answer: &clap::Error) -> ExitCode {
-    let printed = answer.print();
+    let (full, said) = (answer.to_string(), bounded(&answer.to_string()));
+    let printed = if answer.use_stderr() && said != full { write!(io::stderr(), "{said}") } else { answer.print() };
     if answer.use_stderr() && wants_json(std::env::args_os().skip(1)) {
-        let said = answer.to_string();
         let error = said.trim().trim_start_matches("error: ").to_owned();
         let failure = Failure { error, hints: Vec::new(), reason: None, errors: Vec::new(), exit_status: USAGE };
         // It is on standard error too, and the status says it.

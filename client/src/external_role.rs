@@ -18,7 +18,7 @@ pub const POLICY: (Mode, bool) = (Mode::Replay, true);
 
 /// Whether a command of a deployment file is for somebody outside.
 pub(crate) fn is_meant(command: &[String]) -> bool {
-    command == OUTSIDE
+    command == OUTSIDE || command == ["rekindle", "external"]
 }
 
 /// Gives a role whose command is `rekindle outside` what it needs to know, and the only way in which it can recover.
@@ -28,6 +28,8 @@ pub fn prepare(image: &Image, id: RoleId, role: &mut RoleSpec) -> Result<()> {
     }
     let machine = image.machine(id).context("the role has no machine")?.clone();
     let part = Part { roles: image.roles.clone(), machine };
+    // Agents and stored sessions know only this spelling.
+    role.command = OUTSIDE.map(str::to_owned).into();
     role.command.push(serde_json::to_string(&part)?);
     (role.mode, role.fresh_at_borders) = POLICY;
     Ok(())

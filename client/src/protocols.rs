@@ -1,10 +1,10 @@
 //! Reading protocol files for the front end, which itself does no I/O.
 
 use std::fmt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use rekindle_files::Links;
 use rekindle_protocol::diagnostics::{Colour, Located, Report};
 use rekindle_protocol::program::{Dialect, Program, load_as};
 
@@ -24,25 +24,23 @@ pub fn read_as(dialect: Dialect, file: &Path, include: &[PathBuf]) -> Result<Res
     let include = include.iter().map(|folder| utf8(folder)).collect::<Result<Vec<_>>>()?;
     // The main file must be there and be text; whether an imported one is, is for the front end to say.
     module(&main).with_context(|| format!("cannot read the protocol {}", file.display()))?;
-    let mut denied = None;
-    let mut read = |path: &str| {
-        let note = |error: std::io::Error| {
-            if error.kind() == std::io::ErrorKind::PermissionDenied {
-                denied.get_or_insert_with(|| {
-                    anyhow::Error::new(error).context(format!("cannot read the imported module {path}"))
-                });
+    let mut unreadable = None;
+    let loaded = load_as(dialect, &main, &include, &mut |path| match module(path) {
+        Ok(text) => Some(text),
+        Err(error) => {
+            if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::PermissionDenied | ErrorKind::FileTooLarge) {
+                unreadable = Some(anyhow::Error::new(error).context(format!("cannot read the imported module {path}")));
             }
-        };
-        module(path).map_err(note).ok()
-    };
-    let loaded = load_as(dialect, &main, &include, &mut read);
-    // The front end would report that module as not found.
-    denied.filter(|_| loaded.is_err()).map_or(Ok(loaded), Err)
+            None
+        }
+    });
+    // The front end would report such a module as not found.
+    unreadable.filter(|_| loaded.is_err()).map_or(Ok(loaded), Err)
 }
 
 /// The text of a module.
 pub fn module(path: &str) -> std::io::Result<String> {
-    rekindle_files::read_text(Path::new(path), MODULE_BYTES, Links::Followed)
+    rekindle_files::read_document(Path::new(path), MODULE_BYTES)
 }
 
 /// The path as text, as it crosses the wire.

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::cause;
 use rekindle_proto::convert::closed::Closed;
-use rekindle_proto::convert::request::BACKOFF;
+use rekindle_proto::convert::request::{self, BACKOFF};
 use rekindle_proto::status::{NAME_TAKEN, SESSION_EXISTS};
 use rekindle_proto::v1;
 use rekindle_protocol::image::{Image, Machine};
@@ -77,7 +77,7 @@ impl DeploymentFile {
 impl Prepared {
     /// What the user should know before it runs.
     pub fn warnings(&self) -> Vec<Warning> {
-        if self.spec.strategy != Strategy::Protocol {
+        if matches!(self.spec.strategy, Strategy::OneForOne | Strategy::RestForOne) {
             // Whoever does not follow the protocol has no line to forget by.
             let endless = self.image.machines.iter().any(Machine::has_loop);
             return endless.then(|| Warning::forgets_nothing(&self.image)).into_iter().collect();
@@ -97,16 +97,29 @@ impl Prepared {
         if self.spec.max_rollback.is_some() && !anew.is_empty() {
             bail!(
                 "`max_rollback` cannot be kept to: {} can only begin anew, and whoever talks to them would wait for ever\n\
-                 hint: let workers save their state at borders, with `recovery = \"checkpoint\"`",
+                 hint: let workers save their state at borders, with `mode = \"checkpoint\"`",
                 cause::roles(&anew)
             );
         }
         Ok(())
     }
 
-    /// Why the cluster would refuse the protocol, if it would.
+    /// Each role's name, and how it is run.
+    pub fn roles(&self) -> impl Iterator<Item = (&str, &RoleSpec)> {
+        self.image.roles.iter().map(String::as_str).zip(&self.spec.roles)
+    }
+
+    /// The workers' working directory.
+    pub fn folder(&self) -> &Path {
+        Path::new(&self.spec.folder)
+    }
+
+    /// Why the cluster would refuse the protocol or the session, if it would.
     pub fn check(&self) -> Result<()> {
         rekindle_statemachine::protocols::check(&self.image).context("this protocol cannot be run")?;
+        let spec = Some(wire_spec(&self.spec, &self.image));
+        let start = v1::StartSessionRequest { session: random_session(), spec, ..Default::default() };
+        rekindle_statemachine::check_spec(&request::spec(&start, &self.image)?, &self.image)?;
         Ok(())
     }
 
@@ -167,7 +180,7 @@ pub fn warnings(image: &Image, policy: &[(Mode, bool)]) -> Vec<Warning> {
 }
 
 /// What lets a session forget.
-const AT_BORDERS: &str = "Let roles save their state at borders, with `recovery = \"checkpoint\"`, or give those that have none \
+const AT_BORDERS: &str = "Let roles save their state at borders, with `mode = \"checkpoint\"`, or give those that have none \
                           there `fresh_at_borders = true`";
 
 /// What becomes of a session that forgets nothing.
@@ -180,7 +193,7 @@ fn waits_for_ever(image: &Image) -> String {
 #[derive(Clone, Debug, Serialize)]
 pub struct Warning {
     /// Whom it is about.
-    roles: Vec<String>,
+    pub roles: Vec<String>,
     pub message: String,
     /// What to do about it.
     pub hint: String,
@@ -196,7 +209,7 @@ impl Warning {
                 "can go round in a `par`, or without hearing where a round ends, and so pass no border at which the others save their \
                  states too",
                 "Let the loop stand outside of the `par` and end alike in all branches, or give roles that know nothing from round to round \
-                 `recovery = \"stateless\"`",
+                 `mode = \"stateless\"`",
             ),
         };
         let named = cause::roles(&roles);
@@ -208,7 +221,7 @@ impl Warning {
     fn forgets_nothing(image: &Image) -> Self {
         let message = "everything since the start of this session is kept, because who is restarted does not follow from its \
                        protocol";
-        let hint = format!("{}. Leave the top-level `recovery` out", waits_for_ever(image));
+        let hint = format!("{}. Leave `strategy` out", waits_for_ever(image));
         Warning { roles: Vec::new(), message: message.to_owned(), hint }
     }
 
@@ -237,9 +250,17 @@ fn is_refused(error: &anyhow::Error, because: &str) -> bool {
 pub const TAKES_OVER: &str = "a paused session takes over by itself how its workers are run: `command`, `env`, limits and the \
                                      like";
 
-/// Says that nothing was started.
-pub fn say_that_it_runs(session: &str) {
-    say(&format!("session {session} runs already, with this deployment: nothing was started"));
+/// Reports that nothing was started, and the state of the session that has the name. Returns whether that is paused.
+pub async fn report_existing(client: &Client, session: &str) -> Result<bool> {
+    let summary = client.get_session(session, false).await?.summary.unwrap_or_default();
+    let paused = summary.phase() == v1::SessionPhase::Paused;
+    say(&if paused {
+        let reason = rekindle_statemachine::printable::excerpt(&summary.reason, 500);
+        format!("session {session} exists with this deployment and is paused ({reason}): nothing was started")
+    } else {
+        format!("session {session} runs already, with this deployment: nothing was started")
+    });
+    Ok(paused)
 }
 
 /// A protocol as it is sent to the cluster: the sources of all its modules.

@@ -47,5 +47,6 @@ mod view;
 pub mod waiting;
 
 pub use machine::{Applied, StateMachine};
+pub use rules::start::check_spec;
 pub use silence::Silence;
 pub use view::{Outstanding, Refusal, View};

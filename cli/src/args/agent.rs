@@ -90,7 +90,7 @@ pub(crate) struct AgentStart {
     #[arg(long, value_name = "ROLES")]
     pub(crate) capacity: Option<NonZeroU32>,
     /// How long roles may take to leave for other local supervisors when this one is to end (SIGTERM)
-    #[arg(long, default_value = "5s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "5s", value_parser = rekindle_files::parse_duration)]
     pub(crate) drain: Duration,
     #[command(flatten)]
     pub(crate) monitoring: Monitoring,

@@ -123,7 +123,7 @@ pub(crate) enum TokenCommand {
         /// The file to write it to, readable by its owner only; it must not exist
         file: PathBuf,
         /// What its bearer may do
-        #[arg(long, default_value = "read", value_enum)]
+        #[arg(long = "permission", alias = "right", value_name = "PERMISSION", default_value = "read", value_enum)]
         right: Right,
         /// Only for sessions whose names begin so
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]

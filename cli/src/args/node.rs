@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use clap::builder::Resettable;
 use clap::{Arg, Args, Subcommand};
-use rekindle_client::parse::size;
 use rekindle_node::{Level, NodeConfig};
+use rekindle_proto::client::normalise;
 
 use super::{ConfigFile, Monitoring, Trust};
 use crate::traces;
@@ -71,30 +71,31 @@ pub(crate) struct NodeStart {
     #[arg(long, conflicts_with = "join")]
     pub(crate) cluster: Option<String>,
     /// How long a node that was added must have kept up with the log before it gets a vote
-    #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "10s", value_parser = rekindle_files::parse_duration)]
     pub(crate) vote_after: Duration,
     /// How long all nodes and local supervisors must have spoken a higher feature level before it is raised. Until then the release
     /// before can be run again
-    #[arg(long, default_value = "10m", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "10m", value_parser = rekindle_files::parse_duration)]
     pub(crate) raise_after: Duration,
     /// Speak no feature level above this one: the cluster raises none as long as one node says so
     #[arg(long, value_name = "LEVEL", value_parser = level)]
     pub(crate) highest_level: Option<u32>,
     /// Take no new work with less than this free on the disk, for example 1GiB; without it, a sixteenth of the disk, at most 128MiB
-    #[arg(long, value_name = "SIZE", value_parser = size)]
+    #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size)]
     pub(crate) keep_free: Option<u64>,
     /// How long a local supervisor may be silent before its roles count as failed
-    #[arg(long, default_value = "3s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "3s", value_parser = rekindle_files::parse_duration)]
     pub(crate) lease_ttl: Duration,
     /// Time between heartbeats of the leader
-    #[arg(long, default_value = "40ms", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "40ms", value_parser = rekindle_files::parse_duration)]
     pub(crate) heartbeat: Duration,
     /// Shortest time without a heartbeat after which a node stands for election; the longest is 1.5 times that
-    #[arg(long, default_value = "120ms", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "120ms", value_parser = rekindle_files::parse_duration)]
     pub(crate) election_timeout: Duration,
     #[command(flatten)]
     pub(crate) monitoring: Monitoring,
-    /// Send a trace of each recovery to this collector of OpenTelemetry, by OTLP over HTTP, such as `http://localhost:4318`
+    /// Send a trace of each recovery to this collector of OpenTelemetry, by OTLP over HTTP, such as `http://localhost:4318`.
+    /// Without it `OTEL_EXPORTER_OTLP_ENDPOINT` is used; the other standard `OTEL_*` variables apply either way
     #[arg(long, value_name = "URL", value_parser = traces::collector)]
     pub(crate) otlp: Option<String>,
     /// Requests a second that are answered for each token; more are told to come again
@@ -119,11 +120,7 @@ fn level(text: &str) -> Result<u32, String> {
 fn peer(text: &str) -> Result<(u64, String), String> {
     let malformed = || format!("`{text}` is not ID=HOST:PORT, such as 1=127.0.0.1:7101");
     let (id, endpoint) = text.split_once('=').ok_or_else(malformed)?;
-    let (host, port) = endpoint.rsplit_once(':').ok_or_else(malformed)?;
-    if host.is_empty() || port.parse::<u16>().is_err() {
-        return Err(malformed());
-    }
-    Ok((id.parse().map_err(|_| malformed())?, endpoint.to_owned()))
+    Ok((id.trim().parse().map_err(|_| malformed())?, normalise(endpoint).map_err(|_| malformed())?))
 }
 
 #[cfg(test)]

@@ -36,8 +36,8 @@ pub(crate) enum Session {
         /// shown: a secret goes into `secrets` of the file
         #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
         env: Vec<(String, String)>,
-        /// How soon the work is wanted, such as `30s`. Workers are told by when; nobody ends the session then
-        #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+        /// Time until the deadline, such as `30s`. Workers are told the deadline; the session does not end at it
+        #[arg(long = "deadline", alias = "within", value_name = "TIME", value_parser = rekindle_files::parse_duration)]
         within: Option<Duration>,
         /// Begin where another session of the protocol stood: a file that `session snapshot` wrote
         #[arg(long, value_name = "SNAPSHOT")]
@@ -114,17 +114,18 @@ pub(crate) enum Session {
         #[arg(long)]
         role: String,
     },
-    /// Have a role that people play say something: its `command` is `["rekindle", "outside"]`
+    /// Send a message as an external role, one whose `command` is `["rekindle", "external"]`
     ///
-    /// The cluster keeps it until it is said, and whatever fails says it once. What the role hears is in `session logs --role`.
-    #[command(visible_alias = "send")]
-    Say {
+    /// The cluster keeps the signal until the role has sent it, exactly once whatever fails. `session logs --role` shows what the
+    /// role receives.
+    #[command(aliases = ["say", "send"])]
+    Signal {
         /// Id of the session
         session: String,
-        /// Who says it
+        /// The external role
         #[arg(long)]
         role: String,
-        /// To whom; not needed if the role may say this to one only
+        /// The receiver; not needed if only one role can receive this message
         #[arg(long)]
         to: Option<String>,
         /// Only if the role has sent so many messages before, `sent` in `session show -o json`: what you answer is then what you have

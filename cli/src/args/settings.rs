@@ -3,14 +3,16 @@
 //! A key is the name of a flag with `_` for `-`. What the environment says counts before the file, and a flag before both. So the file
 //! becomes flags, as far as nobody says more: what may be written, and what goes together, is known in one place only.
 
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, FromArgMatches};
-use rekindle_files::Links;
+use rekindle_files::{abridge, parse_path, read_document, syntax_error};
 use serde::Serialize;
 use toml::{Table, Value};
 
@@ -18,6 +20,8 @@ use crate::args::Cli;
 
 /// More than anybody writes.
 const BYTES: u64 = 1 << 20;
+/// Longer than any key; an error repeats no more of an unknown one.
+const KEY_CHARS: usize = 80;
 const CONFIG: &str = "config";
 /// Flags that say nothing about the process.
 const NOT_IN_A_FILE: [&str; 4] = [CONFIG, "help", "version", "output"];
@@ -57,14 +61,26 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let mut arguments: Vec<OsString> = arguments.into_iter().collect();
     let written = arguments.iter().any(|argument| argument.to_string_lossy().starts_with("--config"));
     let from_file = if written { add_file(&mut arguments)? } else { None };
-    let matches =
-        Cli::command().try_get_matches_from(&arguments).map_err(|error| explain(error, from_file.as_ref()))?;
+    let matches = with_paths(Cli::command())
+        .try_get_matches_from(&arguments)
+        .map_err(|error| explain(error, from_file.as_ref()))?;
     let mut cli = Cli::from_arg_matches(&matches)?;
     let keys = from_file.map(|file| file.keys).unwrap_or_default();
     // To look them up takes longer than most commands run.
     let configured = inner(&matches).filter(|(path, _)| path.last().is_some_and(|verb| verb == CONFIG));
     cli.settings = configured.map(|(path, matches)| settings(&path, matches, &keys)).unwrap_or_default();
     Ok(cli)
+}
+
+/// Gives every path argument the same parser. No shell expands a path in a file, in a variable or after `--flag=`.
+fn with_paths(command: Command) -> Command {
+    let with_parser = |argument: Arg| {
+        if argument.get_value_parser().type_id() != TypeId::of::<PathBuf>() {
+            return argument;
+        }
+        argument.value_parser(PathBufValueParser::new().try_map(|path| parse_path(Path::new(""), &path)))
+    };
+    command.mut_args(with_parser).mut_subcommands(with_paths)
 }
 
 /// What was taken of a file.
@@ -76,19 +92,24 @@ struct FromFile {
 /// Adds flags for what only the file says.
 fn add_file(arguments: &mut Vec<OsString>) -> Result<Option<FromFile>, Error> {
     // What is wrong with the command line is said once all of it is there.
-    let Ok(matches) = Cli::command().ignore_errors(true).try_get_matches_from(&*arguments) else { return Ok(None) };
+    let Ok(matches) = with_paths(Cli::command()).ignore_errors(true).try_get_matches_from(&*arguments) else {
+        return Ok(None);
+    };
     let Some((names, given)) = inner(&matches) else { return Ok(None) };
     let Ok(Some(path)) = given.try_get_one::<PathBuf>(CONFIG) else { return Ok(None) };
     let refused = |reason: String| {
         Error::raw(ErrorKind::ValueValidation, format!("--config {}: {}\n", path.display(), reason.trim_end()))
     };
-    let text = rekindle_files::read_text(path, BYTES, Links::Followed).map_err(|error| refused(error.to_string()))?;
-    let table: Table = text.parse().map_err(|error: toml::de::Error| refused(error.to_string()))?;
+    let text = read_document(path, BYTES).map_err(|error| refused(error.to_string()))?;
+    let table: Table = text.parse().map_err(|error: toml::de::Error| {
+        refused(syntax_error(&text, error.span().map_or(0, |span| span.start), error.message()))
+    })?;
     let known = known(&names);
     let (mut flags, mut keys) = (Vec::new(), Vec::new());
     for (key, value) in table {
+        let key = abridge(&key, KEY_CHARS).replace('-', "_");
         let Some(argument) = known.get(&key) else { return Err(refused(unknown(&key, &known))) };
-        let values = flags_of(argument, &value).ok_or_else(|| refused(format!("`{key}` is not written like that")))?;
+        let values = flags_of(argument, &value).ok_or_else(|| refused(format!("`{key}` takes {}", shape(argument))))?;
         let said = given.value_source(argument.get_id().as_str());
         if !matches!(said, Some(ValueSource::CommandLine | ValueSource::EnvVariable)) {
             flags.extend(values);
@@ -142,6 +163,15 @@ fn flags_of(argument: &Arg, value: &Value) -> Option<Vec<String>> {
     Some(words?.into_iter().map(|word| format!("--{name}={word}")).collect())
 }
 
+/// What to write for a flag in the file.
+fn shape(argument: &Arg) -> &'static str {
+    match argument.get_action() {
+        ArgAction::Append => "a string, or a list or table of strings",
+        action if action.takes_values() => "one string or number",
+        _ => "`true` or `false`, without quotes",
+    }
+}
+
 fn unknown(key: &str, known: &BTreeMap<String, Arg>) -> String {
     let nearest = known.keys().min_by_key(|known| distance(key, known)).map_or("", String::as_str);
     format!("there is no `{key}`\nhint: did you mean `{nearest}`? A key is the name of a flag with `_` for `-`")
@@ -181,7 +211,14 @@ fn settings(names: &[String], matches: &ArgMatches, file: &[String]) -> Vec<Sett
             ValueSource::CommandLine => Origin::Flag,
             _ => Origin::Default,
         };
-        let values = matches.get_raw(id)?.map(|value| value.to_string_lossy().into_owned()).collect();
+        // Paths and the log filter are shown as they are understood.
+        let values = if let Ok(Some(paths)) = matches.try_get_many::<PathBuf>(id) {
+            paths.map(|path| path.display().to_string()).collect()
+        } else if id == "log" {
+            matches.get_one::<String>(id).cloned().into_iter().collect()
+        } else {
+            matches.get_raw(id)?.map(|value| value.to_string_lossy().into_owned()).collect()
+        };
         Some(Setting { key, values, from })
     };
     known(names).into_iter().filter_map(setting).collect()
@@ -222,12 +259,24 @@ mod tests {
         let refused = |text: &str| parsed(text, &[]).expect_err("a bad file");
         let unknown = refused("data_dri = \"/data\"");
         assert!(unknown.contains("no `data_dri`") && unknown.contains("mean `data_dir`"), "{unknown}");
-        assert!(refused("id = [1, 2]").contains("`id` is not written like that"));
+        assert!(refused("id = [1, 2]").contains("`id` takes one string or number"));
         assert!(refused("embedded_in = 1").contains("no `embedded_in`"), "hidden flags are not for people");
         let wrong = refused(&NODE.replace("4s", "soon"));
         assert!(wrong.contains("--lease-ttl") && wrong.contains("node.toml says"), "{wrong}");
         let both = refused(&format!("join = [\"c:1\"]\n{NODE}"));
         assert!(both.contains("cannot be used with"), "{both}");
+    }
+
+    #[test]
+    fn paths_and_log_levels_are_read_as_they_are_meant() {
+        let text =
+            format!("\u{feff}log = \"Warning\"\r\n{}", NODE.replace("data_dir = \"/data", "data-dir = \"~/data"));
+        let settings = parsed(&text, &[]).expect("a good file");
+        let of = |key: &str| settings.iter().find(|(known, ..)| known == key).map(|(_, value, _)| value.as_str());
+        assert_eq!(of("log"), Some("warn"));
+        assert_eq!(of("data_dir"), std::env::home_dir().expect("a home directory").join("data").to_str());
+        assert!(parsed(&NODE.replace("/data", "$DATA/1"), &[]).expect_err("a variable").contains("variable"));
+        assert!(parsed(&NODE.replace("\"4s\"", "4"), &[]).expect_err("no unit").contains("\"4s\""));
     }
 
     #[test]

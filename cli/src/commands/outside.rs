@@ -1,6 +1,6 @@
 //! `rekindle outside`: the worker of a role that somebody outside plays.
 //!
-//! It says what `session say` has had the cluster keep, one message after the other, and writes down what it hears. Its n-th
+//! It says what `session signal` has had the cluster keep, one message after the other, and writes down what it hears. Its n-th
 //! message is the n-th that was given, so another process of it goes on wherever the role stands, and says the same again.
 
 use std::io::{self, BufRead, Write};

@@ -20,7 +20,7 @@ use rekindle_client::exit;
 use rekindle_client::outputs::{GivenOut, PACE, Reader};
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
-use rekindle_client::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare, say_that_it_runs};
+use rekindle_client::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare, report_existing};
 use rekindle_client::terminal::live::{self, Live};
 use rekindle_client::terminal::output::{Output, Tone, not_whole, shown};
 use rekindle_client::terminal::queue::Queue;
@@ -53,6 +53,7 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
         prepared.begin(Snapshot::read(from)?);
     }
     args.crash.iter().try_for_each(|crash| known_role(&prepared.image, "--crash", &crash.role))?;
+    crate::preflight::check_scripts(&prepared)?;
     prepared.warnings().iter().for_each(|warning| say(&warning.text(output)));
     block_on_beside_workers(supervise(args, global, prepared, output))
 }
@@ -228,7 +229,7 @@ async fn begin(client: &Client, prepared: &Prepared, session: &str) -> Result<()
             if started.taken_over {
                 say(&format!("session {session} goes on, and starts its workers as this deployment says from now on"));
             } else {
-                say_that_it_runs(session);
+                report_existing(client, session).await?;
             }
             let summary = client.get_session(session, false).await?.summary.unwrap_or_default();
             if SessionPhase::from_wire(summary.phase)? == SessionPhase::Paused {

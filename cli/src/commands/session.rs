@@ -16,7 +16,7 @@ use rekindle_client::logs::{Reader, Until, Wanted};
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
 use rekindle_client::start::{
-    Prepared, TAKES_OVER, Warning, is_name_in_use, is_name_taken, prepare, random_session, say_that_it_runs,
+    Prepared, TAKES_OVER, Warning, is_name_in_use, is_name_taken, prepare, random_session, report_existing,
 };
 use rekindle_client::terminal::output::{Output, Tone, columns, shown};
 use rekindle_client::terminal::stderr_log::say;
@@ -64,7 +64,7 @@ pub(crate) fn run(session: Session, global: &Global, output: &Output) -> Result<
         Session::Snapshot { session, file, blobs } => {
             snapshot::snapshot(&session, &file, blobs.as_deref(), global, output)
         }
-        Session::Say { session, role, to, after, label, payload } => {
+        Session::Signal { session, role, to, after, label, payload } => {
             say::say(&session, &say::Words { role, to, label, payload }, after, global, output)
         }
         Session::Resume { session, from, role, generation } => {
@@ -134,8 +134,8 @@ fn start(
                 "session {session} is paused, and starts its workers as this deployment says from now on\n\
                  hint: `rekindle session resume {session}` lets it go on"
             ));
-        } else if already_running {
-            say_that_it_runs(&session);
+        } else if already_running && report_existing(&client, &session).await? {
+            say(&format!("hint: `rekindle session resume {session}` resumes it"));
         }
         if let Some(plain) = watch {
             let words = tokio::spawn(listen(client, session.clone()));

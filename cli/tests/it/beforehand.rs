@@ -56,6 +56,7 @@ fn what_keeps_everything_is_warned_of() {
         messages.map(|warning| warning["message"].as_str().expect("text").to_owned()).collect()
     };
     assert_eq!(warned("Ping", "", "checkpoint"), [""; 0]);
+    assert_eq!(warned("Ping", "recovery = \"all-for-one\"", "checkpoint"), [""; 0]);
     for (protocol, top, of_b, because) in [
         ("Ping", "", "restart", "role `B` can only start over"),
         ("Ping", "recovery = \"one-for-one\"", "checkpoint", "who is restarted does not follow from its protocol"),

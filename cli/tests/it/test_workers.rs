@@ -107,3 +107,15 @@ fn a_role_that_is_not_there_is_wrong_usage() {
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("its roles are A, B"));
 }
+
+#[test]
+fn a_wait_for_an_external_role_is_an_error() {
+    let job = Job::new("restart", "", TOTAL);
+    let file = job.0.path().join("sum.toml");
+    let text = fs::read_to_string(&file).expect("readable").replace("\"./a.sh\"", "[\"rekindle\", \"external\"]");
+    fs::write(&file, text).expect("written");
+    let output = job.test(&[]);
+    assert_eq!(output.status.code(), Some(1));
+    let error = last_json(&output)["error"].to_string();
+    assert!(error.contains("external role `A`"), "{error}");
+}

@@ -8,12 +8,12 @@ use super::*;
 
 const DOCUMENT: &str = include_str!("../../../docs/reference/deployment.md");
 
-/// The field names that serde knows, from its own message about an unknown one.
+/// The field names that serde knows, but for the hidden alias `recovery`, from its own message about an unknown one.
 fn fields<T: DeserializeOwned>() -> BTreeSet<String> {
     let Err(error) = serde_json::from_str::<T>(r#"{"no such key":1}"#) else { panic!("must be refused") };
     let text = error.to_string();
     let (_, list) = text.split_once("expected one of ").expect("serde lists the fields");
-    list.split('`').skip(1).step_by(2).map(str::to_owned).collect()
+    list.split('`').skip(1).step_by(2).filter(|key| *key != "recovery").map(str::to_owned).collect()
 }
 
 /// Key, type, default of each row of the table under a heading.
@@ -89,4 +89,55 @@ fn errors_name_the_place() {
     assert!(window.contains("line 2") && window.contains("soon"), "{window}");
     let empty = error("protocol = \"p.scr\"\n[roles.A]\ncommand = []\n");
     assert!(empty.contains("the command is empty"), "{empty}");
+}
+
+fn role(keys: &str) -> String {
+    format!("protocol = \"p.scr\"\n[roles.A]\n{keys}\n")
+}
+
+#[test]
+fn numbers_in_the_environment_and_the_command_stay_as_written() {
+    let text =
+        role("command = [\"a\", 4]\nenv = { THREADS = 1, PYTHON = 3.10, DEBUG = true }\nmemory = \"2 GB\"\ngrace = 0");
+    let file = DeploymentFile::parse(&format!("env.DAY = 2026-01-02\n{text}")).expect("valid");
+    let spec = file.role_spec(&file.roles["A"]);
+    assert_eq!(spec.command, ["a", "4"]);
+    assert_eq!(spec.environment.into_values().collect::<Vec<_>>(), ["2026-01-02", "true", "3.10", "1"]);
+    assert_eq!((spec.process.limits.memory_bytes, spec.process.grace_ms), (Some(2_000_000_000), 0));
+}
+
+#[test]
+fn an_error_says_what_to_write_and_stays_short() {
+    for (keys, remedy) in [
+        ("stall_timeout = 30", "\"30s\""),
+        ("stall_timeout = \"5M\"", "`5m`"),
+        ("memory = 512", "\"512MiB\""),
+        ("open_files = \"64\"", "without quotes"),
+        ("agent = “east”", "curly"),
+        (&format!("recovery = \"{}\"", "x".repeat(500_000)), "checkpoint"),
+    ] {
+        let error = error(&role(&format!("command = \"a\"\n{keys}")));
+        assert!(error.contains("line 4") && error.contains(remedy) && error.len() < 1_500, "{error}");
+    }
+}
+
+#[test]
+fn a_shell_command_line_is_rejected_with_the_list_to_write() {
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join("my worker"), "").expect("writable");
+    let check = |text: &str| CommandLine(vec![text.to_owned()]).check(directory.path()).map_err(|it| it.to_string());
+    assert!(check("python3 b.py").expect_err("two words").ends_with(r#"["python3", "b.py"]"#));
+    assert!(check("A=1 ./b").expect_err("a variable").ends_with(r#"["sh", "-c", "A=1 ./b"]"#));
+    assert_eq!((check("my worker"), check("/opt/my app/run")), (Ok(()), Ok(())));
+}
+
+#[test]
+fn earlier_names_of_keys_mean_the_same() {
+    let file = |top: &str, mode: &str| {
+        let file = DeploymentFile::parse(&format!("{top}\n{}", role(&format!("command = \"a\"\n{mode} = \"replay\""))));
+        serde_json::to_value(file.expect("valid")).expect("serializes")
+    };
+    let new = file("strategy = \"all-for-one\"\nbackoff = { initial = \"2s\", max = \"3s\" }", "mode");
+    assert_eq!(new, file("recovery = \"all-for-one\"\nbackoff = { first = \"2s\", most = \"3s\" }", "recovery"));
+    assert_eq!((&new["backoff"]["max"], &new["roles"]["A"]["mode"]), (&"3s".into(), &"replay".into()));
 }

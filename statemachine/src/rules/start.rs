@@ -218,7 +218,8 @@ fn check_beginning(launch: &Launch<'_>, image: &Image) -> Result<(), Rejection> 
     together.map(|_| ()).map_err(|error| Rejection::Invalid(format!("the roles cannot go on from there: {error}")))
 }
 
-fn check_spec(spec: &SessionSpec, image: &Image) -> Result<(), Rejection> {
+/// Whether a session of `image` can be started with this spec. Clients use it to check a deployment beforehand.
+pub fn check_spec(spec: &SessionSpec, image: &Image) -> Result<(), Rejection> {
     if spec.roles.len() != image.roles.len() {
         return invalid(format!("protocol `{}` has {} roles", image.name, image.roles.len()));
     }

@@ -5,19 +5,20 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::protocols;
 use rekindle_client::start::{Warning, prepare};
 use rekindle_client::terminal::output::{Output, Tone};
-use rekindle_files::Links;
+use rekindle_client::{exit, protocols};
 use rekindle_protocol::check::{Accepted, CheckOptions, Method, Verdict};
 use rekindle_protocol::code::Code;
 use rekindle_protocol::corpus::{self, CorpusReport};
 use rekindle_protocol::diagnostics::{Colour, Diagnostic, Located, Report, Severity, SourceFile, Span};
 use rekindle_protocol::explain::Explanation;
 use rekindle_protocol::program::{Dialect, Program};
+use rekindle_statemachine::printable;
 use serde::Serialize;
 
 use crate::args::{Deny, ProtocolCheck};
+use crate::preflight;
 
 /// Most of the size of a manifest or a baseline.
 const LIST_BYTES: u64 = 16 << 20;
@@ -28,7 +29,7 @@ pub(super) fn run(args: &ProtocolCheck, output: &Output) -> Result<ExitCode> {
     }
     let mut all_valid = true;
     for file in &args.files {
-        let deployed = file.extension().is_some_and(|extension| extension == "toml");
+        let deployed = rekindle_files::has_extension(file, "toml");
         all_valid &= if deployed { check_deployment(file, args, output)? } else { check(file, args, output)? };
     }
     Ok(if all_valid { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -111,24 +112,31 @@ fn check_deployment(file: &Path, args: &ProtocolCheck, output: &Output) -> Resul
         error: Option<String>,
         warnings: Vec<Warning>,
     }
-    let checked = prepare(file, &[]).and_then(|prepared| prepared.check().map(|()| prepared.warnings()));
+    let checked = prepare(file, &[]).and_then(|prepared| {
+        prepared.check()?;
+        Ok([prepared.warnings(), preflight::check(&prepared)?].concat())
+    });
     let (error, warnings) = match checked {
         Ok(warnings) => (None, warnings),
-        Err(error) => (Some(format!("{error:#}")), Vec::new()),
+        Err(error) => (Some(exit::bounded(&format!("{error:#}"))), Vec::new()),
     };
     let valid = error.is_none() && (warnings.is_empty() || args.deny != Some(Deny::Warnings));
     let verdict = DeploymentVerdict { file, verdict: if valid { "valid" } else { "invalid" }, error, warnings };
     output.value(&verdict, |verdict| {
         let tone = if valid { Tone::Good } else { Tone::Bad };
         let mut text: String = verdict.warnings.iter().map(|warning| warning.text(output) + "\n").collect();
-        text.extend(verdict.error.iter().map(|error| format!("{} {error}\n", output.paint(Tone::Bad, "error:"))));
+        text.extend(
+            verdict.error.iter().map(|error| {
+                format!("{} {}\n", output.paint(Tone::Bad, "error:"), printable::lines(error, usize::MAX))
+            }),
+        );
         text + &format!("{}: {}", file.display(), output.paint(tone, verdict.verdict))
     })?;
     Ok(valid)
 }
 
 fn unreadable(file: &Path, error: &anyhow::Error) -> Report {
-    let finding = Diagnostic::new(Code::ImportNotFound, Span::default(), format!("{error:#}"));
+    let finding = Diagnostic::new(Code::ImportNotFound, Span::default(), exit::bounded(&format!("{error:#}")));
     let source = SourceFile { path: file.display().to_string(), text: String::new() };
     Report::new(vec![finding], vec![source])
 }
@@ -189,7 +197,7 @@ struct Disagreement {
 }
 
 fn against_corpus(manifest: &Path, baseline: Option<&Path>, output: &Output) -> Result<ExitCode> {
-    let text = rekindle_files::read_text(manifest, LIST_BYTES, Links::Followed)
+    let text = rekindle_files::read_document(manifest, LIST_BYTES)
         .with_context(|| format!("cannot read {}", manifest.display()))?;
     let root = manifest.parent().unwrap_or(Path::new("")).to_str().context("the path of the corpus is not UTF-8")?;
     let root = if root.is_empty() { "." } else { root };
@@ -202,8 +210,8 @@ fn against_corpus(manifest: &Path, baseline: Option<&Path>, output: &Output) -> 
 
 /// Paths at the start of the lines of a list; lines that start with `#` are comments.
 fn known_disagreements(list: &Path) -> Result<BTreeSet<String>> {
-    let text = rekindle_files::read_text(list, LIST_BYTES, Links::Followed)
-        .with_context(|| format!("cannot read {}", list.display()))?;
+    let text =
+        rekindle_files::read_document(list, LIST_BYTES).with_context(|| format!("cannot read {}", list.display()))?;
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     Ok(lines.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect())
 }

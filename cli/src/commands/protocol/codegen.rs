@@ -56,7 +56,7 @@ fn write(file: &Path, code: &str) -> std::io::Result<()> {
 }
 
 fn is_deployment(args: &ProtocolCodegen) -> bool {
-    args.file.extension().is_some_and(|extension| extension == "toml")
+    rekindle_files::has_extension(&args.file, "toml")
 }
 
 fn from_deployment(args: &ProtocolCodegen) -> Result<Source> {

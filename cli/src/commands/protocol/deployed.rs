@@ -14,7 +14,7 @@ use crate::args::ProtocolTable;
 
 /// Reads the file that the arguments name; flags go before what stands in it.
 pub(super) fn read(args: &ProtocolTable) -> Result<(Image, Deployment)> {
-    let deployed = args.file.extension().is_some_and(|extension| extension == "toml");
+    let deployed = rekindle_files::has_extension(&args.file, "toml");
     let (image, mut deployment) = if deployed { from_deployment(args)? } else { from_module(args)? };
     apply_flags(args, &image, &mut deployment)?;
     Ok((image, deployment))

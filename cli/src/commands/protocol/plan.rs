@@ -2,20 +2,22 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use rekindle_client::protocols;
 use rekindle_client::terminal::output::{Output, columns};
-use rekindle_files::Links;
+use rekindle_files::{json_error, parse_path};
 use rekindle_protocol::recovery::plan::{Plan, PlanInput, plan};
 
 /// Most of a run's size.
 const RUN_BYTES: u64 = 64 << 20;
 
 pub(super) fn run(file: &Path, output: &Output) -> Result<()> {
-    let text = rekindle_files::read_text(file, RUN_BYTES, Links::Followed)
+    let text = rekindle_files::read_document(file, RUN_BYTES)
         .with_context(|| format!("cannot read the run {}", file.display()))?;
-    let input = PlanInput::from_json(&text).with_context(|| file.display().to_string())?;
-    let module = file.parent().unwrap_or(Path::new("")).join(&input.protocol);
+    let invalid = |message: String| anyhow!("{}: {message}", file.display());
+    let input: PlanInput = serde_json::from_str(&text)
+        .map_err(|error| invalid(json_error(&text, error.line(), error.column(), &error.to_string())))?;
+    let module = parse_path(file.parent().unwrap_or(Path::new("")), Path::new(&input.protocol)).map_err(invalid)?;
     let program =
         protocols::read(&module, &[]).with_context(|| file.display().to_string())?.map_err(protocols::invalid)?;
     let image = program.compile(Some(&input.name)).map_err(protocols::invalid)?;

@@ -1,4 +1,4 @@
-//! `rekindle session say`: what a role that people play is to say next.
+//! `rekindle session signal`: sends a message as an external role.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

@@ -17,11 +17,14 @@ use tokio::time::sleep;
 use super::compare::{Difference, Outputs, Places, differences, other_outputs};
 use super::script::{self, Event};
 use crate::args::test::Test;
+use rekindle_client::terminal::stderr_log::say;
 
 /// Between two looks at a session.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A session in which nothing happens for so long, and for several times longer than in the first one, is stuck.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the other roles may be idle while an external role has to send.
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
 const TIMES_LONGER: u32 = 4;
 /// Restarts that a deployment must allow, whatever it allows its users.
 const RESTARTS: u32 = 20;
@@ -35,6 +38,8 @@ pub(super) struct Cast {
     folder: PathBuf,
     /// Every role by its own worker; those of the others are written down.
     own: Prepared,
+    /// Roles whose messages come from `session signal`.
+    external: Vec<String>,
     deployment: (PathBuf, Vec<(String, String)>),
 }
 
@@ -76,6 +81,12 @@ pub(super) struct Played {
 impl Cast {
     pub(super) fn new(args: &Test, folder: &Path) -> Result<Self> {
         let mut own = prepare(&args.file, &args.env)?;
+        crate::preflight::check_scripts(&own)?;
+        let external = own.roles().filter(|(_, role)| role.is_outside());
+        let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
+        if external.contains(&args.role) {
+            bail!("role `{}` is external, so it has no worker to test\nhint: name another role with --role", args.role);
+        }
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
         let notes = folder.to_str().context("the path of the temporary folder is not UTF-8")?.to_owned();
         own.change_roles(|name, role| {
@@ -85,7 +96,7 @@ impl Cast {
             }
         });
         let deployment = (args.file.clone(), args.env.clone());
-        Ok(Cast { tested: args.role.clone(), folder: folder.to_owned(), own, deployment })
+        Ok(Cast { tested: args.role.clone(), folder: folder.to_owned(), own, external, deployment })
     }
 
     pub(super) fn image(&self) -> &Image {
@@ -94,9 +105,19 @@ impl Cast {
 
     /// Runs the session as it is, for at most so many events of the role.
     pub(super) async fn record(&self, client: &Client, most: u64) -> Result<Script> {
-        let enough = |session: &v1::Session| {
-            let role = session.roles.iter().find(|role| role.name == self.tested);
-            Ok(role.and_then(|role| role.now.as_ref()).is_some_and(|now| now.position >= most))
+        let enough = |session: &v1::Session, idle: Duration| {
+            let now = |name: &str| session.roles.iter().find(|role| role.name == name)?.now.as_ref();
+            if now(&self.tested).is_some_and(|now| now.position >= most) {
+                return Ok(true);
+            }
+            let must_send = |now: &v1::RoleNow| !now.next.is_empty() && now.next.iter().all(|next| next.contains('!'));
+            match self.external.iter().find(|name| idle > SIGNAL_TIMEOUT && now(name).is_some_and(must_send)) {
+                Some(name) => bail!(
+                    "the session waits for a signal from the external role `{name}`, and `rekindle test` sends none\n\
+                     hint: test a copy of the deployment file in which `{name}` has a worker that sends fixed answers"
+                ),
+                None => Ok(false),
+            }
         };
         let watched = watch(client, &self.own, FIRST, None, enough).await?;
         let ends = match watched.end {
@@ -175,7 +196,7 @@ impl Cast {
             let each = script.lines.iter().map(|(name, said)| Ok(differences(&self.tested, name, said, &heard(name)?)));
             Ok(each.collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())
         };
-        let over = |_: &v1::Session| {
+        let over = |_: &v1::Session, _: Duration| {
             let mut played = true;
             for (name, said) in &script.lines {
                 played &= heard(name)?.len() >= said.len();
@@ -205,10 +226,11 @@ async fn watch(
     prepared: &Prepared,
     session: &str,
     patience: Option<Duration>,
-    over: impl Fn(&v1::Session) -> Result<bool>,
+    over: impl Fn(&v1::Session, Duration) -> Result<bool>,
 ) -> Result<Watched> {
     prepared.start(client, session).await.context("the session did not start")?;
     let (mut reached, mut since, mut silence) = (Vec::new(), Instant::now(), Duration::ZERO);
+    let mut reported = false;
     loop {
         let shown = client.get_session(session, false).await?;
         let summary = shown.summary.clone().context("a session without a summary")?;
@@ -224,11 +246,15 @@ async fn watch(
         let now: Vec<_> = shown.roles.iter().map(|role| role.now.as_ref().map(|now| now.position)).collect();
         if now != reached {
             (reached, since) = (now, Instant::now());
-        } else if over(&shown)? {
+        } else if over(&shown, since.elapsed())? {
             return Ok(watched(End::Enough));
         }
         if patience.is_some_and(|patience| since.elapsed() > patience) {
             return Ok(watched(End::Silent(waiting(&shown))));
+        }
+        // The first run has no time limit, because a worker may compute for long.
+        if patience.is_none() && since.elapsed() > STALL_TIMEOUT && !std::mem::replace(&mut reported, true) {
+            say(&format!("still waiting for the run without crashes; {}", waiting(&shown)));
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -9,7 +9,6 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use rekindle_client::terminal::output::shown;
 use rekindle_client::watch::Done;
-use rekindle_files::Links;
 use rekindle_protocol::image::Image;
 use serde::Deserialize;
 
@@ -27,7 +26,7 @@ struct Summary {
 
 /// Microseconds for each role.
 pub(super) fn read(file: &Path, image: &Image) -> Result<Vec<u64>> {
-    let text = rekindle_files::read_text(file, RUN_BYTES, Links::Followed)
+    let text = rekindle_files::read_document(file, RUN_BYTES)
         .with_context(|| format!("cannot read the run {}", file.display()))?;
     event_us(&text, image).with_context(|| format!("in {}", file.display()))
 }
