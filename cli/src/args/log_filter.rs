@@ -3,8 +3,7 @@
 use tracing_subscriber::EnvFilter;
 
 /// A bare word is a log target only if it starts with the name of one of these crates; otherwise it is a misspelt level.
-const CRATES: [&str; 10] =
-    ["rekindle", "openraft", "tonic", "h2", "hyper", "tower", "axum", "rustls", "object_store", "reqwest"];
+const CRATES: [&str; 9] = ["rekindle", "tonic", "h2", "hyper", "tower", "axum", "rustls", "object_store", "reqwest"];
 
 /// Checks a log filter, and replaces the level names of other logging libraries by ours.
 pub(super) fn parse(text: &str) -> Result<String, String> {
@@ -18,7 +17,9 @@ fn directive(text: &str) -> Result<String, String> {
     if let Some((target, name)) = text.rsplit_once('=') {
         return Ok(format!("{}={}", target.trim(), level(name.trim()).unwrap_or(name)));
     }
-    let is_target = text.contains(['[', ']']) || text.contains("::") || CRATES.iter().any(|it| text.starts_with(it));
+    let is_raft = rekindle_node::LIBRARY_LOG.split('=').next() == Some(text);
+    let is_target =
+        is_raft || text.contains(['[', ']']) || text.contains("::") || CRATES.iter().any(|it| text.starts_with(it));
     level(text).or(is_target.then_some(text)).map(str::to_owned).ok_or_else(|| {
         "not a log level: write off, error, warn, info, debug or trace, or TARGET=LEVEL as in rekindle_node=debug"
             .to_owned()
@@ -44,7 +45,7 @@ mod tests {
     #[test]
     fn usual_level_names_are_read_and_other_words_are_rejected() {
         assert_eq!(parse("warning").as_deref(), Ok("warn"));
-        assert_eq!(parse("INFO, rekindle_node=Warning,openraft").as_deref(), Ok("info,rekindle_node=warn,openraft"));
+        assert_eq!(parse("INFO, rekindle_node=Warning,tonic").as_deref(), Ok("info,rekindle_node=warn,tonic"));
         for bad in ["verbose", "info,degub", "rekindle=loud", "info."] {
             assert!(parse(bad).is_err(), "{bad}");
         }
