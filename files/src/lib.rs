@@ -5,9 +5,9 @@
 //! * nothing is written through a link, and nothing that exists is emptied: a file is made anew or left as it is;
 //! * what Rekindle keeps is for its own user alone.
 
-mod torn_log;
 mod paths;
 mod text;
+mod torn_log;
 mod units;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::statvfs::statvfs;
 
-pub use self::torn_log::open_despite_torn_log;
 pub use self::paths::{has_extension, parse_path};
 pub use self::text::{abridge, decode_text, json_error, read_document, read_text, syntax_error};
+pub use self::torn_log::open_despite_torn_log;
 pub use self::units::{format_size, parse_duration, parse_size};
 
 /// Whether the last part of a path may be a link.

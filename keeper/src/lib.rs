@@ -33,8 +33,8 @@ pub mod lineage;
 pub mod lookup;
 pub mod orders;
 mod requirements;
-mod sentinel;
 pub mod script;
+mod sentinel;
 mod starvation;
 mod worker;
 
