@@ -56,7 +56,7 @@ pub enum Command {
         spec: SessionSpec,
         /// The recovery table for the spec's modes and retention.
         table: RecoveryTable,
-        /// `None`: the index of this entry, which nobody knows who proposes it. Logs of version 0.1 say
+        /// `None`: the index of this entry, which nobody knows who proposes it. Logs of format 1 say
         /// [`Generation::BEFORE`].
         generation: Option<Generation>,
         /// What its agents will know each other by. `None` only in logs from before sessions had secrets.
@@ -141,8 +141,8 @@ pub enum Command {
         incarnation: Incarnation,
         /// Which recovery.
         recovery: RecoveryNumber,
-        /// Which order was carried out. Only the last one counts: an earlier one knew less. `None` only in logs of version
-        /// 0.1, which counted them all.
+        /// Which order was carried out. Only the last one counts: an earlier one knew less. `None` only in logs of format
+        /// 1, which counted them all.
         revision: Option<u64>,
     },
     /// A worker has done its last event and exited.
@@ -174,8 +174,8 @@ pub enum Command {
         after: u64,
         /// The events since.
         steps: Vec<u16>,
-        /// The border numbers taken over from messages among them, see [`History::raised`]. `None` only in logs of versions
-        /// before 0.3, whose checkpoints made nothing be forgotten.
+        /// The border numbers taken over from messages among them, see [`History::raised`]. `None` only in logs from
+        /// before format 3, whose checkpoints made nothing be forgotten.
         raised: Option<Vec<(u64, u64)>>,
         /// The state, if it is larger than 64 KiB in a blob store.
         data: SavedState,

@@ -398,7 +398,7 @@ impl StateMachine {
         if self.state.sessions.len() - self.state.ended.len() >= limits::SESSIONS {
             return Err(Rejection::limit("live sessions", limits::SESSIONS));
         }
-        // Version 0.1 had no such limit, and its log is to lead to the same state.
+        // Format 1 had no such limit, and its log is to lead to the same state.
         let limited = launch.generation != Some(Generation::BEFORE);
         if limited
             && self.index.waiting.len() >= limits::WAITING_SESSIONS

@@ -15,7 +15,7 @@ use crate::limits;
 pub fn protocol_id(image: &Image) -> ProtocolId {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&bytes::encode(&Unmarked(image)));
-    // Images of versions before 0.3 have no borders, and keep their ids.
+    // Images from before format 3 have no borders, and keep their ids.
     let borders = borders(image);
     if borders.iter().any(|states| !states.is_empty()) {
         hasher.update(&bytes::encode(&borders));

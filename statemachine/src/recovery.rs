@@ -91,7 +91,7 @@ pub struct Restoring {
 pub(crate) enum Acknowledged {
     /// The order of this revision.
     Order(u64),
-    /// Whatever is ordered: in logs of version 0.1 acknowledgements named no order.
+    /// Whatever is ordered: in logs of format 1 acknowledgements named no order.
     Unnamed,
 }
 

@@ -74,7 +74,7 @@ pub struct Session {
     pub(crate) orders: BTreeMap<AgentId, Standing>,
     /// Events that were recorded since the stable line was last looked for.
     pub(crate) unsettled: u64,
-    /// Whether it was told that the stable line stands still; under the rules before 0.5, since it rose last.
+    /// Whether it was told that the stable line stands still; under the rules before format 5, since it rose last.
     pub(crate) told_of_standstill: bool,
     /// Set while it waits for an operator: what its recovery restarts is not started.
     pub paused: Option<Pause>,

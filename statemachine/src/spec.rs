@@ -114,7 +114,7 @@ pub enum Strategy {
 /// one that replays it with a later version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Rules {
-    /// Those before version 0.5: whoever saves its state is told again and again that the stable line stands still, and roles
+    /// Those before format 5: whoever saves its state is told again and again that the stable line stands still, and roles
     /// without state are not waited for.
     Before5,
     /// Those of this version.
@@ -223,7 +223,7 @@ pub struct RestartBudget {
     pub window_ms: u64,
     /// Whether the next failures are answered by sending ever more roles back to the stable line, before the session pauses.
     pub widen: bool,
-    /// How long a role waits that fails again and again. `None` only in sessions that were started before version 0.4: what
+    /// How long a role waits that fails again and again. `None` only in sessions that were started before format 4: what
     /// cannot go on ends them, where it pauses later ones, so that their log leads to the same state.
     pub backoff: Option<Backoff>,
 }

@@ -1,4 +1,4 @@
-//! What version 0.1 wrote into logs and snapshots, to be read and never written.
+//! Logs and snapshots of format 1, which is read but never written.
 //!
 //! Whoever replays such a log comes to the same state as whoever begins with a snapshot of it, to the byte: so what is read
 //! here keeps the meaning that it had. Reports did not name a generation, nor acknowledgements an order, and a session stated its open recovery in two places.

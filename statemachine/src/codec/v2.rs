@@ -1,4 +1,4 @@
-//! What version 0.2 wrote into logs and snapshots, to be read and never written.
+//! Logs and snapshots of format 2, which is read but never written.
 //!
 //! Histories began at the start and nothing was forgotten; machines had no borders; numbers of messages stood in lists with a
 //! place for every role. A session had no secret: its agents believe messages without proof, as they did. Whoever cancelled or

@@ -1,4 +1,4 @@
-//! What version 0.3 wrote into logs and snapshots, to be read and never written.
+//! Logs and snapshots of format 3, which is read but never written.
 //!
 //! Sessions had no pauses: what could not go on ended them, and does so still in those that were started then. Nothing was said
 //! of how a process is kept, nor of its last words.

@@ -1,4 +1,4 @@
-//! What version 0.4 wrote into logs and snapshots, to be read and never written.
+//! Logs and snapshots of format 4, which is read but never written.
 //!
 //! Every checkpoint was in the log, sessions did not say how long lines may be, and decisions not how much they undo. Several
 //! commands differ, so only these are read here.

@@ -21,7 +21,7 @@ use crate::session::{Phase, Role, Session};
 use crate::shared::Shared;
 use crate::spec::Rules;
 
-/// Checkpoints that versions before 0.3 kept of a role.
+/// Checkpoints that builds before format 3 kept of a role.
 const KEPT_BEFORE: usize = 4;
 
 /// A worker's state at the position that `steps` reach from `after`. A role that can go on from every state has none; it says

@@ -100,7 +100,7 @@ pub(crate) fn require_current<'s, 'a>(
     Ok((known, machine))
 }
 
-/// The refusal of what a process says that is being replaced. Version 0.1 had no word of its own for it, and replicas that
+/// The refusal of what a process says that is being replaced. Format 1 had no word of its own for it, and replicas that
 /// replay its log are to agree with those that have its snapshot.
 pub(crate) fn being_replaced(process: Process, name: &str, before: &str) -> Rejection {
     if process.generation == Generation::UNNAMED {

@@ -39,7 +39,7 @@ pub(crate) fn name_is_taken(existing: &Session, launch: &Launch<'_>) -> Result<R
     let session = existing.id.clone();
     let same = existing.protocol == *launch.protocol && existing.spec == *launch.spec;
     if launch.generation == Some(Generation::BEFORE) {
-        // What version 0.1 answered: replicas that replay its log and those that have its snapshot are to agree.
+        // The reply under format 1: replicas that replay its log and those that have its snapshot are to agree.
         return if same { Ok(Reply::Done) } else { Err(Rejection::SessionExists(session)) };
     }
     if let Phase::Ended { outcome, reason, .. } = &existing.phase {

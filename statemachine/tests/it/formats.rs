@@ -3,7 +3,7 @@
 //! `formats/v5` is what this release writes of the same; `REWRITE=1` records it, which is right only as long as no release has
 //! written that version. `formats/v1` and `formats/v2` were recorded while the releases that wrote those versions ran scripts
 //! of `testdata/`: of each script its entries, each after its length, and its snapshot after so many entries. `formats/v3` and
-//! `formats/v4` are what versions 0.3 and 0.4 wrote of those.
+//! `formats/v4` hold the same scripts in formats 3 and 4.
 
 use std::fs;
 use std::path::{Path, PathBuf};
