@@ -6,6 +6,8 @@ set -eu
 
 say() { printf '%s\n' "$*" >&2; }
 
+[ "$(uname -s)" = Linux ] || { say "error: Rekindle builds only on Linux; use a Linux VM or container"; exit 1; }
+
 missing=""
 command -v cargo >/dev/null 2>&1 || { say "error: cargo is missing; install the Rust toolchain: https://rustup.rs"; exit 1; }
 command -v cc >/dev/null 2>&1 && command -v c++ >/dev/null 2>&1 || missing="$missing build-essential"
@@ -16,10 +18,10 @@ has_libclang() {
         return 0
     fi
     for header in /usr/lib/llvm-*/lib/clang/*/include/stddef.h /usr/lib/clang/*/include/stddef.h \
-        /usr/lib64/clang/*/include/stddef.h /opt/homebrew/opt/llvm/lib/clang/*/include/stddef.h; do
+        /usr/lib64/clang/*/include/stddef.h; do
         [ -f "$header" ] || continue
         for library in /usr/lib/llvm-*/lib/libclang*.so* /usr/lib/*/libclang*.so* /usr/lib64/libclang*.so* \
-            /usr/lib/libclang*.so* /opt/homebrew/opt/llvm/lib/libclang.dylib; do
+            /usr/lib/libclang*.so*; do
             case "$library" in *libclang-cpp*) continue ;; esac
             [ -e "$library" ] && return 0
         done
@@ -35,7 +37,7 @@ has_libclang || missing="$missing libclang-dev"
 if ! command -v apt-get >/dev/null 2>&1; then
     say "error: missing:$missing"
     say "hint: install a C/C++ compiler, clang and libclang with its headers"
-    say "      Fedora: dnf install gcc-c++ clang clang-devel · Arch: pacman -S base-devel clang · macOS: brew install llvm"
+    say "      Fedora: dnf install gcc-c++ clang clang-devel · Arch: pacman -S base-devel clang"
     exit 1
 fi
 # shellcheck disable=SC2086

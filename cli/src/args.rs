@@ -64,7 +64,7 @@ pub(crate) struct Global {
         default_value = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103"
     )]
     pub(crate) endpoints: Vec<String>,
-    /// Format of what is printed; `svg` by `protocol graph` only, `dot` by `protocol project` too
+    /// Output format; `svg` is for `protocol graph` and `analyze`, `dot` for `protocol graph` and `project`
     #[arg(short, long, global = true, env = "REKINDLE_OUTPUT", value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
     /// How long to try to reach the cluster and get an answer

@@ -15,7 +15,7 @@ Data goes to standard output, talk and logs to standard error. With `-o json` ea
 line; `protocol check` prints one for each file, `session logs` one for each line of a worker, `session output` one for
 each output, and `session watch` one for each event before the one that it ends with. An error is an object as well, and said on standard error too: its `error`, `hints` for
 what to do next, the `reason` of a refusal by the cluster, the `errors` of a protocol, and the `exit_status`.
-`-o svg` and `-o dot` are for `protocol graph`, `-o dot` for `protocol project` too; elsewhere they are wrong usage.
+`-o svg` is for `protocol graph` and `analyze`, `-o dot` for `protocol graph` and `project`; elsewhere they are usage errors.
 
 | exit status | means |
 |---|---|
