@@ -10,6 +10,8 @@ sources() {
     ruff check --config ruff.toml --show-files . | sed "s|^$(pwd -P)/||" | grep '\.py$' |
         grep -Ev '(^|/)(tests|testdata)/|(^|/)(test_[^/]*|conftest)\.py$' |
         while read -r file; do
+            # A stub stands for its module, as it does for generated protobuf code.
+            [ ! -f "${file}i" ] || file="${file}i"
             root=$(dirname "$file")
             while [ -f "$root/__init__.py" ]; do root=$(dirname "$root"); done
             echo "$root $file"
