@@ -3,7 +3,8 @@
 use std::error::Error;
 use std::path::Path;
 
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
+    "proto/rekindle/v1/apps.proto",
     "proto/rekindle/v1/cluster.proto",
     "proto/rekindle/v1/agents.proto",
     "proto/rekindle/v1/channels.proto",
@@ -12,7 +13,10 @@ const FILES: [&str; 5] = [
 ];
 
 /// Log entries, snapshots and messages of workers: shared, not copied, on their way to the wire.
-const SHARED_BYTES: [&str; 4] = [
+const SHARED_BYTES: [&str; 7] = [
+    ".rekindle.v1.BatchPiece",
+    ".rekindle.v1.Payload",
+    ".rekindle.v1.DeployRequest",
     ".rekindle.v1.RaftMessage",
     ".rekindle.v1.SnapshotChunk",
     ".rekindle.v1.Envelope.payload",

@@ -1,7 +1,8 @@
 //! The whole state of a cluster in a file, and a new cluster that begins with it.
 //!
 //! Shape: [`MAGIC`], the length of the header (4 bytes, little-endian), the header, the snapshot of the state machine, and BLAKE3 of
-//! all that comes before. Large checkpoints may follow, after [`CHECKPOINTS`]; the command line writes and verifies those.
+//! all that comes before. If there are finished sessions, their records stand before the snapshot: [`HISTORY`], then pages, each with
+//! its length, and the length 0. Large checkpoints may follow, after [`CHECKPOINTS`]; the command line writes and verifies those.
 //!
 //! Invariants
 //! * what is read is, to the byte, what a node wrote;
@@ -22,12 +23,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::StartError;
 use crate::membership::participation::{self, ClusterIdentity};
+use crate::raft::history::{self, HistoryStore};
 use crate::raft::restore;
-use crate::storage::data_dir;
+use crate::storage::{Durability, Op, data_dir};
 
 const MAGIC: &[u8] = b"rekindle cluster snapshot\n";
 /// Starts the checkpoints that follow the state.
 pub const CHECKPOINTS: &[u8] = b"rekindle checkpoints 1\n";
+/// Starts the records of finished sessions.
+const HISTORY: &[u8] = b"rekindle history 1\n";
 /// Of what stands before the state.
 pub(crate) const HEADER: Format = Format::file("header of a cluster's snapshot", 1);
 const LENGTH: usize = 4;
@@ -123,8 +127,14 @@ pub enum BackupError {
 }
 
 /// The bytes of a file, in parts.
-pub(crate) fn parts(cluster: String, identity: Option<ClusterIdentity>, index: u64, view: &View) -> [Bytes; 3] {
-    let state = view.snapshot();
+pub(crate) fn parts(
+    cluster: String,
+    identity: Option<ClusterIdentity>,
+    index: u64,
+    view: &View,
+    history: Vec<u8>,
+) -> [Bytes; 3] {
+    let state = if history.is_empty() { view.snapshot() } else { [history, view.snapshot()].concat() };
     let release = env!("CARGO_PKG_VERSION").to_owned();
     let header = HEADER.encode(&Header { cluster, identity, index, release, bytes: state.len() as u64 });
     let length = u32::try_from(header.len()).expect("a name and some numbers");
@@ -133,9 +143,39 @@ pub(crate) fn parts(cluster: String, identity: Option<ClusterIdentity>, index: u
     [head.into(), state.into(), Bytes::copy_from_slice(checksum.as_bytes())]
 }
 
+/// The records of finished sessions as they stand in a file; empty if there are none.
+pub(crate) fn history(store: &HistoryStore) -> io::Result<Vec<u8>> {
+    let (mut bytes, mut from) = (Vec::new(), Vec::new());
+    while let Some(page) = store.export(&from)? {
+        if bytes.len() as u64 > LIMIT / 2 {
+            return Err(io::Error::other(format!("a backup holds at most {} bytes of finished sessions", LIMIT / 2)));
+        }
+        bytes.extend(u32::try_from(page.records.len()).map_err(io::Error::other)?.to_le_bytes());
+        bytes.extend(page.records);
+        from = page.next;
+    }
+    Ok(if bytes.is_empty() { bytes } else { [HISTORY, &bytes, &[0; LENGTH]].concat() })
+}
+
+/// The writes that store the records of finished sessions, and the snapshot after them.
+fn split_history(state: &[u8]) -> io::Result<(Vec<Op>, &[u8])> {
+    let Some(mut rest) = state.strip_prefix(HISTORY) else { return Ok((Vec::new(), state)) };
+    let mut writes = Vec::new();
+    loop {
+        let next = rest.split_first_chunk::<LENGTH>();
+        let next = next.and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
+        let (page, after) = next.ok_or_else(|| io::Error::other("its history is cut"))?;
+        if page.is_empty() {
+            return Ok((writes, after));
+        }
+        writes.extend(history::puts(page)?);
+        rest = after;
+    }
+}
+
 /// Reads and checks the state in a file, and returns a summary.
 pub fn verify(file: &Path) -> Result<Contents, BackupError> {
-    read(file).map(|(contents, _)| contents)
+    read(file).map(|(contents, ..)| contents)
 }
 
 /// A new cluster that has its identity and no data directory yet.
@@ -144,19 +184,20 @@ pub struct Restoration {
     restored: Restored,
     identity: ClusterIdentity,
     state: StateMachine,
+    history: Vec<Op>,
     folder: PathBuf,
 }
 
 impl Restoration {
     /// Reads a file and checks that `folder` is unused. The cluster keeps its name unless another one is given.
     pub fn prepare(file: &Path, folder: &Path, name: Option<&str>) -> Result<Self, BackupError> {
-        let (from, state) = read(file)?;
+        let (from, state, history) = read(file)?;
         let cluster = name.unwrap_or(&from.cluster).to_owned();
         data_dir::check_cluster(&cluster)?;
         data_dir::check_unused(folder)?;
         let identity = ClusterIdentity::random();
         let restored = Restored { node: state.last_node().0 + 1, cluster, identity: identity.to_string(), from };
-        Ok(Restoration { restored, identity, state, folder: folder.to_owned() })
+        Ok(Restoration { restored, identity, state, history, folder: folder.to_owned() })
     }
 
     /// The cluster that [`Restoration::write`] creates.
@@ -166,12 +207,13 @@ impl Restoration {
 
     /// Creates the data directory of the first node, which others reach at `endpoint`, `host:port`.
     pub fn write(self, endpoint: &str) -> Result<Restored, BackupError> {
-        let Restoration { restored, identity, mut state, folder } = self;
+        let Restoration { restored, identity, mut state, history, folder } = self;
         let node = NodeId(restored.node);
         state.note_nodes([node]);
         state.go_on_elsewhere(node, &rand::random());
         let data = Bytes::from(state.snapshot());
         data_dir::fill(&folder, &restored.cluster, node, |disk| {
+            disk.write(&history, Durability::Buffered)?;
             let mut marks = restore::write(disk, node, endpoint, restored.from.index + SKIPPED, &data)?;
             marks.push(participation::keep(identity));
             Ok(marks)
@@ -180,11 +222,11 @@ impl Restoration {
     }
 }
 
-fn read(path: &Path) -> Result<(Contents, StateMachine), BackupError> {
+fn read(path: &Path) -> Result<(Contents, StateMachine, Vec<Op>), BackupError> {
     let unusable = |reason| BackupError::File { path: path.to_owned(), reason };
     let bytes = read_state(path).map_err(|error| unusable(error.to_string()))?;
-    let (header, state) = decode(&bytes).map_err(unusable)?;
-    Ok((contents(header, &state, bytes.len() as u64), state))
+    let (header, state, history) = decode(&bytes).map_err(unusable)?;
+    Ok((contents(header, &state, bytes.len() as u64), state, history))
 }
 
 /// The bytes of a file without its checkpoints, which may not fit into memory.
@@ -208,7 +250,7 @@ fn state_end(head: &[u8]) -> Option<u64> {
     header.bytes.checked_add(u64::from(u32::from_le_bytes(*length)) + (MAGIC.len() + LENGTH + CHECKSUM) as u64)
 }
 
-fn decode(bytes: &[u8]) -> Result<(Header, StateMachine), String> {
+fn decode(bytes: &[u8]) -> Result<(Header, StateMachine, Vec<Op>), String> {
     if !bytes.starts_with(&MAGIC[..MAGIC.len().min(bytes.len())]) || bytes.is_empty() {
         return Err("it is no snapshot of a cluster, or its beginning is damaged".to_owned());
     }
@@ -216,8 +258,9 @@ fn decode(bytes: &[u8]) -> Result<(Header, StateMachine), String> {
     let whole = bytes.split_last_chunk::<CHECKSUM>().is_some_and(|(rest, sum)| *blake3::hash(rest).as_bytes() == *sum);
     match parts {
         Some(Ok((header, state))) if whole && state.len() as u64 == header.bytes => {
+            let (history, state) = split_history(state).map_err(|error| error.to_string())?;
             let state = StateMachine::restore(state).map_err(|error| error.to_string())?;
-            Ok((header, state))
+            Ok((header, state, history))
         }
         Some(Err(reason)) if whole => Err(reason),
         Some(Ok((header, state))) if (state.len() as u64) < header.bytes => {
@@ -253,7 +296,7 @@ fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
         index: header.index,
         saved_at_ms: state.time().0,
         release: header.release,
-        sessions: live().count(),
+        sessions: live().count() + state.apps().unfinished(),
         sessions_with_blobs: live().filter(|session| session.has_blobs()).count(),
         protocols: state.protocols().count(),
     }
@@ -280,16 +323,16 @@ mod tests {
 
     fn saved() -> Vec<u8> {
         let identity = Some(ClusterIdentity::of_byte(7));
-        parts("test".to_owned(), identity, 41, &StateMachine::default().view()).concat()
+        parts("test".to_owned(), identity, 41, &StateMachine::default().view(), Vec::new()).concat()
     }
 
     fn refused(bytes: &[u8]) -> String {
-        decode(bytes).map(|(header, _)| header).expect_err("not what was written")
+        decode(bytes).map(|(header, ..)| header).expect_err("not what was written")
     }
 
     #[test]
     fn what_was_written_is_read_back() {
-        let (header, state) = decode(&saved()).expect("as it was written");
+        let (header, state, _) = decode(&saved()).expect("as it was written");
         assert_eq!((header.cluster.as_str(), header.index), ("test", 41));
         assert_eq!(state, StateMachine::default());
     }
@@ -351,7 +394,7 @@ mod tests {
         let mut state = StateMachine::default();
         state.apply(41, &Entry { time: EntryTime(5), proposer: NodeId(1), request: None, command });
         state.note_nodes([1, 2, 3].map(NodeId));
-        std::fs::write(&file, parts("test".to_owned(), None, 41, &state.view()).concat()).expect("written");
+        std::fs::write(&file, parts("test".to_owned(), None, 41, &state.view(), Vec::new()).concat()).expect("written");
 
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let endpoint = listener.local_addr().expect("its address").to_string();

@@ -58,6 +58,8 @@ pub struct NodeConfig {
     pub highest_level: Level,
     /// Requests a second that this node answers for each token.
     pub token_rate: NonZeroU32,
+    /// Bytes of finished sessions on disk above which this node, as the leader, rejects new sessions.
+    pub history_budget: u64,
     /// Of the connections to this node.
     pub connections: Bounds,
     /// Of the consensus.
@@ -114,6 +116,8 @@ pub struct Compaction {
 }
 
 impl NodeConfig {
+    pub const HISTORY_BUDGET: u64 = 16 << 30;
+
     /// What [`token_rate`](NodeConfig::token_rate) is if nothing else is said: a small part of what a node can do.
     pub const TOKEN_RATE: NonZeroU32 = NonZeroU32::new(5_000).expect("not 0");
 
@@ -140,6 +144,7 @@ impl NodeConfig {
             raise_after: Duration::from_mins(10),
             highest_level: Level::HIGHEST,
             token_rate: Self::TOKEN_RATE,
+            history_budget: Self::HISTORY_BUDGET,
             connections: Bounds::default(),
             timings: Timings::default(),
             compaction: Compaction::default(),

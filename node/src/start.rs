@@ -12,6 +12,8 @@ use rekindle_net::log_throttle::Complaints;
 use rekindle_net::secret::Guard;
 use rekindle_net::server::incoming::incoming;
 use rekindle_proto::v1::agents_server::AgentsServer;
+use rekindle_proto::v1::app_hosts_server::AppHostsServer;
+use rekindle_proto::v1::applications_server::ApplicationsServer;
 use rekindle_proto::v1::cluster_server::ClusterServer;
 use rekindle_proto::v1::identity_server::IdentityServer;
 use rekindle_statemachine::ids::NodeId;
@@ -50,6 +52,9 @@ use crate::runtime::exit;
 use crate::runtime::threads::Threads;
 use crate::services::MESSAGE_LIMIT;
 use crate::services::agents::AgentsService;
+use crate::services::apps::AppsService;
+use crate::services::apps::hosts::AppHostsService;
+use crate::services::apps::scheduler::Scheduler;
 use crate::services::authorization::Admission;
 use crate::services::cluster::ClusterService;
 use crate::services::identity::{self as introductions, IdentityService};
@@ -356,6 +361,7 @@ fn services(
         levels: Arc::clone(&levels),
         admission: admission.clone(),
         observer: Observer::of(observed),
+        history_budget: config.history_budget,
         stop: stop.clone(),
     };
     let (admission, guard) = (admission.clone(), admission.guard.clone());
@@ -379,7 +385,8 @@ fn services(
         stop: stop.clone(),
         participation,
     };
-    reflection::add(Routes::new(health_service.max_decoding_message_size(HEALTH_QUESTION)))
+    let routes = reflection::add(Routes::new(health_service.max_decoding_message_size(HEALTH_QUESTION)));
+    add_applications(routes, &cluster, relay, tasks)
         .add_service(InterceptedService::new(
             introductions.max_decoding_message_size(introductions::MESSAGE_LIMIT),
             guard.clone(),
@@ -394,6 +401,21 @@ fn services(
             relay.around(AgentsServer::new(agents).max_decoding_message_size(MESSAGE_LIMIT)),
             guard,
         ))
+}
+
+/// The services of applications, with the leader's scheduler behind them.
+fn add_applications(routes: Routes, cluster: &ClusterService, relay: &Relay, tasks: &TaskTracker) -> Routes {
+    let ClusterService { consensus, replica, admission, stop, .. } = cluster.clone();
+    let scheduler = Scheduler::new(consensus.clone(), Arc::clone(&replica));
+    tasks.spawn(stop.clone().run_until_cancelled_owned(scheduler.run()));
+    let hosts = AppHostsServer::new(AppHostsService { consensus, replica, tasks: tasks.clone(), stop });
+    let apps = ApplicationsServer::new(AppsService { cluster: Arc::new(cluster.clone()) });
+    routes.add_service(InterceptedService::new(relay.around(hosts), admission.guard.clone())).add_service(
+        InterceptedService::new(
+            relay.around(apps.max_decoding_message_size(MESSAGE_LIMIT)),
+            move |request: Request<()>| admission.screen(request).map_err(Status::from),
+        ),
+    )
 }
 
 fn check(config: &NodeConfig) -> Result<(), StartError> {

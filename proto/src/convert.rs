@@ -1,6 +1,7 @@
 //! Between wire and domain: requests become commands, state becomes views, causes become sentences, values of closed sets
 //! become numbers and are read back, saved sessions become messages and are read back.
 
+pub mod apps;
 pub mod cause;
 pub mod closed;
 pub mod disk;

@@ -7,6 +7,7 @@
 //! * [`status`]: refusals as gRPC statuses, and back.
 //! * [`client`]: finds the leader, retries, watches.
 
+pub mod batches;
 pub mod client;
 pub mod codec;
 pub mod convert;

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::command::Rejection;
 use rekindle_statemachine::ids::NodeId;
 use rekindle_statemachine::printable;
@@ -33,6 +34,8 @@ pub const OVERLOADED: &str = "OVERLOADED";
 pub const RATE_LIMITED: &str = "RATE_LIMITED";
 /// Reason: a watch asks for events that are forgotten.
 pub const COMPACTED: &str = "COMPACTED";
+/// Reason: the history of finished sessions has reached its budget.
+pub const HISTORY_FULL: &str = "HISTORY_FULL";
 /// Metadata of an answer that comes from the log: the index of its entry.
 pub const REVISION: &str = "rekindle-revision";
 
@@ -42,6 +45,7 @@ const LEADER_ID: &str = "leader_id";
 const LEADER_ENDPOINT: &str = "leader_endpoint";
 /// About one heartbeat: an election takes a few of them.
 const RETRY_NOT_LEADER: Duration = Duration::from_millis(25);
+const RETRY_FULL: Duration = Duration::from_secs(1);
 const RETRY_OVERLOADED: Duration = Duration::from_millis(100);
 
 /// Where the leader is.
@@ -169,6 +173,8 @@ impl RequestError {
 
     fn retry_after(&self) -> Option<Duration> {
         match self {
+            RequestError::Rejected(Rejection::App(Refusal::QueueFull(_)))
+            | RequestError::Unfit { reason: HISTORY_FULL, .. } => Some(RETRY_FULL),
             RequestError::Rejected(_)
             | RequestError::Invalid { .. }
             | RequestError::Unfit { .. }
@@ -207,6 +213,12 @@ impl RequestError {
             retry_after_ms: self.retry_after().map_or(0, |after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX)),
             leader_endpoint: self.leader().map(|leader| leader.endpoint.clone()).unwrap_or_default(),
         }
+    }
+}
+
+impl From<Refusal> for RequestError {
+    fn from(refusal: Refusal) -> Self {
+        Rejection::App(refusal).into()
     }
 }
 
@@ -250,6 +262,19 @@ pub fn rejection_code(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::TokenExists(_) => (Code::AlreadyExists, "TOKEN_EXISTS"),
         Rejection::Early { .. } => (Code::FailedPrecondition, "EARLY"),
         Rejection::UnknownToken(_) => (Code::NotFound, "UNKNOWN_TOKEN"),
+        Rejection::App(refusal) => match refusal {
+            Refusal::UnknownApp(_) => (Code::NotFound, "UNKNOWN_APP"),
+            Refusal::UnknownSession(_) => (Code::NotFound, "UNKNOWN_SESSION"),
+            Refusal::IdInUse(_) => (Code::AlreadyExists, SESSION_EXISTS),
+            Refusal::Finished(_) => (Code::FailedPrecondition, "SESSION_ENDED"),
+            Refusal::Unfinished(_) => (Code::FailedPrecondition, "SESSION_LIVES"),
+            Refusal::NotPaused(_) => (Code::FailedPrecondition, "NOT_PAUSED"),
+            Refusal::StaleQuestion(_) => (Code::FailedPrecondition, "STALE_QUESTION"),
+            Refusal::QueueFull(_) => (Code::ResourceExhausted, "QUEUE_FULL"),
+            Refusal::Invalid(_) => (Code::InvalidArgument, "INVALID"),
+            Refusal::Limit(_) => (Code::ResourceExhausted, "LIMIT"),
+            Refusal::Stale => (Code::FailedPrecondition, "STALE_ORDER"),
+        },
     }
 }
 

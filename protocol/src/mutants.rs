@@ -32,10 +32,20 @@ pub enum Mutant {
     AnswerToAnyQuestion,
     /// A role that approaches a limit requests no checkpoints.
     NoCheckpointBeforeLimit,
+    /// The next instance of an application's role starts at once after `abort`, and the frames of the old one count for it.
+    AbortedInstanceHeard,
+    /// A timer that has fired is left out of the journal, so replay sets it again.
+    TimerFiresTwice,
+    /// The id of a finished application session starts another one.
+    IdRunsTwice,
 }
 
 impl Mutant {
-    /// All of them.
+    /// Those that the simulation in `apps/tests` has to find.
+    pub const OF_APPLICATIONS: [Mutant; 3] =
+        [Mutant::AbortedInstanceHeard, Mutant::TimerFiresTwice, Mutant::IdRunsTwice];
+
+    /// All others.
     pub const ALL: [Mutant; 13] = [
         Mutant::LineOffByOne,
         Mutant::StableLineTooHigh,

@@ -14,6 +14,7 @@ mod v4;
 
 use serde::ser::{Serialize, SerializeTuple, Serializer};
 
+use crate::apps::AppIndex;
 use crate::bytes;
 use crate::command::{Command, Entry};
 use crate::features::{Feature, Level};
@@ -70,7 +71,7 @@ impl Serialize for Whole<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Whole(state) = self;
         if self.version() == EXTENDED_SNAPSHOT_VERSION {
-            return (state.level, state, &state.shown, extensions::of_roles(state)).serialize(serializer);
+            return (state.level, state, &state.shown, extensions::of_roles(state), &state.apps).serialize(serializer);
         }
         if state.level.has(Feature::Levels) {
             return (state.level, state, &state.shown).serialize(serializer);
@@ -115,8 +116,8 @@ fn levelled(body: &[u8]) -> Result<State, DecodeError> {
 fn extended(body: &[u8]) -> Result<State, DecodeError> {
     let (level, body) = bytes::decode_first::<Level>(body)?;
     check_level(level)?;
-    let (state, shown, roles): (State, _, _) = bytes::decode(body)?;
-    extensions::attach(State { shown, level, ..state }, roles)
+    let (state, shown, roles, apps): (State, _, _, _) = bytes::decode(body)?;
+    extensions::attach(State { shown, level, apps, ..state }, roles)
 }
 
 fn whole(body: &[u8]) -> Result<State, DecodeError> {
@@ -167,7 +168,8 @@ impl StateMachine {
         state.check().map_err(DecodeError::Damaged)?;
         let sessions = state.sessions.values().map(|session| &**session);
         let index = Index::of(sessions, state.agents.values(), |agent| state.duty(agent));
-        Ok(StateMachine { state, index, happened: Vec::new() })
+        let app_index = AppIndex::of(&state.apps);
+        Ok(StateMachine { state, index, app_index, ..StateMachine::default() })
     }
 
     /// BLAKE3 of the snapshot's bytes.

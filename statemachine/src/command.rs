@@ -10,6 +10,7 @@ use rekindle_protocol::recovery::table::RecoveryTable;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Access, TokenDigest};
+use crate::apps::command::{AppCommand, AppReply};
 use crate::features::{Feature, Level};
 use crate::ids::{
     AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
@@ -517,6 +518,7 @@ pub enum Command {
         /// The steps of each role, in the same order.
         steps: Vec<Vec<SavedStep>>,
     },
+    App(AppCommand),
 }
 
 /// What is known of a step when a worker is about to do it.
@@ -595,6 +597,7 @@ pub enum Reply {
     Step(Step),
     /// There is nothing to start: the session is paused, and has taken over how its workers are to be run now.
     TakenOver,
+    App(AppReply),
 }
 
 impl Command {
@@ -602,6 +605,7 @@ impl Command {
     /// raises the level has asked everybody.
     pub fn needs(&self) -> Option<Feature> {
         match self {
+            Command::App(_) => Some(Feature::Applications),
             Command::RegisterAgent { traits, .. } if traits.is_reserved() => Some(Feature::Namespaces),
             Command::StartSession { from, .. } if from.iter().any(|role| role.blob().is_some()) => {
                 Some(Feature::LargeBeginnings)

@@ -49,6 +49,8 @@ pub enum Feature {
     OpenStepsExpire,
     /// A session that starts from a snapshot inherits the snapshot's steps.
     InheritedSteps,
+    /// Applications, and the history of finished sessions.
+    Applications,
 }
 
 impl Feature {
@@ -63,6 +65,7 @@ impl Feature {
             | Feature::LimitRelief
             | Feature::Questions
             | Feature::OpenStepsExpire
+            | Feature::Applications
             | Feature::InheritedSteps => Level(5),
         }
     }

@@ -15,6 +15,7 @@
 
 pub mod access;
 pub mod agents;
+pub mod apps;
 mod bytes;
 mod clients;
 pub mod codec;

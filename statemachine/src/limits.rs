@@ -43,8 +43,10 @@ pub const SESSIONS_AT_ONCE: usize = 16;
 pub const SESSIONS: usize = 1 << 17;
 /// Sessions that wait for an agent, past which no other one that would have to wait is started.
 pub const WAITING_SESSIONS: usize = 256;
-/// Ended sessions that are remembered; the oldest is forgotten first.
+/// Ended sessions of deployment files that stay in memory; older ones move to the history on disk.
 pub const ENDED_SESSIONS: usize = 256;
+/// How long the history keeps them, and the default `keep` of an app.
+pub const KEEP_MS: u64 = 7 * 24 * 60 * 60_000;
 /// Bytes of a session's name.
 pub const SESSION_BYTES: usize = 64;
 /// Bytes of a session's folder.

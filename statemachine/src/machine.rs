@@ -4,6 +4,7 @@
 //! [`SESSIONS_AT_ONCE`](limits::SESSIONS_AT_ONCE) if an agent came or went. Beside that, the logarithm of how many sessions,
 //! agents, protocols and answered requests there are. `costs` counts it for each command.
 
+mod applications;
 mod elsewhere;
 mod inheritance;
 mod leases;
@@ -19,10 +20,12 @@ use std::ops::RangeBounds;
 use rekindle_protocol::image::{Image, RoleId};
 
 use crate::agents::{Agent, Awaited, Owed};
+use crate::apps::AppIndex;
+use crate::apps::command::AppEffect;
 use crate::command::{Command, Entry, Rejection, Reply};
 use crate::effect::Effect;
 use crate::events::Happened;
-use crate::features::Level;
+use crate::features::{Feature, Level};
 use crate::ids::{AgentId, EntryTime, Generation, NodeId, ProtocolId, SessionId, TokenName};
 use crate::index::Index;
 use crate::limits;
@@ -50,6 +53,9 @@ pub struct StateMachine {
     pub(crate) index: Index,
     /// By the entry that is being applied; nothing between two entries.
     pub(crate) happened: Vec<Happened>,
+    pub(crate) app_index: AppIndex,
+    /// Like `happened`.
+    pub(crate) app_effects: Vec<AppEffect>,
 }
 
 /// What applying an entry gives.
@@ -61,6 +67,7 @@ pub struct Applied {
     pub effects: Vec<Effect>,
     /// What it has added to the stories of sessions, in order. The same on every node.
     pub happened: Vec<Happened>,
+    pub app_effects: Vec<AppEffect>,
 }
 
 impl StateMachine {
@@ -71,7 +78,7 @@ impl StateMachine {
         self.state.clients.expire(moment.time);
         let request = entry.request.filter(|_| !entry.command.repeats_itself());
         if let Some(reply) = request.and_then(|request| self.state.clients.answer(request, moment.time)) {
-            return Applied { reply, effects: Vec::new(), happened: Vec::new() };
+            return Applied { reply, effects: Vec::new(), happened: Vec::new(), app_effects: Vec::new() };
         }
         let mut effects = Vec::new();
         let reply = match self.execute(moment, index, &entry.command, &mut effects) {
@@ -81,7 +88,8 @@ impl StateMachine {
         if let Some(request) = request {
             self.state.clients.remember(request, moment.time, reply.clone());
         }
-        Applied { reply, effects: orders::once_each(effects), happened: std::mem::take(&mut self.happened) }
+        let (happened, app_effects) = (std::mem::take(&mut self.happened), std::mem::take(&mut self.app_effects));
+        Applied { reply, effects: orders::once_each(effects), happened, app_effects }
     }
 
     /// Takes note of the nodes that an entry of the log names as those of the cluster: no number is given twice, since what
@@ -159,6 +167,7 @@ impl StateMachine {
                 tokens::create(&mut self.state.tokens, token, new).map(|()| Reply::Done)
             }
             Command::RevokeToken { token } => tokens::revoke(&mut self.state.tokens, token).map(|()| Reply::Done),
+            Command::App(command) => self.apply_to_apps(index, command),
             Command::RaiseLevel { to } => self.raise_level(*to),
             Command::KnowAgent { agent, instance, token } => self.know_agent(agent, *instance, *token),
             Command::RelieveAgent { session, generation, agent, revision } => {
@@ -317,6 +326,7 @@ impl StateMachine {
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }
             | Command::RaiseLevel { .. }
+            | Command::App(_)
             | Command::KnowAgent { .. } => unreachable!("handled by `execute`"),
         }
     }
@@ -382,6 +392,7 @@ impl StateMachine {
         launch: &Launch<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Rejection> {
+        self.check_id_is_free(launch.session)?;
         let existing = self.state.sessions.get(launch.session);
         if let Some(existing) = existing.filter(|existing| !start::is_mended(existing, launch)) {
             return start::name_is_taken(existing, launch);
@@ -425,6 +436,9 @@ impl StateMachine {
     }
 
     fn delete_session(&mut self, id: &SessionId, named: Generation) -> Result<Reply, Rejection> {
+        if self.delete_archived(id, named) {
+            return Ok(Reply::Done);
+        }
         let session = self.state.sessions.get(id).ok_or_else(|| Rejection::UnknownSession(id.clone()))?;
         require_named(session, named)?;
         if !session.has_ended() {
@@ -472,6 +486,9 @@ impl StateMachine {
             if self.state.ended.len() > limits::ENDED_SESSIONS
                 && let Some(oldest) = self.state.ended.to_mut().pop_front()
             {
+                if moment.speaks(Feature::Applications) {
+                    self.archive(&oldest);
+                }
                 self.forget(&oldest);
             }
         }

@@ -16,6 +16,8 @@ use crate::view::View;
 pub struct Silence {
     view: View,
     sessions: BTreeMap<AgentId, SharedSet>,
+    /// Agents that run application sessions.
+    hosts: BTreeSet<AgentId>,
 }
 
 impl StateMachine {
@@ -25,7 +27,8 @@ impl StateMachine {
             let sessions = self.index.sessions_of(&agent);
             (agent, sessions)
         });
-        Silence { sessions: sessions.collect(), view: self.view() }
+        let hosts = self.app_index.hosts().filter(|host| self.holds_lease(host)).map(|host| host.agent.clone());
+        Silence { sessions: sessions.collect(), hosts: hosts.collect(), view: self.view() }
     }
 }
 
@@ -42,7 +45,10 @@ impl Silence {
     }
 
     fn is_useless(&self, agent: &AgentId, sessions: &SharedSet, takers: &mut Takers) -> bool {
-        let mut runs = false;
+        let mut runs = self.hosts.contains(agent);
+        if runs && self.is_taken(Group { namespace: None, label: None, disk: false }, takers) {
+            return true;
+        }
         for session in sessions.keys().filter_map(|id| self.view.session(id)).filter(|session| !session.has_ended()) {
             if session.roles.iter().any(|role| role.clinging.contains_key(agent)) {
                 return true;

@@ -6,6 +6,7 @@ use rekindle_protocol::image::Image;
 use serde::{Deserialize, Serialize};
 
 use crate::agents::{Agent, Shown};
+use crate::apps::Apps;
 use crate::clients::Clients;
 use crate::command::Duty;
 use crate::features::Level;
@@ -44,6 +45,9 @@ pub(crate) struct State {
     /// That in force. Written before everything else.
     #[serde(skip)]
     pub(crate) level: Level,
+    /// Written last, from level 5 on.
+    #[serde(skip)]
+    pub(crate) apps: Apps,
 }
 
 impl State {
@@ -80,7 +84,7 @@ impl State {
         if ended != self.ended.len() || ended != listed.count() || ended > limits::ENDED_SESSIONS {
             return Err("the list of ended sessions is wrong".to_owned());
         }
-        Ok(())
+        self.apps.check()
     }
 
     /// Whether a session's invariants hold.

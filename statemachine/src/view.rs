@@ -5,6 +5,7 @@
 use rekindle_protocol::image::{Image, RoleId};
 
 use crate::agents::Agent;
+use crate::apps::Apps;
 use crate::command::{Duty, Rejection};
 use crate::effect::Order;
 use crate::ids::{AgentId, ProtocolId, SessionId, StoreId, TokenName};
@@ -43,6 +44,10 @@ pub struct View {
 }
 
 impl View {
+    pub fn apps(&self) -> &Apps {
+        &self.state.apps
+    }
+
     /// Every protocol, by id.
     pub fn protocols(&self) -> impl Iterator<Item = (&ProtocolId, &Image)> {
         self.state.protocols.iter().map(|(id, image)| (id, &**image))

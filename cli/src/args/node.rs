@@ -101,6 +101,9 @@ pub(crate) struct NodeStart {
     /// Requests a second that are answered for each token; more are told to come again
     #[arg(long, value_name = "N", default_value_t = NodeConfig::TOKEN_RATE)]
     pub(crate) token_rate: NonZeroU32,
+    /// Reject new sessions while the history of finished ones takes more than this on each node's disk
+    #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size, default_value = "16GiB")]
+    pub(crate) history_budget: u64,
     /// Address for a page that shows the cluster and its sessions in a browser
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) web: Option<SocketAddr>,

@@ -92,6 +92,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         config.lease_ttl = start.lease_ttl;
         config.keep_free = start.keep_free;
         config.token_rate = start.token_rate;
+        config.history_budget = start.history_budget;
         config.vote_after = start.vote_after;
         config.raise_after = start.raise_after;
         config.highest_level = start.highest_level.map_or(Level::HIGHEST, Level);

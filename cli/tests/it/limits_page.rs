@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 const PAGE: &str = include_str!("../../../docs/reference/limits.md");
 const CLUSTER: &str = include_str!("../../../statemachine/src/limits.rs");
+const APPLICATIONS: &str = include_str!("../../../statemachine/src/apps/limits.rs");
 const SUPERVISOR: &str = include_str!("../../../session/src/limits.rs");
 
 /// The value of an expression such as `64 * 1_024` or `1 << 20`.
@@ -25,6 +26,7 @@ fn shown(text: &str) -> u64 {
         "GiB" => 1 << 30,
         "s" => 1_000,
         "min" => 60_000,
+        "days" => 86_400_000,
         other => panic!("unit `{other}`"),
     };
     number.replace(',', "").parse::<u64>().expect("a number") * unit
@@ -61,6 +63,7 @@ fn the_page_lists_every_limit_as_it_is() {
     let cluster: BTreeMap<String, u64> = CLUSTER.lines().filter_map(constant).collect();
     assert!(cluster.len() > 20, "the constants were not read");
     assert_eq!(documented("## Cluster limits"), cluster);
+    assert_eq!(documented("## Applications"), APPLICATIONS.lines().filter_map(constant).collect());
 
     let (_, defaults) = SUPERVISOR.split_once("Limits {\n            ").expect("the defaults");
     let defaults = defaults.split('}').next().unwrap_or_default().lines();

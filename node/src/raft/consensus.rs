@@ -33,6 +33,7 @@ use super::directory::Directory;
 use super::election_timer::{Heard, listen};
 use super::group_commit::Groups;
 use super::heartbeat::beat;
+use super::history::HistoryStore;
 use super::level_check::Spoken;
 use super::log_store::LogStore;
 use super::network::Network;
@@ -70,6 +71,7 @@ pub(crate) struct Consensus {
     id: NodeId,
     pub(super) raft: Raft,
     pub(super) log: LogStore,
+    history: HistoryStore,
     /// What this node was started with.
     peers: Arc<BTreeMap<NodeId, String>>,
     hearsay: Hearsay,
@@ -127,12 +129,14 @@ pub(crate) async fn start(
     (clients, stop): (Handle, CancellationToken),
 ) -> Result<Engine, EngineError> {
     let log = LogStore::open(Arc::clone(&disk), writer.clone())?;
+    let history = HistoryStore::new(Arc::clone(&disk), writer.clone(), Arc::clone(replica.apps()));
     let snapshots = Snapshots::new(disk, writer.clone());
     let reaches = Reaches::default();
     let witnesses = Arc::clone(&reaches.witnesses);
     let directory = Directory::new(Arc::clone(&seams.connector), config.timings.reach());
     let hearsay = Hearsay::default();
-    let network = Network::new(&config, directory.clone(), log.clone(), hearsay.clone(), reaches.clone());
+    let network =
+        Network::new(&config, directory.clone(), (log.clone(), history.clone()), hearsay.clone(), reaches.clone());
     let settings = Arc::new(settings(&config)?);
     let received = Received::default();
     // A node whose disk is replaced has no folder of its own.
@@ -145,7 +149,7 @@ pub(crate) async fn start(
     let spoken = Spoken(config.highest_level);
     let compactor = Compactor::new(config.compaction, Box::new(has_room));
     let superfluous = compactor.superfluous();
-    let state = StateStore::new(Arc::clone(&replica), snapshots, received.clone(), spoken, compactor);
+    let state = StateStore::new(Arc::clone(&replica), snapshots, history.clone(), received.clone(), spoken, compactor);
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state)
         .await
         .map_err(|fatal| EngineError(fatal.to_string()))?;
@@ -161,7 +165,15 @@ pub(crate) async fn start(
     let reception = Reception::new(folder, config.timings.snapshot_timeout, received, spoken);
     let addressee = Addressee { own, guard, complaints: Complaints::default() };
     let heard = reaches.leader.clone();
-    let service = RaftService::server(raft.clone(), Arc::clone(&admission), reception, space, reaches, addressee, stop);
+    let service = RaftService::server(
+        raft.clone(),
+        Arc::clone(&admission),
+        (reception, history.clone()),
+        space,
+        reaches,
+        addressee,
+        stop,
+    );
     let (tell, leadership) = watch::channel(Leadership::Unknown);
     let follow = tokio::spawn(follow_leadership(raft.clone(), tell));
     let heartbeat = tokio::spawn(beat(raft.clone(), leadership.clone(), config.timings.heartbeat));
@@ -178,6 +190,7 @@ pub(crate) async fn start(
         id: config.id,
         raft,
         log,
+        history,
         peers,
         hearsay,
         admission,
@@ -207,6 +220,11 @@ impl Consensus {
     /// This node.
     pub(crate) fn id(&self) -> NodeId {
         self.id
+    }
+
+    /// The records of finished sessions.
+    pub(crate) fn history(&self) -> &HistoryStore {
+        &self.history
     }
 
     /// Whether anything was ever voted or logged here.

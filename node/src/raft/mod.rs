@@ -21,6 +21,7 @@ mod disk_watchdog;
 mod election_timer;
 mod group_commit;
 mod heartbeat;
+pub(crate) mod history;
 pub(crate) mod inspection;
 mod level_check;
 mod log_store;

@@ -40,6 +40,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::directory::{Directory, Purpose};
+use super::history::HistoryStore;
 use super::log_store::LogStore;
 use super::quorum_acks::{Sent, Witnesses};
 use super::reachability::{Call, Reach, Reaches, backoff};
@@ -63,6 +64,7 @@ pub(crate) struct Network {
     directory: Directory,
     reaches: Reaches,
     log: LogStore,
+    history: HistoryStore,
     hearsay: Hearsay,
 }
 
@@ -76,6 +78,7 @@ pub(crate) struct Peer {
     witnesses: Arc<Witnesses>,
     /// What answers are judged by.
     log: LogStore,
+    history: HistoryStore,
     hearsay: Hearsay,
     directory: Directory,
     addressed: Result<Addressed, String>,
@@ -102,7 +105,7 @@ impl Network {
     pub(super) fn new(
         config: &NodeConfig,
         directory: Directory,
-        log: LogStore,
+        (log, history): (LogStore, HistoryStore),
         hearsay: Hearsay,
         reaches: Reaches,
     ) -> Self {
@@ -113,6 +116,7 @@ impl Network {
             timings: config.timings,
             directory,
             log,
+            history,
             hearsay,
             reaches,
         }
@@ -129,6 +133,7 @@ impl Network {
             purpose,
             timings: self.timings,
             log: self.log.clone(),
+            history: self.history.clone(),
             hearsay: self.hearsay.clone(),
             reach: self.reaches.of(target),
             witnesses: Arc::clone(&self.reaches.witnesses),

@@ -9,7 +9,7 @@ use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderReque
 use rekindle_net::log_throttle::Complaints;
 use rekindle_net::secret::Guard;
 use rekindle_proto::v1::raft_server::{self, RaftServer};
-use rekindle_proto::v1::{RaftMessage, SnapshotChunk, SnapshotFound};
+use rekindle_proto::v1::{HistoryStored, RaftMessage, SnapshotChunk, SnapshotFound};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -20,6 +20,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::election_timer::Heard;
+use super::history::HistoryStore;
 use super::reachability::Reaches;
 use super::snapshot_receiver::{Header, Reception};
 use super::snapshots::Data;
@@ -39,6 +40,7 @@ pub(crate) struct RaftService {
     reaches: Reaches,
     admission: Arc<Admission>,
     reception: Reception,
+    history: HistoryStore,
     complaints: Complaints,
     /// Ends the streams when the node stops.
     stop: CancellationToken,
@@ -73,16 +75,17 @@ impl RaftService {
     pub(super) fn server(
         raft: Raft,
         admission: Arc<Admission>,
-        reception: Reception,
+        (reception, history): (Reception, HistoryStore),
         space: watch::Receiver<Space>,
         reaches: Reaches,
         addressee: Addressee,
         stop: CancellationToken,
     ) -> InterceptedService<RaftServer<Self>, Addressee> {
         let complaints = Complaints::default();
-        let server = RaftServer::new(RaftService { raft, space, reaches, admission, reception, complaints, stop })
-            .max_decoding_message_size(MESSAGE_LIMIT)
-            .max_encoding_message_size(MESSAGE_LIMIT);
+        let server =
+            RaftServer::new(RaftService { raft, space, reaches, admission, reception, history, complaints, stop })
+                .max_decoding_message_size(MESSAGE_LIMIT)
+                .max_encoding_message_size(MESSAGE_LIMIT);
         InterceptedService::new(server, addressee)
     }
 }
@@ -138,6 +141,18 @@ impl raft_server::Raft for RaftService {
         self.has_room_for_a_snapshot()?;
         let header = hear(&self.complaints, "snapshot", Header::read(request.get_ref()))?;
         Ok(Response::new(SnapshotFound { bytes: self.reception.found(&header) }))
+    }
+
+    async fn store_history(&self, request: Request<SnapshotChunk>) -> Result<Response<HistoryStored>, Status> {
+        self.has_room_for_a_snapshot()?;
+        let chunk = request.into_inner();
+        let header = hear(&self.complaints, "snapshot", Header::read(&chunk))?;
+        self.admission.snapshot(&header.vote, &header.meta)?;
+        // The snapshot that follows tells a deposed leader of the newer vote.
+        if self.admission.newer_vote(&header.vote).is_none() {
+            self.history.import(&chunk.data).await.map_err(|error| Status::unavailable(error.to_string()))?;
+        }
+        Ok(Response::new(HistoryStored {}))
     }
 
     async fn transfer_leader(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::compaction::Compactor;
 use super::consensus::endpoints;
+use super::history::HistoryStore;
 use super::level_check::Spoken;
 use super::log_store::corrupt;
 use super::snapshot_receiver::Received;
@@ -33,6 +34,7 @@ use crate::state::replica::Replica;
 pub(crate) struct StateStore {
     replica: Arc<Replica>,
     snapshots: Snapshots,
+    history: HistoryStore,
     received: Received,
     last_applied: Option<LogId>,
     membership: Membership,
@@ -52,12 +54,13 @@ impl StateStore {
     pub(super) fn new(
         replica: Arc<Replica>,
         snapshots: Snapshots,
+        history: HistoryStore,
         received: Received,
         spoken: Spoken,
         compactor: Compactor,
     ) -> Self {
         let membership = Membership::default();
-        StateStore { replica, snapshots, received, last_applied: None, membership, spoken, compactor }
+        StateStore { replica, snapshots, history, received, last_applied: None, membership, spoken, compactor }
     }
 
     fn unreadable(&self, error: DecodeError) -> io::Error {
@@ -110,6 +113,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             if let Some(responder) = responder {
                 responder.send(reply);
             }
+            self.history.flush_if_full().await?;
         }
         self.compactor.spend(begin.elapsed());
         Ok(())
@@ -122,6 +126,8 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 
     async fn get_snapshot_builder(&mut self) -> Taken {
+        // It fails only if the writer has stopped, and then the snapshot is not stored either.
+        drop(self.history.flush().await);
         let index = self.last_applied.map_or(0, |last| last.index);
         self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX), Instant::now());
         let view = self.replica.state().view();
@@ -136,6 +142,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             Some(state) => state,
             None => apart(data.len(), || self.spoken.state(&data)).map_err(|error| self.unreadable(error))?,
         };
+        self.history.flush().await?;
         self.snapshots.store(meta, move |take| take(&data)).await?;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
@@ -143,7 +150,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         let index = meta.last_log_id.map_or(0, |last| last.index);
         self.compactor.start_at(index, Instant::now());
         self.replica.install(index, state, named_at, endpoints(&self.membership));
-        Ok(())
+        self.history.flush().await
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {

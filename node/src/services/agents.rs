@@ -288,8 +288,13 @@ impl AgentsService {
         sessions.truncate(KEPT);
         self.replica.look(|state, applied| {
             let stands = |kept: &v1::KeptSession| {
-                let known = state.session(&SessionId(kept.session.clone()));
-                known.is_some_and(|known| known.generation.0 == kept.generation)
+                let id = SessionId(kept.session.clone());
+                let archived = || state.apps().history().get(&id).map(|finished| finished.generation);
+                state
+                    .session(&id)
+                    .map(|known| known.generation)
+                    .or_else(archived)
+                    .is_some_and(|it| it.0 == kept.generation)
             };
             // A generation is the index of the entry that began it: a node that has not come there knows nothing of it yet.
             sessions.retain(|kept| kept.generation <= applied && !stands(kept));

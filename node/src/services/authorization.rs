@@ -100,6 +100,18 @@ asked! {
     Operate MoveRoleRequest Some("move a role"), |asked| About::Session(&asked.session);
     Operate SaveSessionRequest Some("have a session saved"), |asked| About::Session(&asked.session);
     Operate SayRequest Some("say something for a role"), |asked| About::Session(&asked.session);
+    Read ListAppsRequest None, |_asked| named("apps");
+    Read AppListRequest None, |_asked| named("sessions");
+    Read AppGetRequest None, |asked| About::Session(&asked.id);
+    Read AppWaitRequest None, |asked| About::Session(&asked.id);
+    Read AppOutputsRequest None, |asked| About::Session(&asked.id);
+    Read AppStreamRequest None, |asked| About::Session(&asked.id);
+    Read AppLogsRequest None, |asked| About::Session(&asked.id);
+    Operate DeployRequest Some("deploy an app"), |_asked| named("app");
+    Operate DeleteAppRequest Some("delete an app"), |asked| About::Session(&asked.app);
+    Operate AppStartRequest Some("start a session"), |asked| About::Session(&asked.id);
+    Operate AppSignalRequest Some("signal a session"), |asked| About::Session(&asked.id);
+    Operate AppControlRequest Some("control a session"), |asked| About::Session(&asked.id);
     Admin LoseAgentRequest Some("give up a local supervisor"), |asked| named(&asked.agent);
     Admin CordonAgentRequest Some("change what a local supervisor does"), |asked| named(&asked.agent);
     Admin CreateTokenRequest Some("make a token"), |asked| named(&asked.name);

@@ -5,6 +5,7 @@ use futures::{Stream, StreamExt};
 use rekindle_proto::v1;
 use tonic::{Request, Response, Status};
 
+use super::archived::unreadable;
 use super::cluster::{ClusterService, stopping};
 use crate::backup;
 
@@ -26,13 +27,16 @@ fn pieces(service: &ClusterService) -> impl Stream<Item = Result<v1::SavedPiece,
     let (view, index) = service.replica.look(|state, index| (state.view(), index));
     let (cluster, identity) = (service.cluster.clone(), service.members.participation.part().identity());
     let room = service.saving.clone();
-    let made = async move { room.work(move || backup::parts(cluster, identity, index, &view)).await };
+    let store = service.consensus.history().clone();
+    let assemble =
+        move || backup::history(&store).map(|history| backup::parts(cluster, identity, index, &view, history));
+    let made = async move { room.work(assemble).await.ok_or_else(stopping)?.map_err(unreadable) };
     stream::once(made).flat_map(|parts| match parts {
-        Some(parts) => stream::iter(parts.into_iter().flat_map(|part| {
+        Ok(parts) => stream::iter(parts.into_iter().flat_map(|part| {
             let starts = (0..part.len()).step_by(PIECE);
             starts.map(move |start| Ok(v1::SavedPiece { data: part.slice(start..part.len().min(start + PIECE)) }))
         }))
         .left_stream(),
-        None => stream::iter([Err(stopping().into())]).right_stream(),
+        Err(error) => stream::iter([Err(error.into())]).right_stream(),
     })
 }

@@ -8,8 +8,8 @@ use futures::{StreamExt, stream};
 use rekindle_proto::convert::{outputs, request, saved, view};
 use rekindle_proto::status::{REVISION, RequestError};
 use rekindle_proto::v1;
-use rekindle_statemachine::command::{Rejection, Reply, Saying};
-use rekindle_statemachine::ids::{AgentId, Generation, SessionId};
+use rekindle_statemachine::command::{Command, Rejection, Reply, Saying};
+use rekindle_statemachine::ids::{AgentId, Generation, RequestId, SessionId};
 use rekindle_statemachine::session::Session;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
@@ -58,6 +58,8 @@ pub(crate) struct ClusterService {
     pub(crate) levels: Arc<Levels>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) observer: Observer,
+    /// New sessions are rejected while the history is larger.
+    pub(crate) history_budget: u64,
     pub(crate) stop: CancellationToken,
 }
 
@@ -278,7 +280,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         let (_, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
         let (generation, mut session) = {
-            let state = self.replica.view();
+            let state = self.view_with(&request.session)?;
             let (session, image) =
                 state.session_with_protocol(&SessionId(request.session.clone())).map_err(RequestError::from)?;
             (session.generation, view::session(&state, session, image))
@@ -311,7 +313,7 @@ impl v1::cluster_server::Cluster for ClusterService {
     ) -> Result<Response<v1::ReadOutputsReply>, Status> {
         let (_, request) = self.admission.admit(request).await?;
         self.before_reading(false).await?;
-        let state = self.replica.view();
+        let state = self.view_with(&request.session)?;
         let (session, image) =
             state.session_with_protocol(&SessionId(request.session.clone())).map_err(RequestError::from)?;
         Ok(Response::new(outputs::outputs(session, image, &request)?))
@@ -369,7 +371,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         if !self.replica.state().session(&session).is_some_and(meant) {
             self.consensus.read_barrier().await?;
         }
-        let events = watch::events(Arc::clone(&self.replica), caller, session, generation, request.from);
+        let events = watch::events(self.clone(), caller, session, generation, request.from);
         let events = events.take_until(self.stop.clone().cancelled_owned());
         Ok(Response::new(events.boxed()))
     }
@@ -493,8 +495,16 @@ impl ClusterService {
 
     async fn commit(&self, caller: &Caller, prepared: Prepared) -> Result<Committed, RequestError> {
         let (id, command) = prepared?;
-        let answers =
-            self.consensus.submit_in_turn(&caller.line(), ADMISSION_TIMEOUT, vec![(Some(id), command)]).await?;
+        self.submit(caller, Some(id), command).await
+    }
+
+    pub(super) async fn submit(
+        &self,
+        caller: &Caller,
+        id: Option<RequestId>,
+        command: Command,
+    ) -> Result<Committed, RequestError> {
+        let answers = self.consensus.submit_in_turn(&caller.line(), ADMISSION_TIMEOUT, vec![(id, command)]).await?;
         answers.await.pop().unwrap_or_else(|| Err(stopping()))
     }
 }
@@ -526,7 +536,7 @@ pub(super) fn registered(reply: Reply) -> Result<v1::RegisterProtocolReply, Requ
     match reply {
         Reply::Protocol(id) => Ok(v1::RegisterProtocolReply { protocol_id: id.0 }),
         // Only a request id that was used for something else is answered like this.
-        Reply::Done | Reply::AlreadyRunning | Reply::TakenOver | Reply::Step(_) => {
+        Reply::Done | Reply::AlreadyRunning | Reply::TakenOver | Reply::Step(_) | Reply::App(_) => {
             Err(RequestError::invalid("the request id was used for another request"))
         }
         Reply::Rejected(rejection) => Err(rejection.into()),

@@ -65,7 +65,7 @@ async fn ask(service: &ClusterService, agent: AgentId, asked: v1::AskLogs) -> v1
 /// What the log of the cluster says of the session.
 fn known(service: &ClusterService, id: &str, generation: Generation) -> Result<v1::ListLogsReply, RequestError> {
     let id = SessionId(id.to_owned());
-    let state = service.replica.view();
+    let state = service.view_with(&id.0)?;
     let (session, image) = state.session_with_protocol(&id)?;
     if generation != Generation::UNNAMED && generation != session.generation {
         return Err(Rejection::UnknownSession(id).into());

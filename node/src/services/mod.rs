@@ -1,6 +1,8 @@
 //! What a node offers over gRPC, besides the service between nodes.
 
 pub(crate) mod agents;
+pub(crate) mod apps;
+mod archived;
 pub(crate) mod authorization;
 mod backup;
 mod changes;

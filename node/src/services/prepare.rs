@@ -7,6 +7,7 @@ use rekindle_proto::convert::request;
 use rekindle_proto::payload::Format;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_protocol::image::Image;
 use rekindle_statemachine::command::{Command, Rejection};
 use rekindle_statemachine::ids::{ProtocolId, RequestId};
 use rekindle_statemachine::protocols;
@@ -27,14 +28,21 @@ impl ClusterService {
     pub(super) async fn register_protocol(&self, mut request: v1::RegisterProtocolRequest) -> Prepared {
         let id = request::request_id(&request.request_id)?;
         request.request_id.clear();
+        Ok((id, Command::RegisterProtocol { image: self.compile(request).await? }))
+    }
+
+    pub(super) async fn compile(&self, request: v1::RegisterProtocolRequest) -> Result<Image, RequestError> {
         let key = key(&request.encode_to_vec());
         let compiled = self.compilers.result(key, move |demand| compile(&request, Arc::clone(demand)).map(Arc::new));
-        let command = compiled.await.ok_or_else(stopping)??;
-        Ok((id, Command::clone(&command)))
+        match &*compiled.await.ok_or_else(stopping)?? {
+            Command::RegisterProtocol { image } => Ok(image.clone()),
+            _ => unreachable!("compiling gives a registration"),
+        }
     }
 
     pub(super) async fn start_session(&self, request: &v1::StartSessionRequest) -> Prepared {
         let id = request::request_id(&request.request_id)?;
+        self.check_history_budget(&request.session)?;
         let protocol = ProtocolId(request.protocol_id.clone());
         // A copy of it takes as long as it is large.
         let known = |service: &Self| service.replica.view().protocol(&protocol).cloned();

@@ -14,6 +14,7 @@ pub(crate) fn add(routes: Routes) -> Routes {
             .register_encoded_file_descriptor_set(v1::DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             .with_service_name(v1::cluster_server::SERVICE_NAME)
+            .with_service_name(v1::applications_server::SERVICE_NAME)
             .with_service_name(tonic_health::pb::health_server::SERVICE_NAME)
     };
     // Invariant: the descriptors are those that this build was compiled from.

@@ -24,7 +24,7 @@ use rekindle_proto::v1;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::codegen::Service;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::server::NamedService;
 use tonic::transport::server::TcpConnectInfo;
 use tonic::transport::{Channel, Endpoint};
@@ -33,6 +33,8 @@ use tonic::{ConnectError, Status};
 use crate::net::connector::Connector;
 use crate::raft::consensus::Leadership;
 
+/// Metadata of a relayed response: where the client can reach the leader directly.
+const LEADER: &str = "rekindle-leader";
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection carries so many calls at once and no more, and local supervisors hold theirs for long.
@@ -51,6 +53,11 @@ pub(crate) struct Relay {
     patience: Duration,
     way: Arc<Mutex<Option<Way>>>,
     turn: Arc<AtomicUsize>,
+}
+
+struct Leader {
+    channel: Channel,
+    endpoint: HeaderValue,
 }
 
 struct Way {
@@ -109,7 +116,7 @@ impl Relay {
     }
 
     /// A connection to the leader, if that is another node.
-    fn leader(&self) -> Option<Channel> {
+    fn leader(&self) -> Option<Leader> {
         let Leadership::Following(leader) = &*self.leadership.borrow() else { return None };
         let mut way = self.way.lock().unwrap_or_else(PoisonError::into_inner);
         if way.as_ref().is_none_or(|way| way.endpoint != leader.endpoint) {
@@ -124,19 +131,23 @@ impl Relay {
             *way = Some(Way { endpoint: leader.endpoint.clone(), channels });
         }
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        way.as_ref().and_then(|way| way.channels.get(turn % CONNECTIONS).cloned())
+        let channel = way.as_ref()?.channels.get(turn % CONNECTIONS)?.clone();
+        Some(Leader { channel, endpoint: HeaderValue::try_from(&leader.endpoint).ok()? })
     }
 }
 
 /// The answer of the leader, or why there is none.
-async fn pass_on(mut leader: Channel, mut request: Request<Body>) -> Response<Body> {
+async fn pass_on(Leader { channel: mut leader, endpoint }: Leader, mut request: Request<Body>) -> Response<Body> {
     let from = request.extensions().get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
     mark(request.headers_mut(), from);
     if std::future::poll_fn(|cx| leader.poll_ready(cx)).await.is_err() {
         return Status::from(RequestError::NotLeader { leader: None }).into_http();
     }
     match leader.call(request).await {
-        Ok(answer) => answer,
+        Ok(mut answer) => {
+            answer.headers_mut().insert(LEADER, endpoint);
+            answer
+        }
         Err(error) if was_never_sent(&error) => Status::from(RequestError::NotLeader { leader: None }).into_http(),
         // It may have arrived: whoever asked has to ask again with the same request id.
         Err(error) => {

@@ -3,7 +3,6 @@
 //! A watcher that falls behind holds nothing up: events are read from the state when there is room in its stream.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use futures::{Stream, stream};
 use rekindle_proto::convert::view;
@@ -15,13 +14,13 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::authorization::Caller;
-use crate::state::replica::Replica;
+use super::cluster::ClusterService;
 
 /// Events taken from the state at once.
 const BATCH: usize = 64;
 
 struct Watch {
-    replica: Arc<Replica>,
+    service: ClusterService,
     caller: Caller,
     applied: watch::Receiver<u64>,
     session: SessionId,
@@ -34,15 +33,15 @@ struct Watch {
 }
 
 pub(super) fn events(
-    replica: Arc<Replica>,
+    service: ClusterService,
     caller: Caller,
     session: SessionId,
     generation: Option<Generation>,
     from: u64,
 ) -> impl Stream<Item = Result<v1::SessionEvent, Status>> + Send {
-    let applied = replica.applied();
+    let applied = service.replica.applied();
     let watch =
-        Watch { replica, caller, applied, session, generation, next: from, ready: VecDeque::new(), over: false };
+        Watch { service, caller, applied, session, generation, next: from, ready: VecDeque::new(), over: false };
     stream::unfold(watch, |mut watch| async move {
         let event = watch.next().await?;
         Some((event, watch))
@@ -73,8 +72,7 @@ impl Watch {
 
     fn look(&mut self) -> Result<(), RequestError> {
         self.caller.sees(&self.session.0)?;
-        let state = self.replica.state();
-        // Sessions that ended long ago are forgotten.
+        let state = self.service.view_with(&self.session.0)?;
         let unknown = || Rejection::UnknownSession(self.session.clone());
         let session = state.session(&self.session).ok_or_else(unknown)?;
         if *self.generation.get_or_insert(session.generation) != session.generation {

@@ -1,5 +1,8 @@
 //! The in-memory state of a node: the applied state machine and what is derived from it.
 
+pub(crate) mod app_hub;
+mod app_streams;
+pub(crate) mod history_buffer;
 pub(crate) mod hub;
 pub(crate) mod journal;
 pub(crate) mod leadership;

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::runtime::clock::{Clock, ClusterTime};
 use crate::runtime::threads::aside;
+use crate::state::app_hub::AppHub;
 use crate::state::hub::Hub;
 use crate::state::journal::Journal;
 use crate::state::metrics::Metrics;
@@ -42,6 +43,7 @@ pub(crate) struct Replica {
     clock: Arc<dyn Clock>,
     time: ClusterTime,
     hub: Arc<Hub>,
+    apps: Arc<AppHub>,
     metrics: Metrics,
     /// A feature level that was met in the log and is not spoken here.
     unspoken: OnceLock<Level>,
@@ -59,6 +61,7 @@ impl Replica {
             clock,
             time: ClusterTime::new(),
             hub,
+            apps: Arc::default(),
             metrics: Metrics::new(),
             unspoken: OnceLock::new(),
         }
@@ -73,6 +76,10 @@ impl Replica {
     /// The feature level at which the log goes on without this node.
     pub(crate) fn stopped_at(&self) -> Option<Level> {
         self.unspoken.get().copied()
+    }
+
+    pub(crate) fn apps(&self) -> &Arc<AppHub> {
+        &self.apps
     }
 
     /// What this node measures.
@@ -135,6 +142,11 @@ impl Replica {
         }
         // Still under the lock: an agent that attaches sees either the effect or the state after it.
         self.hub.deliver(applied.effects);
+        // Entries about agents concern application sessions too.
+        if !applied.app_effects.is_empty() || state.apps().unfinished() > 0 {
+            self.apps.deliver(applied.app_effects);
+            self.apps.work.notify_one();
+        }
         if !applied.happened.is_empty() {
             self.journal.send_modify(|journal| journal.note(index, applied.happened));
         }
@@ -170,6 +182,8 @@ impl Replica {
 
     /// Replaces the state by that of a snapshot, up to which the entry at `named_at` was the last to name the nodes.
     pub(crate) fn install(&self, index: u64, state: StateMachine, named_at: u64, endpoints: BTreeMap<NodeId, String>) {
+        let before = self.state().apps().clone();
+        let obsolete = aside(|| before.obsolete_in(state.apps()));
         let old = {
             let mut current = self.exclusive();
             let old = std::mem::replace(&mut *current, state);
@@ -180,7 +194,8 @@ impl Replica {
             self.tell_behind(current.is_behind());
             let journal = self.journal.send_replace(Journal::beginning_after(index));
             self.applied.send_replace(index);
-            (old, journal)
+            self.apps.replaced(obsolete);
+            (old, journal, before)
         };
         // To forget it takes as long as it is large.
         aside(|| drop(old));

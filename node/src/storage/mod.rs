@@ -25,7 +25,7 @@ use futures::future::{self, BoxFuture};
 /// A table of its own key space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
-    /// Vote, purge and commit marks, the current snapshot's description.
+    /// Vote, purge and commit marks, the current snapshot's description, and the history of finished sessions.
     Meta,
     /// Log entries; the key is the index, big endian.
     Log,
@@ -45,6 +45,8 @@ pub enum Op {
         /// Value.
         value: Bytes,
     },
+    /// Removes a key.
+    Delete { table: Table, key: Bytes },
     /// Removes every key in `from..to`.
     DeleteRange {
         /// Where.

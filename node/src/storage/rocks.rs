@@ -178,6 +178,7 @@ impl Disk for RocksDisk {
         for op in ops {
             match op {
                 Op::Put { table, key, value } => batch.put_cf(self.family(*table)?, key, value),
+                Op::Delete { table, key } => batch.delete_cf(self.family(*table)?, key),
                 Op::DeleteRange { table, from, to } => batch.delete_range_cf(self.family(*table)?, from, to),
             }
         }

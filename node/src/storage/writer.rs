@@ -230,6 +230,7 @@ fn size(ops: &[Op]) -> usize {
     ops.iter()
         .map(|op| match op {
             Op::Put { key, value, .. } => key.len() + value.len(),
+            Op::Delete { key, .. } => key.len(),
             Op::DeleteRange { .. } => size_of::<Table>(),
         })
         .sum()

@@ -23,6 +23,7 @@ impl Disk for Memory {
                 Op::Put { table, key, value } => {
                     pairs.insert((*table, key.to_vec()), value.to_vec());
                 }
+                Op::Delete { table, key } => drop(pairs.remove(&(*table, key.to_vec()))),
                 Op::DeleteRange { table, from, to } => {
                     pairs.retain(|(place, key), _| place != table || key < &from.to_vec() || key >= &to.to_vec());
                 }

@@ -412,6 +412,7 @@ impl From<State> for state::State {
             tokens,
             shown: SharedMap::default(),
             level: Level::FIRST,
+            apps: crate::apps::Apps::default(),
         }
     }
 }

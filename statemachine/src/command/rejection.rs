@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::apps::command::Refusal;
 use crate::ids::{AgentId, Generation, Incarnation, ProtocolId, RecoveryNumber, SessionId, TokenName};
 
 /// How a session ended.
@@ -152,6 +153,8 @@ pub enum Rejection {
     /// No such token.
     #[error("no token `{0}`")]
     UnknownToken(TokenName),
+    #[error(transparent)]
+    App(Refusal),
 }
 
 impl Rejection {
@@ -189,6 +192,7 @@ impl Rejection {
             | Rejection::TokenExists(_)
             | Rejection::Early { .. }
             | Rejection::UnknownToken(_)
+            | Rejection::App(_)
             | Rejection::ProtocolInUse { .. } => false,
         }
     }

@@ -67,6 +67,19 @@ impl<K: Ord, V> SharedMap<K, V> {
         None
     }
 
+    /// The pairs from a key on.
+    pub(crate) fn iter_from(&self, key: &K) -> impl Iterator<Item = (&K, &V)> + use<'_, K, V> {
+        let mut iter = Iter { above: Vec::new(), left: self.len };
+        let mut link = &self.root;
+        while let Some(node) = link {
+            let is_included = node.key >= *key;
+            iter.above.extend(is_included.then_some(&**node));
+            link = &node.below[if is_included { LESS } else { GREATER }];
+        }
+        // `left` is only an upper bound here.
+        std::iter::from_fn(move || iter.next())
+    }
+
     pub(crate) fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }

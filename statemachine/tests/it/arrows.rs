@@ -14,6 +14,7 @@ const LAYERS: [&str; 33] = [
     "shared",
     "tables",
     "limits",
+    "apps",
     "saved",
     "spec",
     "access",

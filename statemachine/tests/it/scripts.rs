@@ -293,6 +293,7 @@ impl Script {
             | Command::CordonAgent { .. }
             | Command::SetLease { .. }
             | Command::RaiseLevel { .. }
+            | Command::App(_)
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }
             | Command::KnowAgent { .. }

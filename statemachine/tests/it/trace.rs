@@ -19,6 +19,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
     match reply {
         Reply::Done => "reply: done\n".to_owned(),
         Reply::AlreadyRunning => "reply: already running\n".to_owned(),
+        Reply::App(reply) => format!("reply: {reply:?}\n"),
         Reply::TakenOver => "reply: taken over\n".to_owned(),
         Reply::Protocol(id) => format!("reply: protocol {}\n", id.0.split('@').next().unwrap_or_default()),
         Reply::Rejected(rejection) => format!("refused: {rejection}\n"),

@@ -64,6 +64,7 @@ fn apply(pairs: &mut Pairs, ops: &[Op]) {
     for op in ops {
         match op {
             Op::Put { table, key, value } => drop(pairs.insert((*table, key.clone()), value.clone())),
+            Op::Delete { table, key } => drop(pairs.remove(&(*table, key.clone()))),
             Op::DeleteRange { table, from, to } if from < to => {
                 let range = (*table, from.clone())..(*table, to.clone());
                 let gone: Vec<_> = pairs.range(range).map(|(key, _)| key.clone()).collect();

@@ -53,8 +53,9 @@ impl Peer {
         let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
         // Not read and hashed anew at each try for a node that is away, or has no room.
         let (mut client, soon) = (self.client()?, self.timings.replication_timeout);
-        let nothing = SNAPSHOT_HEADER.encode(&Header::of(vote, meta.clone(), &[])).into();
-        self.outcome(turn, RPCTypes::InstallSnapshot, soon, timeout(soon, find(&mut client, nothing)).await)?;
+        let nothing: Bytes = SNAPSHOT_HEADER.encode(&Header::of(vote, meta.clone(), &[])).into();
+        self.outcome(turn, RPCTypes::InstallSnapshot, soon, timeout(soon, find(&mut client, nothing.clone())).await)?;
+        self.transfer_history(nothing, option).await?;
         let read = last(move || Ok(data.read()?.map(|data| (Header::of(vote, meta, &data), data)))).await;
         let read = read.flatten().map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let replaced = || RPCError::Network(NetworkError::from_string("there is a newer snapshot"));
@@ -68,6 +69,21 @@ impl Peer {
         };
         let answer = timeout(lasts, sending).await;
         self.read(self.outcome(turn, RPCTypes::InstallSnapshot, lasts, answer)?.get_ref())
+    }
+
+    /// Sends every record of the history. Those that the snapshot does not refer to yet are committed too, so they do no harm.
+    async fn transfer_history(&self, header: Bytes, option: &RPCOption) -> Result<(), Error> {
+        let (mut client, mut from) = (self.client()?, Vec::new());
+        loop {
+            let history = self.history.clone();
+            let page = last(move || history.export(&from)).await.flatten();
+            let Some(page) = page.map_err(|error| RPCError::Network(NetworkError::new(&error)))? else { return Ok(()) };
+            let lasts = patience(option.hard_ttl(), page.records.len() as u64);
+            let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
+            let chunk = SnapshotChunk { header: header.clone(), data: page.records, offset: 0 };
+            self.outcome(turn, RPCTypes::InstallSnapshot, lasts, timeout(lasts, client.store_history(chunk)).await)?;
+            from = page.next;
+        }
     }
 }
 

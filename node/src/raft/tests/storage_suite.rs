@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::config::Compaction;
 use crate::raft::compaction::Compactor;
+use crate::raft::history::HistoryStore;
 use crate::raft::level_check::Spoken;
 use crate::raft::log_store::LogStore;
 use crate::raft::snapshot_receiver::Received;
@@ -42,10 +43,11 @@ fn open(folder: &Path, mode: WriterMode) -> (LogStore, StateStore, WriterThread)
     let (writer, thread) = Writer::start(Arc::clone(&disk), mode, watch::channel(Space::Enough).1).expect("a writer");
     let log = LogStore::open(Arc::clone(&disk), writer.clone()).expect("an empty log");
     let replica = Arc::new(Replica::new(Arc::new(Hub::default()), Arc::new(SystemClock::default())));
+    let history = HistoryStore::new(Arc::clone(&disk), writer.clone(), Arc::clone(replica.apps()));
     let (snapshots, spoken) = (Snapshots::new(disk, writer), Spoken(Level::HIGHEST));
     let always = Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() };
     let compactor = Compactor::new(always, Box::new(|_| true));
-    (log, StateStore::new(replica, snapshots, Received::default(), spoken, compactor), thread)
+    (log, StateStore::new(replica, snapshots, history, Received::default(), spoken, compactor), thread)
 }
 
 fn passes(mode: WriterMode) {

@@ -309,6 +309,7 @@ fn generation(command: &Command) -> Option<Generation> {
         | Command::CordonAgent { .. }
         | Command::SetLease { .. }
         | Command::RaiseLevel { .. }
+        | Command::App(_)
         | Command::CreateToken { .. }
         | Command::RevokeToken { .. }
         | Command::KnowAgent { .. } => None,

@@ -1,0 +1,104 @@
+//! The records of finished sessions on this node's disk.
+//!
+//! Invariant: before a snapshot becomes current, every record that its state refers to is on disk. A node writes its own before it
+//! takes a snapshot, and receives the leader's before it receives one.
+
+use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rekindle_proto::payload::Format;
+
+use super::log_store::corrupt;
+use crate::state::app_hub::AppHub;
+use crate::state::history_buffer::{PREFIX, TABLE, on_disk};
+use crate::storage::writer::Writer;
+use crate::storage::{Disk, Durability, Op};
+
+const RECORDS: Format = Format::wire("history records", 1);
+/// Buffered changes are written once they have this size, and a page of an export ends at about this size.
+const BATCH_BYTES: usize = 1 << 20;
+/// Above every key.
+const END: &[u8] = &[u8::MAX];
+
+#[derive(Clone)]
+pub(crate) struct HistoryStore {
+    disk: Arc<dyn Disk>,
+    writer: Writer,
+    hub: Arc<AppHub>,
+}
+
+/// Some records, encoded, and the key at which the next page begins.
+pub(crate) struct Page {
+    pub(crate) records: Bytes,
+    pub(crate) next: Vec<u8>,
+}
+
+impl HistoryStore {
+    pub(super) fn new(disk: Arc<dyn Disk>, writer: Writer, hub: Arc<AppHub>) -> Self {
+        HistoryStore { disk, writer, hub }
+    }
+
+    pub(super) async fn flush_if_full(&self) -> io::Result<()> {
+        if self.hub.history.bytes() < BATCH_BYTES { Ok(()) } else { self.flush().await }
+    }
+
+    /// The next synced write makes the records durable.
+    pub(super) async fn flush(&self) -> io::Result<()> {
+        let ops = self.hub.history.take_ops();
+        if !ops.is_empty() {
+            self.writer.write(ops, Durability::Buffered).await?;
+            self.hub.history.clear();
+        }
+        Ok(())
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        match self.hub.history.get(key) {
+            Some(value) => Ok(Some(value)),
+            None => Ok(self.writer.damage.note(self.disk.get(TABLE, &on_disk(key)))?.map(Bytes::from)),
+        }
+    }
+
+    /// The first records in `from..to`: at most `limit`, and about [`BATCH_BYTES`]. Empty only if there is none. Blocks.
+    pub(crate) fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<(Vec<u8>, Bytes)>> {
+        // The buffer first: a record that leaves it meanwhile is on disk by then.
+        let mut records = self.hub.history.range(from, to, limit);
+        let (mut count, mut bytes, mut last) = (0, 0, None);
+        let scanned = self.disk.scan(TABLE, &on_disk(from), &on_disk(to), &mut |key, value| {
+            let key = key[PREFIX.len()..].to_vec();
+            records.entry(key.clone()).or_insert_with(|| Bytes::copy_from_slice(value));
+            (count, bytes) = (count + 1, bytes + value.len());
+            last = (count >= limit || bytes >= BATCH_BYTES).then_some(key);
+            if last.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        self.writer.damage.note(scanned)?;
+        Ok(records
+            .into_iter()
+            .take_while(|(key, _)| last.as_ref().is_none_or(|last| key <= last))
+            .take(limit)
+            .collect())
+    }
+
+    /// The page of all records that begins at this key; `None` after the last one. Blocks.
+    pub(crate) fn export(&self, from: &[u8]) -> io::Result<Option<Page>> {
+        let records = self.scan(from, END, usize::MAX)?;
+        let Some((last, _)) = records.last() else { return Ok(None) };
+        let pairs: Vec<(&[u8], &[u8])> = records.iter().map(|(key, value)| (&key[..], &value[..])).collect();
+        Ok(Some(Page { records: RECORDS.encode(&pairs).into(), next: [&last[..], &[0]].concat() }))
+    }
+
+    pub(super) async fn import(&self, records: &[u8]) -> io::Result<()> {
+        self.writer.commit(puts(records)?).await
+    }
+}
+
+/// The writes that store an exported page.
+pub(crate) fn puts(records: &[u8]) -> io::Result<Vec<Op>> {
+    let pairs: Vec<(Vec<u8>, Vec<u8>)> = RECORDS.decode(records).map_err(corrupt)?;
+    Ok(pairs
+        .into_iter()
+        .map(|(key, value)| Op::Put { table: TABLE, key: on_disk(&key), value: value.into() })
+        .collect())
+}

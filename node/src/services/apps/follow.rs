@@ -1,0 +1,184 @@
+//! Calls that wait for a session: its end, its outputs, its provisional output and its log. Each is woken only by entries of its own
+//! session, and reads from the state when the client is ready, so a slow client holds nothing up.
+
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+use rekindle_proto::convert::apps as convert;
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::session::{Outputs, Phase};
+use rekindle_statemachine::ids::{Generation, SessionId};
+use tokio::sync::watch;
+use tonic::Status;
+
+use super::lookup::{self, Found};
+use crate::raft::consensus::Leadership;
+use crate::runtime::threads::aside;
+use crate::services::archived::unreadable;
+use crate::services::authorization::Caller;
+use crate::services::cluster::{ClusterService, stopping};
+use crate::state::app_hub::Subscription;
+
+struct Follower {
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    id: SessionId,
+    generation: Generation,
+    changes: Subscription,
+    leadership: watch::Receiver<Leadership>,
+}
+
+impl Follower {
+    /// Without `fresh`, a session that this node knows is followed from what the node has applied; later changes follow anyway.
+    async fn new(cluster: Arc<ClusterService>, caller: Caller, id: String, fresh: bool) -> Result<Self, RequestError> {
+        let (id, leadership) = (SessionId(id), cluster.consensus.leadership());
+        cluster.consensus.leading()?;
+        let known = cluster.replica.state().apps().find(&id).map(|session| session.generation).filter(|_| !fresh);
+        let generation = if let Some(generation) = known {
+            generation
+        } else {
+            cluster.consensus.read_barrier().await?;
+            lookup::find(&cluster, &id, None)?.generation()
+        };
+        let changes = cluster.replica.apps().subscribe(generation);
+        Ok(Follower { cluster, caller, id, generation, changes, leadership })
+    }
+
+    fn look(&self) -> Result<Found, RequestError> {
+        self.caller.sees(&self.id.0)?;
+        lookup::find(&self.cluster, &self.id, Some(self.generation))
+    }
+
+    /// A node that no longer leads may be cut off, so the client has to find the new leader.
+    async fn changed(&mut self) -> Result<(), RequestError> {
+        let deposed = async { drop(self.leadership.wait_for(|now| !matches!(now, Leadership::Leading { .. })).await) };
+        tokio::select! {
+            biased;
+            () = self.changes.changed() => Ok(()),
+            () = deposed => Err(self.cluster.consensus.not_leading()),
+            () = self.cluster.stop.cancelled() => Err(stopping()),
+        }
+    }
+
+    /// The items that `read` returns, until it has no more and the session has finished or `follow` is false.
+    fn stream<T: Send + 'static>(
+        self,
+        follow: bool,
+        read: impl FnMut(&ClusterService, &Found) -> Result<Vec<T>, RequestError> + Send + 'static,
+    ) -> BoxStream<'static, Result<T, Status>> {
+        let batches = stream::try_unfold((self, read), move |(mut follower, mut read)| async move {
+            loop {
+                let (items, is_unfinished) = {
+                    let found = follower.look()?;
+                    (read(&follower.cluster, &found)?, found.unfinished().is_some())
+                };
+                if !items.is_empty() {
+                    return Ok(Some((stream::iter(items.into_iter().map(Ok)), (follower, read))));
+                }
+                if !(follow && is_unfinished) {
+                    return Ok::<_, Status>(None);
+                }
+                follower.changed().await?;
+            }
+        });
+        batches.try_flatten().boxed()
+    }
+}
+
+pub(super) async fn wait(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppWaitRequest,
+) -> Result<v1::AppSession, RequestError> {
+    let mut follower = Follower::new(cluster, caller, request.id, false).await?;
+    loop {
+        let found = follower.look()?;
+        if found.unfinished().is_none_or(|session| request.or_paused && session.phase == Phase::Paused) {
+            let (summary, details) = (found.summary(), found.into_details());
+            return Ok(if request.details {
+                convert::session(summary, details)
+            } else {
+                v1::AppSession { result: details.result.map(Into::into), ..convert::summary(summary) }
+            });
+        }
+        drop(found);
+        follower.changed().await?;
+    }
+}
+
+pub(super) async fn outputs(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppOutputsRequest,
+) -> Result<BoxStream<'static, Result<v1::AppOutput, Status>>, RequestError> {
+    let follower = Follower::new(cluster, caller, request.id, true).await?;
+    let (role, mut after) = (follower.look()?.role(&request.role)?, request.after);
+    Ok(follower.stream(request.follow, move |cluster, found| {
+        let recent = found.outputs(role);
+        let older =
+            (after < recent.before()).then(|| chunk(cluster, found.generation(), role, after + 1)).transpose()?;
+        let output =
+            |(number, payload): (u64, &Payload)| v1::AppOutput { number, payload: Some(payload.clone().into()) };
+        let outputs: Vec<_> = older.as_ref().unwrap_or(recent).after(after).map(output).collect();
+        after = outputs.last().map_or(after, |last| last.number);
+        Ok(outputs)
+    }))
+}
+
+/// The stored chunk that holds this output.
+fn chunk(cluster: &ClusterService, session: Generation, role: RoleId, number: u64) -> Result<Outputs, RequestError> {
+    let [from, to] = [number, u64::MAX].map(|number| history::outputs_key(session, role, number));
+    let first = aside(|| cluster.consensus.history().scan(&from, &to, 1)).map_err(unreadable)?.pop();
+    let chunk: Option<Outputs> = first.map(|(_, value)| history::decode(&value)).transpose().map_err(unreadable)?;
+    chunk.filter(|chunk| chunk.before() < number).ok_or_else(|| unreadable(format!("output {number} is missing")))
+}
+
+pub(super) async fn provisional(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppStreamRequest,
+) -> Result<BoxStream<'static, Result<v1::AppStreamEvent, Status>>, RequestError> {
+    let v1::AppStreamRequest { id, role, mut after } = request;
+    let follower = Follower::new(cluster, caller, id, false).await?;
+    follower.look()?.role(&role)?;
+    Ok(follower.stream(true, move |cluster, found| {
+        let events = cluster.replica.apps().streams.after(found.generation(), after);
+        after = events.last().map_or(after, |(cursor, _)| *cursor);
+        let wanted = events.into_iter().filter(|(_, event)| role.is_empty() || event.role == role);
+        let events = wanted.map(|(cursor, event)| v1::AppStreamEvent {
+            cursor,
+            role: event.role,
+            scope: event.scope,
+            index: event.index,
+            retracted: event.payload.is_none(),
+            payload: event.payload.map(Into::into),
+        });
+        Ok(events.collect())
+    }))
+}
+
+pub(super) async fn logs(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppLogsRequest,
+) -> Result<BoxStream<'static, Result<v1::AppLogLine, Status>>, RequestError> {
+    let follower = Follower::new(cluster, caller, request.id, true).await?;
+    let (names, mut after) = (follower.look()?.role_names(), request.after);
+    Ok(follower.stream(request.follow, move |_, found| {
+        let lines = found.log().after(after).map(|(number, line)| v1::AppLogLine {
+            number,
+            time_ms: line.time.0,
+            role: names.get(line.role.index()).cloned().unwrap_or_default(),
+            level: line.level.clone(),
+            text: line.text.clone(),
+        });
+        let lines: Vec<_> = lines.collect();
+        after = lines.last().map_or(after, |last| last.number);
+        Ok(lines)
+    }))
+}

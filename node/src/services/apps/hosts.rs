@@ -1,0 +1,201 @@
+//! The leader's end of an agent's stream for applications: proposes its reports, and sends it directives made from the state.
+//!
+//! Invariants
+//! * a stream begins with every session that is assigned to the agent, and then the list of them;
+//! * a report whose outcome is unknown ends the stream; the agent repeats it on the next one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::StreamExt;
+use futures::stream::{BoxStream, FuturesUnordered};
+use rekindle_proto::batches::{self, Assembler};
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1::{self, BatchPiece};
+use rekindle_statemachine::apps::command::{AppCommand, Host};
+use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
+use rekindle_statemachine::apps::journal::Report;
+use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::command::{Command, Rejection, Reply};
+use rekindle_statemachine::ids::{Epoch, Generation};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::raft::consensus::{Consensus, Leadership};
+use crate::state::app_hub::{Changes, Mailbox};
+use crate::state::replica::Replica;
+
+/// Pieces that wait for a slow agent.
+const BUFFER: usize = 16;
+/// Sessions in one batch of directives.
+const BATCH: usize = 64;
+
+#[derive(Clone)]
+pub(crate) struct AppHostsService {
+    pub(crate) consensus: Consensus,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) tasks: TaskTracker,
+    pub(crate) stop: CancellationToken,
+}
+
+#[tonic::async_trait]
+impl v1::app_hosts_server::AppHosts for AppHostsService {
+    type HostStream = BoxStream<'static, Result<BatchPiece, Status>>;
+
+    async fn host(&self, request: Request<Streaming<BatchPiece>>) -> Result<Response<Self::HostStream>, Status> {
+        let term = self.consensus.leading()?;
+        let mut incoming = request.into_inner();
+        let first = incoming.message().await?.map(|piece| Assembler::default().add(&piece)).transpose()?.flatten();
+        let Some([ToLeader::Hello(host)]) = first.as_deref() else {
+            return Err(Status::invalid_argument("the stream must begin with a hello"));
+        };
+        self.consensus.read_barrier().await?;
+        if !self.replica.state().holds_lease(host) {
+            return Err(RequestError::from(Rejection::UnknownAgent(host.agent.clone())).into());
+        }
+        let (outgoing, pieces) = mpsc::channel(BUFFER);
+        let mailbox = self.replica.apps().attach(host.clone());
+        let stream = AgentStream {
+            service: self.clone(),
+            host: host.clone(),
+            mailbox,
+            outgoing,
+            assigned: BTreeMap::new(),
+            revisions: BTreeSet::new(),
+        };
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(stream.run(incoming, term)));
+        Ok(Response::new(ReceiverStream::new(pieces).map(Ok).boxed()))
+    }
+}
+
+struct AgentStream {
+    service: AppHostsService,
+    host: Host,
+    mailbox: Arc<Mailbox>,
+    outgoing: mpsc::Sender<BatchPiece>,
+    /// What the agent has been sent on this stream.
+    assigned: BTreeMap<Generation, Epoch>,
+    revisions: BTreeSet<RevisionId>,
+}
+
+impl Drop for AgentStream {
+    fn drop(&mut self) {
+        self.service.replica.apps().detach(&self.host, &self.mailbox);
+    }
+}
+
+impl AgentStream {
+    async fn run(mut self, incoming: Streaming<BatchPiece>, term: u64) {
+        let mut leadership = self.service.consensus.leadership();
+        let deposed = async { drop(leadership.wait_for(|now| *now != Leadership::Leading { term }).await) };
+        tokio::select! {
+            biased;
+            () = deposed => {}
+            _ = self.serve(incoming) => {}
+        }
+    }
+
+    /// Returns when the stream cannot continue.
+    async fn serve(&mut self, mut incoming: Streaming<BatchPiece>) -> Option<()> {
+        let sessions: BTreeSet<Generation> = self.service.replica.state().app_index().hosted(&self.host).collect();
+        self.direct(Changes { sessions: sessions.clone(), revisions: true }).await?;
+        self.send(&[ToAgent::Synchronized(sessions)]).await?;
+        let (mut assembler, mut proposals, mailbox) =
+            (Assembler::default(), FuturesUnordered::new(), Arc::clone(&self.mailbox));
+        loop {
+            tokio::select! {
+                biased;
+                Some(answers) = proposals.next() => {
+                    let answers: Option<Vec<ToAgent>> = answers;
+                    self.send(&answers?).await?;
+                }
+                changes = mailbox.next() => self.direct(changes).await?,
+                piece = incoming.message() => {
+                    let Some(messages) = assembler.add(&piece.ok()??).ok()? else { continue };
+                    let reports = self.sort(messages);
+                    if !reports.is_empty() {
+                        proposals.push(propose(self.service.consensus.clone(), reports));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Buffers the stream items, and returns the reports.
+    fn sort(&self, messages: Vec<ToLeader>) -> Vec<Report> {
+        let (replica, mut reports) = (&self.service.replica, Vec::new());
+        for message in messages {
+            match message {
+                ToLeader::Report(report) => reports.push(report),
+                ToLeader::Stream(session, event) if self.assigned.contains_key(&session) => {
+                    replica.apps().streams.push(session, event, replica.now());
+                    replica.apps().touch(session);
+                }
+                ToLeader::Draining(draining) => replica.apps().set_draining(&self.mailbox, draining),
+                ToLeader::Stream(..) | ToLeader::Hello(_) => {}
+            }
+        }
+        reports
+    }
+
+    async fn direct(&mut self, changes: Changes) -> Option<()> {
+        let sessions: Vec<Generation> = changes.sessions.into_iter().collect();
+        for batch in sessions.chunks(BATCH) {
+            let directives = self.directives(batch);
+            self.send(&directives).await?;
+        }
+        if changes.revisions {
+            let live: BTreeSet<_> = self.service.replica.state().apps().revisions().map(|(id, _)| id).collect();
+            self.revisions.retain(|id| live.contains(id));
+            self.send(&[ToAgent::Revisions(live)]).await?;
+        }
+        Some(())
+    }
+
+    fn directives(&mut self, sessions: &[Generation]) -> Vec<ToAgent> {
+        // A copy, so that entries are applied while large journals are cloned.
+        let apps = self.service.replica.state().apps().clone();
+        let mut directives = Vec::new();
+        for &generation in sessions {
+            let Some(session) = apps.session(generation).filter(|session| session.host() == Some(&self.host)) else {
+                self.assigned.remove(&generation);
+                directives.push(ToAgent::Revoke { session: generation, epoch: None });
+                continue;
+            };
+            if self.revisions.insert(session.revision) {
+                directives.push(ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))));
+            }
+            directives.push(if self.assigned.insert(generation, session.epoch) == Some(session.epoch) {
+                ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
+            } else {
+                ToAgent::Assign(Box::new(session.into()))
+            });
+        }
+        directives
+    }
+
+    async fn send(&self, directives: &[ToAgent]) -> Option<()> {
+        for piece in batches::split(directives) {
+            self.outgoing.send(piece).await.ok()?;
+        }
+        Some(())
+    }
+}
+
+/// The answers to the reports, or `None` if the outcome of one is unknown.
+async fn propose(consensus: Consensus, reports: Vec<Report>) -> Option<Vec<ToAgent>> {
+    let names: Vec<_> = reports.iter().map(|report| (report.session, report.epoch, report.sequence)).collect();
+    let commands = reports.into_iter().map(|report| (None, Command::App(AppCommand::Report(report)))).collect();
+    let mut replies = consensus.submit(commands).await.ok()?;
+    let mut answers = Vec::new();
+    for (session, epoch, sequence) in names {
+        answers.push(match replies.next().await?.ok()? {
+            Reply::Rejected(_) => ToAgent::Revoke { session, epoch: Some(epoch) },
+            _ => ToAgent::Acknowledge { session, epoch, sequence },
+        });
+    }
+    Some(answers)
+}

@@ -1,0 +1,106 @@
+//! Finds an application session by its id, in the state or in the history.
+
+use rekindle_proto::status::RequestError;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::command::Refusal;
+use rekindle_statemachine::apps::history::{self, Kind};
+use rekindle_statemachine::apps::revision::{Revision, unknown_role};
+use rekindle_statemachine::apps::session::{AppSession, Log, Outputs};
+use rekindle_statemachine::apps::summary::{Details, Summary};
+use rekindle_statemachine::apps::{SessionRef, limits};
+use rekindle_statemachine::ids::{Generation, SessionId};
+use rekindle_statemachine::printable::excerpt;
+use serde::de::DeserializeOwned;
+
+use crate::services::archived::unreadable;
+use crate::services::cluster::ClusterService;
+
+pub(super) enum Found {
+    Unfinished(SessionRef, Revision),
+    Finished(Box<(Summary, Details)>),
+}
+
+/// With a generation, a later session of the same id does not count.
+pub(super) fn find(cluster: &ClusterService, id: &SessionId, only: Option<Generation>) -> Result<Found, RequestError> {
+    let unknown = || RequestError::from(Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))));
+    let is_meant = |generation: Generation| only.is_none_or(|only| only == generation);
+    let generation = {
+        let state = cluster.replica.state();
+        if let Some((session, revision)) = state.apps().share(id).filter(|(session, _)| is_meant(session.generation)) {
+            return Ok(Found::Unfinished(session, revision));
+        }
+        let finished = state.apps().history().get(id).filter(|finished| matches!(finished.kind, Kind::App { .. }));
+        finished.map(|finished| finished.generation).filter(|it| is_meant(*it)).ok_or_else(unknown)?
+    };
+    // It may have expired since.
+    let summary = read(cluster, &history::summary_key(generation))?.ok_or_else(unknown)?;
+    let details = read(cluster, &history::details_key(generation))?.ok_or_else(unknown)?;
+    Ok(Found::Finished(Box::new((summary, details))))
+}
+
+fn read<T: DeserializeOwned>(cluster: &ClusterService, key: &[u8]) -> Result<Option<T>, RequestError> {
+    let value = cluster.consensus.history().get(key).map_err(unreadable)?;
+    value.map(|value| history::decode(&value).map_err(unreadable)).transpose()
+}
+
+impl Found {
+    pub(super) fn unfinished(&self) -> Option<&AppSession> {
+        if let Found::Unfinished(session, _) = self { Some(session) } else { None }
+    }
+
+    pub(super) fn generation(&self) -> Generation {
+        match self {
+            Found::Unfinished(session, _) => session.generation,
+            Found::Finished(record) => record.0.generation,
+        }
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        match self {
+            Found::Unfinished(session, revision) => Summary::of(session, revision),
+            Found::Finished(record) => record.0.clone(),
+        }
+    }
+
+    pub(super) fn into_details(self) -> Details {
+        match self {
+            Found::Unfinished(session, revision) => Details::of(&session, &revision),
+            Found::Finished(record) => record.1,
+        }
+    }
+
+    pub(super) fn role_names(&self) -> Vec<String> {
+        match self {
+            Found::Unfinished(_, revision) => revision.spec.image.roles.clone(),
+            Found::Finished(record) => record.1.roles.iter().map(|role| role.name.clone()).collect(),
+        }
+    }
+
+    /// The role of that name; without a name, the one whose return value is the result.
+    pub(super) fn role(&self, name: &str) -> Result<RoleId, RequestError> {
+        let names = self.role_names();
+        match self {
+            Found::Unfinished(_, revision) if name.is_empty() => Ok(revision.spec.result_role),
+            Found::Finished(record) if name.is_empty() => Ok(record.1.result_role),
+            _ => (0..)
+                .map(RoleId)
+                .zip(&names)
+                .find_map(|(id, its)| (its == name).then_some(id))
+                .ok_or_else(|| unknown_role(name, &names).into()),
+        }
+    }
+
+    pub(super) fn outputs(&self, role: RoleId) -> &Outputs {
+        match self {
+            Found::Unfinished(session, _) => &session.roles[role.index()].outputs,
+            Found::Finished(record) => &record.1.roles[role.index()].outputs,
+        }
+    }
+
+    pub(super) fn log(&self) -> &Log {
+        match self {
+            Found::Unfinished(session, _) => &session.log,
+            Found::Finished(record) => &record.1.log,
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Applications: the service for clients, the streams to agents, and the leader's scheduler.
+
+mod follow;
+pub(crate) mod hosts;
+mod listing;
+mod lookup;
+mod manifest;
+mod placement;
+pub(crate) mod scheduler;
+mod schedules;
+
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
+use rekindle_proto::convert::{apps as convert, request};
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::command::{AppCommand, AppReply, SignalRequest, Start};
+use rekindle_statemachine::command::{Command, Reply};
+use rekindle_statemachine::ids::{RequestId, SessionId};
+use tonic::{Request, Response, Status};
+
+use self::placement::Placement;
+use super::authorization::Caller;
+use super::cluster::ClusterService;
+
+#[derive(Clone)]
+pub(crate) struct AppsService {
+    pub(crate) cluster: Arc<ClusterService>,
+}
+
+type Answer<T> = Result<Response<T>, Status>;
+
+impl AppsService {
+    async fn commit(
+        &self,
+        caller: &Caller,
+        request: Option<RequestId>,
+        command: AppCommand,
+    ) -> Result<AppReply, RequestError> {
+        match self.cluster.submit(caller, request, Command::App(command)).await?.reply {
+            Reply::App(reply) => Ok(reply),
+            Reply::Rejected(rejection) => Err(rejection.into()),
+            _ => Err(RequestError::invalid("the request id was used for another request")),
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl v1::applications_server::Applications for AppsService {
+    type OutputsStream = BoxStream<'static, Result<v1::AppOutput, Status>>;
+    type StreamStream = BoxStream<'static, Result<v1::AppStreamEvent, Status>>;
+    type LogsStream = BoxStream<'static, Result<v1::AppLogLine, Status>>;
+
+    async fn deploy(&self, request: Request<v1::DeployRequest>) -> Answer<v1::DeployReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.leading()?;
+        let spec = manifest::revision(&self.cluster, &caller, request).await?;
+        let app = spec.app.clone();
+        match self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec))).await? {
+            AppReply::Deployed { revision, created } => Ok(Response::new(v1::DeployReply { app, revision, created })),
+            other => Err(Status::internal(format!("unexpected reply to a deployment: {other:?}"))),
+        }
+    }
+
+    async fn list_apps(&self, request: Request<v1::ListAppsRequest>) -> Answer<v1::ListAppsReply> {
+        let (caller, _) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        Ok(Response::new(listing::apps(&self.cluster.replica, &caller.access()?)))
+    }
+
+    async fn delete_app(&self, request: Request<v1::DeleteAppRequest>) -> Answer<v1::DeleteAppReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.commit(&caller, None, AppCommand::DeleteApp { app: request.app }).await?;
+        Ok(Response::new(v1::DeleteAppReply {}))
+    }
+
+    async fn start(&self, request: Request<v1::AppStartRequest>) -> Answer<v1::AppStartReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        let (id, input) = (SessionId(request.id), convert::payload(request.input));
+        input.check("the input").map_err(RequestError::from)?;
+        self.cluster.check_history_budget(&id.0)?;
+        let host = {
+            let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
+            Placement::new(&state, hosts).choose(&id)
+        };
+        let start = Start {
+            app: request.app,
+            id,
+            input,
+            timeout_ms: Some(request.timeout_ms).filter(|ms| *ms > 0),
+            delay_ms: request.delay_ms,
+            labels: request.labels.into_iter().collect(),
+            seed: rand::random(),
+            host,
+        };
+        let reply = self.commit(&caller, None, AppCommand::Start(Box::new(start))).await?;
+        Ok(Response::new(v1::AppStartReply { created: reply == AppReply::Started { created: true } }))
+    }
+
+    async fn get(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSession> {
+        let (_, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        let found = lookup::find(&self.cluster, &SessionId(request.id), None)?;
+        Ok(Response::new(convert::session(found.summary(), found.into_details())))
+    }
+
+    async fn wait(&self, request: Request<v1::AppWaitRequest>) -> Answer<v1::AppSession> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(follow::wait(Arc::clone(&self.cluster), caller, request).await?))
+    }
+
+    async fn list(&self, request: Request<v1::AppListRequest>) -> Answer<v1::AppListReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        Ok(Response::new(listing::sessions(&self.cluster, caller.access()?, request).await?))
+    }
+
+    async fn signal(&self, request: Request<v1::AppSignalRequest>) -> Answer<v1::AppSignalReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        let (request_id, payload) = (request::request_id(&request.request_id)?, convert::payload(request.payload));
+        payload.check("the signal").map_err(RequestError::from)?;
+        let question = Some(request.question).filter(|number| *number > 0);
+        let signal =
+            SignalRequest { id: SessionId(request.id), role: request.role, label: request.label, payload, question };
+        self.commit(&caller, Some(request_id), AppCommand::Signal(Box::new(signal))).await?;
+        Ok(Response::new(v1::AppSignalReply {}))
+    }
+
+    async fn control(&self, request: Request<v1::AppControlRequest>) -> Answer<v1::AppControlReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        let (request_id, action) = (request::request_id(&request.request_id)?, convert::action(request.action)?);
+        let command = AppCommand::Control { id: SessionId(request.id), action, reason: request.reason };
+        self.commit(&caller, Some(request_id), command).await?;
+        Ok(Response::new(v1::AppControlReply {}))
+    }
+
+    async fn outputs(&self, request: Request<v1::AppOutputsRequest>) -> Answer<Self::OutputsStream> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(follow::outputs(Arc::clone(&self.cluster), caller, request).await?))
+    }
+
+    async fn stream(&self, request: Request<v1::AppStreamRequest>) -> Answer<Self::StreamStream> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(follow::provisional(Arc::clone(&self.cluster), caller, request).await?))
+    }
+
+    async fn logs(&self, request: Request<v1::AppLogsRequest>) -> Answer<Self::LogsStream> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(follow::logs(Arc::clone(&self.cluster), caller, request).await?))
+    }
+}

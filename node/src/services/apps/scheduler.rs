@@ -1,0 +1,141 @@
+//! What the leader proposes for applications by itself: timers, timeouts, admission from queues, assignment to agents, schedules and
+//! the expiry of history. It sleeps until the next of these is due or the state changes.
+//!
+//! Everything is derived from the state, so whatever a leader leaves undone, the next one does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use rekindle_net::backoff::Backoff;
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{AppCommand, Host, Tick};
+use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::ids::{EntryTime, Generation};
+use tokio::time::{sleep, timeout};
+
+use super::placement::Placement;
+use super::schedules::{Times, session_id};
+use crate::raft::consensus::{Consensus, Leadership};
+use crate::state::replica::Replica;
+
+/// Sessions that one round takes from each source of work.
+const BATCH: usize = 256;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_SLEEP_MS: u64 = 3_600_000;
+
+pub(crate) struct Scheduler {
+    consensus: Consensus,
+    replica: Arc<Replica>,
+    /// By revision and schedule: the last tick, and the one after it.
+    ticks: BTreeMap<(RevisionId, usize), (EntryTime, Option<EntryTime>)>,
+}
+
+impl Scheduler {
+    pub(crate) fn new(consensus: Consensus, replica: Arc<Replica>) -> Self {
+        Scheduler { consensus, replica, ticks: BTreeMap::new() }
+    }
+
+    pub(crate) async fn run(mut self) {
+        let mut leadership = self.consensus.leadership();
+        let leads = |now: &Leadership| matches!(now, Leadership::Leading { .. });
+        while leadership.wait_for(leads).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = leadership.wait_for(|now| !leads(now)) => {}
+                () = self.lead() => {}
+            }
+        }
+    }
+
+    async fn lead(&mut self) {
+        let (replica, mut backoff) = (Arc::clone(&self.replica), Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF));
+        loop {
+            let now = replica.now();
+            let (commands, next) = {
+                let (hosts, state) = (replica.apps().hosts(), replica.state());
+                self.plan(&state, hosts, now)
+            };
+            if !commands.is_empty() {
+                if self.propose(commands).await {
+                    backoff.reset();
+                } else {
+                    sleep(backoff.next_wait()).await;
+                }
+            } else if let Some(next) = next {
+                let wait = Duration::from_millis(next.0.saturating_sub(now.0).min(MAX_SLEEP_MS));
+                drop(timeout(wait, replica.apps().work.notified()).await);
+            } else {
+                replica.apps().work.notified().await;
+            }
+        }
+    }
+
+    /// Whether all of them were committed.
+    async fn propose(&self, commands: Vec<AppCommand>) -> bool {
+        let commands = commands.into_iter().map(|command| (None, Command::App(command))).collect();
+        let Ok(answers) = self.consensus.submit(commands).await else { return false };
+        answers.fold(true, async |all, answer| all && answer.is_ok()).await
+    }
+
+    /// The commands that are due, and when the next one will be.
+    fn plan(&mut self, state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> (Vec<AppCommand>, Option<EntryTime>) {
+        let mut commands = wakes(state, hosts, now);
+        let next_expiry = state.apps().history().next_expiry();
+        commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
+        let next_tick = self.plan_ticks(state, now, &mut commands);
+        let next_timer = state.app_index().due().next().map(|(at, _)| at);
+        (commands, [next_timer, next_expiry, next_tick].into_iter().flatten().min())
+    }
+
+    fn plan_ticks(
+        &mut self,
+        state: &StateMachine,
+        now: EntryTime,
+        commands: &mut Vec<AppCommand>,
+    ) -> Option<EntryTime> {
+        let (apps, known) = (state.apps(), std::mem::take(&mut self.ticks));
+        for (name, app) in apps.apps().filter(|(_, app)| !app.ticks.is_empty()) {
+            let Some((id, revision)) = apps.latest(name) else { continue };
+            for (number, schedule) in revision.spec.schedules.iter().enumerate() {
+                let Some(last) = app.ticks.get(&schedule.name).map(|last| last.at) else { continue };
+                let cached = known.get(&(id, number)).filter(|(after, _)| *after == last).map(|(_, next)| *next);
+                let next = cached.unwrap_or_else(|| Times::parse(schedule).ok()?.next(last, now));
+                self.ticks.insert((id, number), (last, next));
+                if let Some(at) = next.filter(|at| *at <= now) {
+                    let (app, id) = (name.clone(), session_id(name, &schedule.name, at));
+                    let tick = Tick { app, schedule: schedule.name.clone(), at, id, seed: rand::random() };
+                    commands.push(AppCommand::Tick(Box::new(tick)));
+                }
+            }
+        }
+        self.ticks.values().filter_map(|(_, next)| *next).min()
+    }
+}
+
+/// One `Wake` for each session that it would change, oldest first.
+fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
+    let (apps, index) = (state.apps(), state.app_index());
+    let mut due: BTreeSet<Generation> =
+        index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();
+    let lost = index.hosts().filter(|host| !state.holds_lease(host));
+    due.extend(lost.flat_map(|host| index.hosted(host)).take(BATCH));
+    for (app, queue) in index.queues() {
+        let limit = apps.app(app).and_then(|app| app.max_concurrent).unwrap_or(u64::MAX);
+        let free = usize::try_from(limit.saturating_sub(index.active(app))).unwrap_or(usize::MAX);
+        due.extend(queue.iter().take(free.min(BATCH)));
+    }
+    let mut placement = Placement::new(state, hosts);
+    // Sessions that no agent accepts stay at the front, so look some way past them.
+    let ready = index.ready().take(if placement.has_capacity() { 4 * BATCH } else { 0 });
+    let mut wake = |session: Generation, only_with_host: bool| {
+        let host = apps.session(session).and_then(|session| placement.choose(&session.id));
+        (host.is_some() || !only_with_host).then_some(AppCommand::Wake { session, host })
+    };
+    let mut commands: Vec<_> = ready.filter(|it| !due.contains(it)).filter_map(|it| wake(it, true)).collect();
+    commands.extend(due.into_iter().filter_map(|session| wake(session, false)));
+    commands
+}

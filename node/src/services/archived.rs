@@ -1,0 +1,45 @@
+//! The history as it concerns sessions of deployment files, and its budget.
+
+use std::fmt::Display;
+
+use rekindle_proto::status::{HISTORY_FULL, RequestError};
+use rekindle_statemachine::apps::history::{Kind, snapshot_key};
+use rekindle_statemachine::ids::SessionId;
+use rekindle_statemachine::{StateMachine, View};
+
+use super::cluster::ClusterService;
+
+pub(super) fn unreadable(error: impl Display) -> RequestError {
+    RequestError::Unfit { reason: "HISTORY_UNREADABLE", message: format!("the history cannot be read: {error}") }
+}
+
+impl ClusterService {
+    /// The current state, or, for a session that has moved to the history, a state that holds only that session.
+    pub(super) fn view_with(&self, session: &str) -> Result<View, RequestError> {
+        let (id, view) = (SessionId(session.to_owned()), self.replica.view());
+        let finished = view.session(&id).is_none().then(|| view.apps().history().get(&id)).flatten();
+        if !finished.is_some_and(|finished| matches!(finished.kind, Kind::Deployment { .. })) {
+            return Ok(view);
+        }
+        match self.consensus.history().get(&snapshot_key(&id)).map_err(unreadable)? {
+            Some(snapshot) => Ok(StateMachine::restore(&snapshot).map_err(unreadable)?.view()),
+            // It has expired since.
+            None => Ok(view),
+        }
+    }
+
+    /// Rejects a new session while the history is over its budget. `keep` is never shortened to make room.
+    pub(super) fn check_history_budget(&self, session: &str) -> Result<(), RequestError> {
+        let state = self.replica.state();
+        let (apps, bytes, budget) = (state.apps(), state.apps().history().bytes(), self.history_budget);
+        let exists = |id| apps.find(&id).is_some() || apps.history().get(&id).is_some() || state.session(&id).is_some();
+        if bytes < budget || exists(SessionId(session.to_owned())) {
+            return Ok(());
+        }
+        let message = format!(
+            "the history of finished sessions has {bytes} bytes, and its budget is {budget}\n\
+             hint: raise `--history-budget` on the nodes, delete finished sessions, or wait until their `keep` has passed"
+        );
+        Err(RequestError::Unfit { reason: HISTORY_FULL, message })
+    }
+}

@@ -1,0 +1,141 @@
+//! Hands the effects of application entries to those that wait for them: agents' streams, watchers, and the leader's scheduler.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
+use rekindle_statemachine::ids::Generation;
+use tokio::sync::{Notify, watch};
+
+use super::app_streams::StreamBuffers;
+use super::history_buffer::HistoryBuffer;
+
+#[derive(Default)]
+pub(crate) struct AppHub {
+    hosts: Mutex<BTreeMap<Host, Arc<Mailbox>>>,
+    watchers: Mutex<BTreeMap<Generation, watch::Sender<()>>>,
+    /// The scheduler may have something to do.
+    pub(crate) work: Notify,
+    pub(crate) history: HistoryBuffer,
+    pub(crate) streams: StreamBuffers,
+}
+
+/// What has changed for one agent since its stream last looked. It is bounded by the agent's sessions.
+#[derive(Default)]
+pub(crate) struct Mailbox {
+    changes: Mutex<Changes>,
+    notify: Notify,
+    /// Set once the agent has said that it is not draining.
+    takes_sessions: AtomicBool,
+}
+
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub(crate) sessions: BTreeSet<Generation>,
+    pub(crate) revisions: bool,
+}
+
+impl Mailbox {
+    fn change(&self, change: impl FnOnce(&mut Changes)) {
+        change(&mut lock(&self.changes));
+        self.notify.notify_one();
+    }
+
+    pub(crate) async fn next(&self) -> Changes {
+        self.notify.notified().await;
+        std::mem::take(&mut lock(&self.changes))
+    }
+}
+
+/// Changes of one session, until it is dropped.
+pub(crate) struct Subscription {
+    hub: Arc<AppHub>,
+    session: Generation,
+    changes: watch::Receiver<()>,
+}
+
+impl Subscription {
+    pub(crate) async fn changed(&mut self) {
+        // The sender lives as long as any receiver.
+        let _ = self.changes.changed().await;
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut watchers = lock(&self.hub.watchers);
+        // Unsubscribe under the lock, so that of two last subscribers one sees that it is the last.
+        self.changes = watch::channel(()).1;
+        if watchers.get(&self.session).is_some_and(watch::Sender::is_closed) {
+            watchers.remove(&self.session);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl AppHub {
+    /// Called while the state is locked, so that a reader of the state finds what the history has of it.
+    pub(super) fn deliver(&self, effects: Vec<AppEffect>) {
+        for effect in effects {
+            match effect {
+                AppEffect::Direct { host, session } => {
+                    if let Some(mailbox) = lock(&self.hosts).get(&host) {
+                        mailbox.change(|changes| _ = changes.sessions.insert(session));
+                    }
+                }
+                AppEffect::RevisionsChanged => {
+                    lock(&self.hosts).values().for_each(|mailbox| mailbox.change(|changes| changes.revisions = true));
+                }
+                AppEffect::Changed(session) => self.touch(session),
+                AppEffect::History(write) => self.history.push(write),
+            }
+        }
+    }
+
+    /// The state was replaced by a snapshot's; `obsolete` removes the records that only the old one had.
+    pub(super) fn replaced(&self, obsolete: Vec<HistoryWrite>) {
+        obsolete.into_iter().for_each(|write| self.history.push(write));
+        lock(&self.watchers).values().for_each(|watcher| watcher.send_replace(()));
+    }
+
+    pub(crate) fn touch(&self, session: Generation) {
+        if let Some(watcher) = lock(&self.watchers).get(&session) {
+            watcher.send_replace(());
+        }
+    }
+
+    pub(crate) fn subscribe(self: &Arc<Self>, session: Generation) -> Subscription {
+        let changes = lock(&self.watchers).entry(session).or_default().subscribe();
+        Subscription { hub: Arc::clone(self), session, changes }
+    }
+
+    /// Replaces an earlier stream of the agent.
+    pub(crate) fn attach(&self, host: Host) -> Arc<Mailbox> {
+        let mailbox = Arc::<Mailbox>::default();
+        lock(&self.hosts).insert(host, Arc::clone(&mailbox));
+        mailbox
+    }
+
+    pub(crate) fn set_draining(&self, mailbox: &Mailbox, draining: bool) {
+        mailbox.takes_sessions.store(!draining, Ordering::Relaxed);
+        self.work.notify_one();
+    }
+
+    pub(crate) fn detach(&self, host: &Host, mailbox: &Arc<Mailbox>) {
+        let mut hosts = lock(&self.hosts);
+        if hosts.get(host).is_some_and(|current| Arc::ptr_eq(current, mailbox)) {
+            hosts.remove(host);
+        }
+    }
+
+    /// The agents that have a stream to this node and take sessions.
+    pub(crate) fn hosts(&self) -> Vec<Host> {
+        let hosts = lock(&self.hosts);
+        let willing = hosts.iter().filter(|(_, mailbox)| mailbox.takes_sessions.load(Ordering::Relaxed));
+        willing.map(|(host, _)| host.clone()).collect()
+    }
+}

@@ -1,0 +1,103 @@
+//! Application sessions as the `Applications` service shows them.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::command::Action;
+use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::summary::{Details, RoleDetails, Status, StepSummary, Summary};
+
+use crate::status::RequestError;
+use crate::v1;
+
+impl From<Payload> for v1::Payload {
+    fn from(Payload { content_type, data }: Payload) -> Self {
+        v1::Payload { content_type, data }
+    }
+}
+
+pub fn payload(wire: Option<v1::Payload>) -> Payload {
+    wire.map(|v1::Payload { content_type, data }| Payload { content_type, data }).unwrap_or_default()
+}
+
+pub fn action(number: i32) -> Result<Action, RequestError> {
+    Ok(match v1::AppAction::try_from(number).unwrap_or_default() {
+        v1::AppAction::Cancel => Action::Cancel,
+        v1::AppAction::Terminate => Action::Terminate,
+        v1::AppAction::Pause => Action::Pause,
+        v1::AppAction::Resume => Action::Resume,
+        v1::AppAction::Upgrade => Action::Upgrade,
+        v1::AppAction::Delete => Action::Delete,
+        v1::AppAction::Unspecified => return Err(RequestError::invalid(format!("action {number} is not known"))),
+    })
+}
+
+pub fn status(status: Status) -> v1::AppStatus {
+    match status {
+        Status::Delayed => v1::AppStatus::Delayed,
+        Status::Queued => v1::AppStatus::Queued,
+        Status::Running => v1::AppStatus::Running,
+        Status::Waiting => v1::AppStatus::Waiting,
+        Status::Paused => v1::AppStatus::Paused,
+        Status::Completed => v1::AppStatus::Completed,
+        Status::Failed => v1::AppStatus::Failed,
+        Status::Cancelled => v1::AppStatus::Cancelled,
+        Status::TimedOut => v1::AppStatus::TimedOut,
+        Status::Terminated => v1::AppStatus::Terminated,
+    }
+}
+
+pub fn summary(summary: Summary) -> v1::AppSession {
+    v1::AppSession {
+        id: summary.id.0,
+        app: summary.app,
+        revision: summary.revision,
+        status: status(summary.status).into(),
+        reason: summary.reason,
+        started_ms: summary.started.0,
+        finished_ms: summary.finished.unwrap_or_default().0,
+        labels: summary.labels.into_iter().collect(),
+        agent: summary.agent.unwrap_or_default().0,
+        ..v1::AppSession::default()
+    }
+}
+
+pub fn session(brief: Summary, details: Details) -> v1::AppSession {
+    let roles = &details.roles;
+    let name = |role: RoleId| roles.get(role.index()).map(|role| role.name.clone()).unwrap_or_default();
+    let question = |question: &Question| v1::AppQuestion {
+        number: question.number,
+        sender: name(question.from),
+        label: question.label.clone(),
+        payload: Some(question.payload.clone().into()),
+        answers: question.answers.clone(),
+    };
+    let role = |role: &RoleDetails| v1::AppRole {
+        name: role.name.clone(),
+        external: role.external,
+        outputs: role.outputs.count,
+        question: role.question.as_deref().map(question),
+    };
+    let step = |step: StepSummary| v1::AppStep {
+        role: name(step.role),
+        name: step.name,
+        attempts: step.attempts,
+        succeeded: step.verdict == Some(Verdict::Ok),
+        running: step.verdict.is_none(),
+        errors: step.errors,
+        time_ms: step.time.0,
+    };
+    let recovery = |Recovery { time, cause, role }| {
+        let with_code = (0..).map(RoleId).zip(roles).filter(|(_, role)| !role.external).map(|(id, _)| id);
+        let (restarted, unaffected): (Vec<_>, Vec<_>) = with_code.partition(|id| role.is_none_or(|only| only == *id));
+        let [restarted, unaffected] = [restarted, unaffected].map(|ids| ids.into_iter().map(name).collect());
+        v1::AppRecovery { time_ms: time.0, cause, restarted, unaffected }
+    };
+    v1::AppSession {
+        result: details.result.map(Into::into),
+        input: Some(details.input.into()),
+        roles: roles.iter().map(role).collect(),
+        steps: details.steps.into_iter().map(step).collect(),
+        recoveries: details.recoveries.into_iter().map(recovery).collect(),
+        ..summary(brief)
+    }
+}

@@ -1,0 +1,207 @@
+//! Applications: revisions, their sessions, and the index of finished sessions.
+//!
+//! All roles of an application session run on one agent, in mode `replay`. Their messages stay in that agent's memory. What the log
+//! holds is each role's [`Journal`](journal::Journal): enough for any agent to bring the roles back to where they were.
+//!
+//! Invariants
+//! * an entry changes at most one session, apart from expiring history;
+//! * a session is assigned to at most one agent, and only reports of the current assignment are applied, once each and in order;
+//! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
+
+pub mod command;
+mod control;
+pub mod directive;
+pub mod history;
+mod index;
+pub mod journal;
+pub mod limits;
+pub mod payload;
+mod reports;
+pub mod revision;
+mod scheduling;
+pub mod session;
+pub mod summary;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use self::command::{AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal};
+use self::history::History;
+pub use self::index::AppIndex;
+use self::revision::{App, Revision, RevisionId, RevisionSpec};
+use self::session::AppSession;
+use crate::ids::{EntryTime, Generation, SessionId};
+use crate::shared::{Shared, SharedMap};
+
+/// The replicated state of applications. A clone shares it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Apps {
+    apps: SharedMap<String, App>,
+    revisions: SharedMap<RevisionId, Revision>,
+    /// Unfinished sessions, newest first.
+    sessions: SharedMap<Reverse<Generation>, Shared<AppSession>>,
+    ids: SharedMap<SessionId, Generation>,
+    pub(crate) history: History,
+}
+
+/// An unfinished session as it was at one entry. It stays readable while later entries are applied.
+#[derive(Debug)]
+pub struct SessionRef(Shared<AppSession>);
+
+impl std::ops::Deref for SessionRef {
+    type Target = AppSession;
+
+    fn deref(&self) -> &AppSession {
+        &self.0
+    }
+}
+
+impl Apps {
+    pub fn app(&self, name: &str) -> Option<&App> {
+        self.apps.get(&name.to_owned())
+    }
+
+    pub fn apps(&self) -> impl Iterator<Item = (&String, &App)> {
+        self.apps.iter()
+    }
+
+    pub fn revision(&self, id: RevisionId) -> Option<&Revision> {
+        self.revisions.get(&id)
+    }
+
+    /// Oldest first.
+    pub fn revisions(&self) -> impl Iterator<Item = (RevisionId, &Revision)> {
+        self.revisions.iter().map(|(id, revision)| (*id, revision))
+    }
+
+    /// The revision that new sessions of an app use.
+    pub fn latest(&self, app: &str) -> Option<(RevisionId, &Revision)> {
+        let id = self.app(app)?.latest?;
+        Some((id, self.revision(id)?))
+    }
+
+    /// An unfinished session.
+    pub fn session(&self, generation: Generation) -> Option<&AppSession> {
+        self.sessions.get(&Reverse(generation)).map(|session| &**session)
+    }
+
+    /// An unfinished session.
+    pub fn find(&self, id: &SessionId) -> Option<&AppSession> {
+        self.session(*self.ids.get(id)?)
+    }
+
+    /// An unfinished session with its revision.
+    pub fn share(&self, id: &SessionId) -> Option<(SessionRef, Revision)> {
+        let session = self.sessions.get(&Reverse(*self.ids.get(id)?))?;
+        Some((SessionRef(session.clone()), self.revision(session.revision)?.clone()))
+    }
+
+    /// Unfinished sessions from this generation downwards.
+    pub fn sessions_from(&self, newest: Generation) -> impl Iterator<Item = &AppSession> {
+        self.sessions.iter_from(&Reverse(newest)).map(|(_, session)| &**session)
+    }
+
+    pub fn unfinished(&self) -> usize {
+        self.sessions.len()
+    }
+
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// The revision of an unfinished session.
+    ///
+    /// # Panics
+    /// If the session is not of this state.
+    pub fn spec_of(&self, session: &AppSession) -> &Arc<RevisionSpec> {
+        // Invariant: a revision outlives its sessions; `check` verifies it for a snapshot.
+        &self.revision(session.revision).expect("a session's revision exists").spec
+    }
+
+    /// The writes that delete the records which this state has in the history store and a later one has not.
+    pub fn obsolete_in(&self, later: &Apps) -> Vec<HistoryWrite> {
+        let is_gone = |session: &&Shared<AppSession>| {
+            let finished = later.history.get(&session.id).map(|finished| finished.generation);
+            later.session(session.generation).is_none() && finished != Some(session.generation)
+        };
+        let spilled = self.sessions.values().filter(|session| session.spilled_bytes > 0).filter(is_gone);
+        let outputs = spilled.map(|session| history::delete_details(session.generation));
+        outputs.chain(self.history.obsolete_in(&later.history)).collect()
+    }
+
+    /// Verifies a state that was read from a snapshot.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let is_sound = |(Reverse(generation), session): (&Reverse<Generation>, &Shared<AppSession>)| {
+            let revision = self.revision(session.revision);
+            *generation == session.generation
+                && self.ids.get(&session.id) == Some(generation)
+                && revision.is_some_and(|revision| revision.spec.roles.len() == session.roles.len())
+        };
+        let has_app = |revision: &Revision| self.apps.contains_key(&revision.spec.app);
+        if self.ids.len() == self.sessions.len()
+            && self.sessions.iter().all(is_sound)
+            && self.revisions.values().all(has_app)
+        {
+            Ok(())
+        } else {
+            Err("the application sessions and their revisions are inconsistent".to_owned())
+        }
+    }
+}
+
+/// What applying one [`AppCommand`] may read and change.
+pub(crate) struct ApplyContext<'a> {
+    pub(crate) state: &'a mut Apps,
+    pub(crate) index: &'a mut AppIndex,
+    pub(crate) effects: &'a mut Vec<AppEffect>,
+    pub(crate) now: EntryTime,
+    /// The index of the entry.
+    pub(crate) entry: u64,
+    pub(crate) cluster: &'a dyn Cluster,
+}
+
+/// The rest of the replicated state, as applications see it.
+pub(crate) trait Cluster {
+    fn holds_lease(&self, host: &Host) -> bool;
+    /// Whether an agent may be given this session now.
+    fn accepts(&self, host: &Host, session: &SessionId) -> bool;
+    /// Whether a session of a deployment file has this id.
+    fn has_session(&self, id: &SessionId) -> bool;
+}
+
+impl ApplyContext<'_> {
+    pub(crate) fn apply(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
+        match command {
+            AppCommand::Deploy(spec) => revision::deploy(self, spec),
+            AppCommand::DeleteApp { app } => revision::delete_app(self, app),
+            AppCommand::Start(start) => scheduling::start(self, start),
+            AppCommand::Tick(tick) => scheduling::tick(self, tick),
+            AppCommand::Wake { session, host } => scheduling::wake(self, *session, host.as_ref()),
+            AppCommand::Signal(signal) => control::signal(self, signal),
+            AppCommand::Control { id, action, reason } => control::control(self, id, *action, reason),
+            AppCommand::Report(report) => reports::apply(self, report),
+            AppCommand::Expire => {
+                self.state.history.expire(self.now, self.effects);
+                Ok(AppReply::Done)
+            }
+        }
+    }
+
+    /// Changes one session and keeps the index up to date.
+    fn change<T>(
+        &mut self,
+        generation: Generation,
+        rule: impl FnOnce(&mut AppSession, &RevisionSpec, &mut Vec<AppEffect>) -> T,
+    ) -> Result<T, Refusal> {
+        let Apps { sessions, revisions, .. } = &mut *self.state;
+        let session = sessions.get_mut(&Reverse(generation)).ok_or(Refusal::Stale)?.to_mut();
+        let spec = &revisions.get(&session.revision).ok_or(Refusal::Stale)?.spec;
+        self.index.remove(session, &spec.app);
+        let result = rule(session, spec, self.effects);
+        self.index.add(session, &spec.app);
+        self.effects.push(AppEffect::Changed(generation));
+        Ok(result)
+    }
+}

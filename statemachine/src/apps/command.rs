@@ -1,0 +1,146 @@
+//! The commands of applications, their replies and their effects.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::journal::Report;
+use super::payload::Payload;
+use super::revision::{RevisionSpec, shared_spec};
+use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, SessionId};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppCommand {
+    // From clients.
+    Deploy(#[serde(with = "shared_spec")] Arc<RevisionSpec>),
+    DeleteApp {
+        app: String,
+    },
+    Start(Box<Start>),
+    Signal(Box<SignalRequest>),
+    Control {
+        id: SessionId,
+        action: Action,
+        reason: String,
+    },
+    // From the leader.
+    Tick(Box<Tick>),
+    /// Does whatever is due for a session: ends its delay, fires its timers, admits it, or assigns it to `host`.
+    Wake {
+        session: Generation,
+        host: Option<Host>,
+    },
+    /// Deletes some of the history that has expired.
+    Expire,
+    // From agents.
+    Report(Report),
+}
+
+/// One run of an agent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Host {
+    pub agent: AgentId,
+    pub instance: AgentInstance,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Start {
+    pub app: String,
+    pub id: SessionId,
+    pub input: Payload,
+    pub timeout_ms: Option<u64>,
+    pub delay_ms: u64,
+    pub labels: BTreeMap<String, String>,
+    /// Random; the source of the roles' random numbers and idempotency keys.
+    pub seed: [u8; 16],
+    /// The leader's choice, if the session can run at once.
+    pub host: Option<Host>,
+}
+
+/// A schedule's time has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tick {
+    pub app: String,
+    pub schedule: String,
+    pub at: EntryTime,
+    pub id: SessionId,
+    pub seed: [u8; 16],
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignalRequest {
+    pub id: SessionId,
+    pub role: String,
+    pub label: String,
+    pub payload: Payload,
+    /// Only as the answer to this question.
+    pub question: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    Cancel,
+    Terminate,
+    Pause,
+    Resume,
+    Upgrade,
+    Delete,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppReply {
+    Done,
+    Deployed { revision: u64, created: bool },
+    Started { created: bool },
+}
+
+/// Why an [`AppCommand`] was rejected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    #[error(
+        "no app `{0}` is deployed\nhint: deploy it with `rekindle deploy FILE`; `rekindle app list` shows the apps"
+    )]
+    UnknownApp(String),
+    #[error("no session `{0}`")]
+    UnknownSession(SessionId),
+    #[error("the id `{0}` belongs to a session of another app or of a deployment file\nhint: choose another id")]
+    IdInUse(SessionId),
+    #[error("session `{0}` has finished")]
+    Finished(SessionId),
+    #[error("session `{0}` has not finished\nhint: cancel or terminate it first")]
+    Unfinished(SessionId),
+    #[error("session `{0}` is not paused")]
+    NotPaused(SessionId),
+    #[error("question {0} is not open: it was answered, or has not been asked")]
+    StaleQuestion(u64),
+    #[error("{0}; retry later")]
+    QueueFull(String),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0}")]
+    Limit(String),
+    /// The session has moved on since the leader or an agent proposed this.
+    #[error("the session has finished or was assigned to another agent")]
+    Stale,
+}
+
+/// What a node does after an entry. Every node maintains the history; only the leader has agents and watchers to notify.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AppEffect {
+    /// Send this agent the session's current directive.
+    Direct {
+        host: Host,
+        session: Generation,
+    },
+    Changed(Generation),
+    RevisionsChanged,
+    History(HistoryWrite),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HistoryWrite {
+    Put { key: Vec<u8>, value: Vec<u8> },
+    Delete { key: Vec<u8> },
+    DeleteRange { from: Vec<u8>, to: Vec<u8> },
+}

@@ -1,0 +1,143 @@
+//! What clients do to a session: signal, cancel, terminate, pause, resume, upgrade and delete.
+
+use rekindle_protocol::image::{Direction, RoleId};
+
+use super::command::{Action, AppReply, Refusal, SignalRequest};
+use super::journal::{Event, Journal, Signal, Verdict};
+use super::payload::truncated;
+use super::revision::{self, RevisionSpec, unknown_app};
+use super::scheduling::finish;
+use super::session::{AppSession, Pause, Phase};
+use super::summary::Status;
+use super::{ApplyContext, limits};
+use crate::ids::{Generation, SessionId};
+use crate::printable::excerpt;
+
+fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> Result<&'a AppSession, Refusal> {
+    context.state.find(id).ok_or_else(|| match context.state.history.get(id) {
+        Some(_) => Refusal::Finished(id.clone()),
+        None => Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))),
+    })
+}
+
+pub(super) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) -> Result<AppReply, Refusal> {
+    let session = unfinished(context, &request.id)?;
+    let role = check_signal(session, context.state.spec_of(session), request)?;
+    let time = context.now;
+    context.change(session.generation, |session, _, effects| {
+        session.signalled += 1;
+        session.bytes += request.payload.size() as u64;
+        let (number, label, payload) = (session.signalled, request.label.clone(), request.payload.clone());
+        session.signals.push(Signal { number, role, label, payload, time });
+        session.notify(effects);
+        AppReply::Done
+    })
+}
+
+fn check_signal(session: &AppSession, spec: &RevisionSpec, request: &SignalRequest) -> Result<RoleId, Refusal> {
+    let (role, name) = (spec.role(&request.role)?, &request.role);
+    if !spec.is_external(role) {
+        return Err(Refusal::Invalid(format!("role `{name}` is not external, so it sends its own messages")));
+    }
+    let states = spec.image.machine(role).into_iter().flat_map(|machine| &machine.states);
+    let sends = states.flat_map(|state| &state.edges).filter(|edge| edge.action.direction == Direction::Send);
+    let mut labels: Vec<&str> = sends.map(|edge| edge.action.label.as_str()).collect();
+    if let Some(number) = request.question {
+        let open = session.roles[role.index()].question.as_ref().filter(|question| question.number == number);
+        let question = open.ok_or(Refusal::StaleQuestion(number))?;
+        if session.signals.iter().any(|signal| signal.role == role && question.answers.contains(&signal.label)) {
+            return Err(Refusal::StaleQuestion(number));
+        }
+        labels = question.answers.iter().map(String::as_str).collect();
+    }
+    if !labels.contains(&request.label.as_str()) {
+        labels.sort_unstable();
+        labels.dedup();
+        let (label, labels) = (excerpt(&request.label, limits::NAME_BYTES), labels.join(", "));
+        return Err(Refusal::Invalid(format!("role `{name}` cannot send `{label}`; the protocol allows: {labels}")));
+    }
+    request.payload.check("the signal")?;
+    let buffered: usize = session.signals.iter().map(|signal| signal.payload.size()).sum();
+    if session.signals.len() >= limits::SIGNALS || buffered + request.payload.size() > limits::SIGNALS_BYTES {
+        let (count, bytes) = (limits::SIGNALS, limits::SIGNALS_BYTES);
+        return Err(Refusal::QueueFull(format!(
+            "the session's signal buffer is full ({count} signals or {bytes} bytes)"
+        )));
+    }
+    Ok(role)
+}
+
+pub(super) fn control(
+    context: &mut ApplyContext<'_>,
+    id: &SessionId,
+    action: Action,
+    reason: &str,
+) -> Result<AppReply, Refusal> {
+    let reason = |default: &str| truncated(if reason.is_empty() { default } else { reason }.to_owned());
+    if action == Action::Delete && context.state.history.get(id).is_some() {
+        context.state.history.delete(id, context.effects);
+        return Ok(AppReply::Done);
+    }
+    let session = unfinished(context, id)?;
+    let generation = session.generation;
+    match action {
+        Action::Delete => return Err(Refusal::Unfinished(id.clone())),
+        Action::Terminate => finish(context, generation, Status::Terminated, reason("terminated by a client"), None),
+        Action::Cancel if session.epoch.0 == 0 => {
+            finish(context, generation, Status::Cancelled, reason("cancelled by a client"), None);
+        }
+        Action::Cancel => context.change(generation, |session, _, effects| {
+            session.stop(Status::Cancelled, reason("cancelled by a client"), effects);
+        })?,
+        Action::Pause => context.change(generation, |session, _, effects| {
+            session.pause.get_or_insert(Box::new(Pause { reason: reason("paused by a client"), retry: None }));
+            if session.host().is_none() {
+                session.phase = Phase::Paused;
+            }
+            session.notify(effects);
+        })?,
+        Action::Resume if session.pause.is_none() => return Err(Refusal::NotPaused(id.clone())),
+        Action::Resume => context.change(generation, |session, _, effects| {
+            let retry = session.pause.take().and_then(|pause| pause.retry);
+            if let Some(role) = retry.and_then(|role| session.roles.get_mut(role.index())) {
+                retry_last_step(&mut role.journal);
+            }
+            if session.phase == Phase::Paused {
+                session.phase = if session.admitted { Phase::Ready } else { Phase::Delayed };
+            }
+            session.notify(effects);
+        })?,
+        Action::Upgrade => upgrade(context, generation)?,
+    }
+    Ok(AppReply::Done)
+}
+
+/// Forgets the failed outcome on which a role crashed; replaying it would crash the role again. It is the role's last event, so
+/// nothing depends on it. An unknown outcome stays unknown.
+fn retry_last_step(journal: &mut Journal) {
+    let has_failed = |event: &mut Event| matches!(event, Event::Step(outcome) if outcome.verdict != Verdict::Ok);
+    if let Some(Event::Step(outcome)) = journal.events.pop_if(has_failed)
+        && outcome.verdict == Verdict::Unknown
+    {
+        journal.begun.push(outcome.attempt);
+    }
+}
+
+fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
+    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let (old, spec) = (session.revision, context.state.spec_of(session));
+    let (new, latest) = context.state.latest(&spec.app).ok_or_else(|| unknown_app(&spec.app))?;
+    let (id, number) = (&session.id, latest.number);
+    if session.host().is_some() && new != old {
+        return Err(Refusal::Invalid(format!("session `{id}` is running\nhint: pause it, upgrade it, then resume it")));
+    }
+    let same_roles = spec.image.role_ids().all(|role| spec.is_external(role) == latest.spec.is_external(role));
+    if spec.image != latest.spec.image || !same_roles {
+        return Err(Refusal::Invalid(format!(
+            "revision {number} has another protocol or other external roles, so session `{id}` cannot be replayed on it"
+        )));
+    }
+    context.change(generation, |session, _, _| session.revision = new)?;
+    revision::collect(context, old);
+    Ok(())
+}

@@ -1,0 +1,127 @@
+//! What the leader and an agent tell each other about applications. Directives are made from the state, so they may be lost or repeated.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::command::Host;
+use super::journal::{FiredTimer, Journal, Report, Signal};
+use super::payload::Payload;
+use super::revision::{RevisionId, RevisionSpec, shared_spec};
+use super::session::AppSession;
+use crate::ids::{EntryTime, Epoch, Generation, SessionId};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ToAgent {
+    /// Precedes the first assignment of the revision on a stream.
+    Revision(RevisionId, #[serde(with = "shared_spec")] Arc<RevisionSpec>),
+    /// The revisions that still exist.
+    Revisions(BTreeSet<RevisionId>),
+    Assign(Box<Assignment>),
+    Notify {
+        session: Generation,
+        epoch: Epoch,
+        notices: Notices,
+    },
+    /// The session is no longer this agent's in this epoch, or in any epoch if that is `None`.
+    Revoke {
+        session: Generation,
+        epoch: Option<Epoch>,
+    },
+    /// The report is applied.
+    Acknowledge {
+        session: Generation,
+        epoch: Epoch,
+        sequence: u64,
+    },
+    /// Follows the assignments with which a stream begins, and lists them.
+    Synchronized(BTreeSet<Generation>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ToLeader {
+    Hello(Host),
+    Report(Report),
+    Stream(Generation, StreamEvent),
+    /// While the agent is draining, it would hand every new session straight back.
+    Draining(bool),
+}
+
+/// Provisional output, which goes to the leader and not into the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamEvent {
+    pub role: String,
+    /// The key of the step attempt that emitted it; empty outside steps.
+    pub scope: String,
+    pub index: u64,
+    /// `None` retracts the items of the scope from `index` on.
+    pub payload: Option<Payload>,
+}
+
+/// Everything that an agent needs to run a session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignment {
+    pub id: SessionId,
+    pub generation: Generation,
+    pub epoch: Epoch,
+    pub revision: RevisionId,
+    pub seed: [u8; 16],
+    /// The time at which the roles' logical clocks start.
+    pub started: EntryTime,
+    pub input: Payload,
+    pub journals: Vec<Journal>,
+    /// Step outcomes so far.
+    pub steps: u64,
+    /// Reports of this epoch that are applied.
+    pub sequence: u64,
+    /// Recoveries so far.
+    pub recoveries: u64,
+    pub notices: Notices,
+}
+
+/// What has happened to a session in the cluster, and that its journal does not show yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notices {
+    /// Grows with each change.
+    pub version: u64,
+    /// Why the session is stopping.
+    pub stop: Option<String>,
+    /// Whether the agent is to release it.
+    pub pause: bool,
+    pub fired: Vec<(RoleId, FiredTimer)>,
+    pub signals: Vec<Signal>,
+}
+
+impl From<&AppSession> for Notices {
+    fn from(session: &AppSession) -> Self {
+        let fired = session.timers.iter().filter(|timer| timer.fired);
+        Notices {
+            version: session.version,
+            stop: session.stop.as_ref().map(|stop| stop.reason.clone()),
+            pause: session.pause.is_some(),
+            fired: fired.map(|timer| (timer.role, FiredTimer { key: timer.key.clone(), time: timer.due })).collect(),
+            signals: session.signals.clone(),
+        }
+    }
+}
+
+impl From<&AppSession> for Assignment {
+    fn from(session: &AppSession) -> Self {
+        Assignment {
+            id: session.id.clone(),
+            generation: session.generation,
+            epoch: session.epoch,
+            revision: session.revision,
+            seed: session.seed,
+            started: session.not_before,
+            input: session.input.clone(),
+            journals: session.roles.iter().map(|role| role.journal.clone()).collect(),
+            steps: session.steps,
+            sequence: session.sequence,
+            recoveries: session.recovered,
+            notices: session.into(),
+        }
+    }
+}

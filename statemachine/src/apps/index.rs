@@ -1,0 +1,134 @@
+//! Derived from the sessions and never stored: what is due, queued, and assigned to each agent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Apps;
+use super::command::Host;
+use super::revision::RevisionId;
+use super::session::{AppSession, Phase};
+use crate::ids::{EntryTime, Generation};
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct AppIndex {
+    due: BTreeSet<(EntryTime, Generation)>,
+    ready: BTreeSet<Generation>,
+    hosted: BTreeMap<Host, BTreeSet<Generation>>,
+    queues: BTreeMap<String, BTreeSet<Generation>>,
+    active: BTreeMap<String, u64>,
+    revisions: BTreeMap<RevisionId, u64>,
+    paused: u64,
+    bytes: u64,
+}
+
+impl AppIndex {
+    pub(crate) fn of(apps: &Apps) -> Self {
+        let mut index = AppIndex::default();
+        for session in apps.sessions.values() {
+            index.add(session, &apps.spec_of(session).app);
+        }
+        index
+    }
+
+    pub(super) fn add(&mut self, session: &AppSession, app: &str) {
+        let generation = session.generation;
+        self.due.extend(session.due().map(|due| (due, generation)));
+        match &session.phase {
+            Phase::Ready => _ = self.ready.insert(generation),
+            Phase::Running(host) => _ = self.hosted.entry(host.clone()).or_default().insert(generation),
+            Phase::Queued => _ = self.queues.entry(app.to_owned()).or_default().insert(generation),
+            Phase::Paused => self.paused += 1,
+            Phase::Delayed | Phase::Waiting => {}
+        }
+        if session.admitted {
+            *self.active.entry(app.to_owned()).or_default() += 1;
+        }
+        *self.revisions.entry(session.revision).or_default() += 1;
+        self.bytes += session.bytes;
+    }
+
+    pub(super) fn remove(&mut self, session: &AppSession, app: &str) {
+        let generation = session.generation;
+        if let Some(due) = session.due() {
+            self.due.remove(&(due, generation));
+        }
+        match &session.phase {
+            Phase::Ready => _ = self.ready.remove(&generation),
+            Phase::Running(host) => take(&mut self.hosted, host, generation),
+            Phase::Queued => take(&mut self.queues, app, generation),
+            Phase::Paused => self.paused -= 1,
+            Phase::Delayed | Phase::Waiting => {}
+        }
+        if session.admitted {
+            decrement(&mut self.active, app);
+        }
+        decrement(&mut self.revisions, &session.revision);
+        self.bytes -= session.bytes;
+    }
+
+    /// Delays, timers and timeouts, earliest first.
+    pub fn due(&self) -> impl Iterator<Item = (EntryTime, Generation)> {
+        self.due.iter().copied()
+    }
+
+    /// Sessions that wait for an agent, oldest first.
+    pub fn ready(&self) -> impl ExactSizeIterator<Item = Generation> {
+        self.ready.iter().copied()
+    }
+
+    /// Agents that have sessions. Their leases may have ended.
+    pub fn hosts(&self) -> impl Iterator<Item = &Host> {
+        self.hosted.keys()
+    }
+
+    pub fn hosted(&self, host: &Host) -> impl Iterator<Item = Generation> {
+        self.hosted.get(host).into_iter().flatten().copied()
+    }
+
+    pub fn load(&self, host: &Host) -> usize {
+        self.hosted.get(host).map_or(0, BTreeSet::len)
+    }
+
+    /// The apps that have a queue, with their queued sessions, oldest first.
+    pub fn queues(&self) -> impl Iterator<Item = (&String, &BTreeSet<Generation>)> {
+        self.queues.iter()
+    }
+
+    pub fn queue(&self, app: &str) -> Option<&BTreeSet<Generation>> {
+        self.queues.get(app)
+    }
+
+    /// Sessions of an app that count against `max_concurrent`.
+    pub fn active(&self, app: &str) -> u64 {
+        self.active.get(app).copied().unwrap_or(0)
+    }
+
+    pub fn sessions_of(&self, revision: RevisionId) -> u64 {
+        self.revisions.get(&revision).copied().unwrap_or(0)
+    }
+
+    pub fn paused(&self) -> u64 {
+        self.paused
+    }
+
+    /// An estimate of the memory of all unfinished sessions.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+fn take<K, Q>(sets: &mut BTreeMap<K, BTreeSet<Generation>>, key: &Q, generation: Generation)
+where
+    K: Ord + std::borrow::Borrow<Q>,
+    Q: Ord + ?Sized,
+{
+    if sets.get_mut(key).is_some_and(|set| set.remove(&generation) && set.is_empty()) {
+        sets.remove(key);
+    }
+}
+
+fn decrement<K: Ord + std::borrow::Borrow<Q>, Q: Ord + ?Sized>(counts: &mut BTreeMap<K, u64>, key: &Q) {
+    match counts.get_mut(key) {
+        Some(count) if *count > 1 => *count -= 1,
+        _ => drop(counts.remove(key)),
+    }
+}

@@ -1,0 +1,278 @@
+//! What an agent records about a session so that its roles can be replayed anywhere.
+//!
+//! A role is a deterministic function of the answers that it gets, in their order. The journal holds that order, and the answers that
+//! replay cannot reproduce: step outcomes, timers and signals. Messages are reproduced by replaying their senders, unless a sender's
+//! checkpoint is past them; then they are stored.
+//!
+//! Invariant: a report carries the events of all roles up to the moment it was made, so every durable event has durable causes.
+
+use rekindle_protocol::counts::Counts;
+use rekindle_protocol::image::{RoleId, StateId};
+use serde::{Deserialize, Serialize};
+
+use super::payload::Payload;
+use crate::ids::{EntryTime, Epoch, Generation};
+
+/// One role's durable progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Journal {
+    /// Where replay starts; the beginning if `None`.
+    pub checkpoint: Option<Box<Checkpoint>>,
+    /// Since the checkpoint.
+    pub events: Vec<Event>,
+    /// Step attempts that have begun and have no outcome.
+    pub begun: Vec<Attempt>,
+    /// Messages to this role that it receives after its checkpoint and that their senders do not send again.
+    pub stored: Vec<StoredMessage>,
+}
+
+impl Journal {
+    pub fn bytes(&self) -> usize {
+        let checkpoint = self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.state.size());
+        let stored: usize = self.stored.iter().map(StoredMessage::bytes).sum();
+        checkpoint + stored + self.events.iter().map(Event::bytes).sum::<usize>()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    pub progress: Progress,
+    pub state: Payload,
+}
+
+/// Where a role stands.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// Events since the beginning.
+    pub position: u64,
+    pub state: StateId,
+    pub sent: Counts,
+    pub received: Counts,
+    pub outputs: u64,
+    /// Stream items emitted outside steps.
+    pub streamed: u64,
+    /// The role's logical clock.
+    pub now: EntryTime,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Event {
+    /// `edge` indexes the edges of the role's state; `digest` is of the payload.
+    Sent {
+        edge: u16,
+        digest: u64,
+    },
+    Received {
+        from: RoleId,
+    },
+    Step(Box<StepOutcome>),
+    Fired(Box<FiredTimer>),
+    Output,
+    /// An external role sent this.
+    Signal(Box<Signal>),
+    Cancelled,
+}
+
+impl Event {
+    /// An estimate of the memory that it takes.
+    pub fn bytes(&self) -> usize {
+        size_of::<Event>()
+            + match self {
+                Event::Step(step) => size_of::<StepOutcome>() + step.attempt.key.len() + step.value.size(),
+                Event::Fired(timer) => size_of::<FiredTimer>() + timer.key.len(),
+                Event::Signal(signal) => size_of::<Signal>() + signal.payload.size(),
+                Event::Sent { .. } | Event::Received { .. } | Event::Output | Event::Cancelled => 0,
+            }
+    }
+}
+
+/// One attempt of a step.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// Unique within the role.
+    pub key: String,
+    /// The application's name for the step.
+    pub name: String,
+    /// From 1.
+    pub number: u32,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepOutcome {
+    pub attempt: Attempt,
+    pub verdict: Verdict,
+    /// The result or the exception, as the SDK encodes it.
+    pub value: Payload,
+    /// One line for display, unless it succeeded.
+    pub error: String,
+    /// Its place among the outcomes of all roles; compensations run in the reverse order.
+    pub order: u64,
+    pub time: EntryTime,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    Ok,
+    Error,
+    /// The attempt began, its worker crashed, and the application has no way to find out more.
+    Unknown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FiredTimer {
+    pub key: String,
+    pub time: EntryTime,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Signal {
+    /// From 1 within the session.
+    pub number: u64,
+    pub role: RoleId,
+    pub label: String,
+    pub payload: Payload,
+    pub time: EntryTime,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    pub label: String,
+    pub payload: Payload,
+    /// The sender's logical clock.
+    pub now: EntryTime,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredMessage {
+    pub from: RoleId,
+    /// From 1 within the channel.
+    pub index: u64,
+    pub message: Message,
+}
+
+impl StoredMessage {
+    pub fn bytes(&self) -> usize {
+        size_of::<StoredMessage>() + self.message.payload.size()
+    }
+}
+
+/// The last message that an external role received.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Question {
+    pub number: u64,
+    pub from: RoleId,
+    pub label: String,
+    pub payload: Payload,
+    /// The labels that the role may send next.
+    pub answers: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recovery {
+    pub time: EntryTime,
+    pub cause: String,
+    /// The role that restarted; every role if `None`.
+    pub role: Option<RoleId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogLine {
+    pub time: EntryTime,
+    pub role: RoleId,
+    pub level: String,
+    pub text: String,
+}
+
+impl LogLine {
+    pub fn bytes(&self) -> usize {
+        size_of::<LogLine>() + self.level.len() + self.text.len()
+    }
+}
+
+/// One entry's worth of an agent's records about a session.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub session: Generation,
+    /// Which assignment.
+    pub epoch: Epoch,
+    /// From 1 within the assignment.
+    pub sequence: u64,
+    pub records: Vec<Record>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Record {
+    Event {
+        role: RoleId,
+        event: Event,
+    },
+    /// An [`Event::Output`] with its value.
+    Output {
+        role: RoleId,
+        payload: Payload,
+    },
+    Begin {
+        role: RoleId,
+        attempt: Attempt,
+    },
+    /// Starts a timer, unless it exists.
+    SetTimer {
+        role: RoleId,
+        key: String,
+        duration_ms: u64,
+    },
+    DropTimer {
+        role: RoleId,
+        key: String,
+    },
+    Store {
+        to: RoleId,
+        message: StoredMessage,
+    },
+    Checkpoint {
+        role: RoleId,
+        checkpoint: Box<Checkpoint>,
+    },
+    Question {
+        role: RoleId,
+        question: Box<Question>,
+    },
+    Recovery(Recovery),
+    Log(LogLine),
+    /// A role has failed the session; cleanup follows.
+    Fail {
+        reason: String,
+    },
+    /// The last record of an assignment: no instance of the session is left on the agent.
+    Release(Release),
+    /// The last record of a session. Without a result it was stopped.
+    Finish {
+        result: Option<Payload>,
+    },
+}
+
+impl Record {
+    /// An estimate of its size in an entry.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Record::Event { event, .. } => event.bytes(),
+            Record::Output { payload, .. } | Record::Finish { result: Some(payload) } => 32 + payload.size(),
+            Record::Store { message, .. } => message.bytes(),
+            Record::Checkpoint { checkpoint, .. } => 128 + checkpoint.state.size(),
+            Record::Question { question, .. } => 128 + question.payload.size(),
+            Record::Log(line) => line.bytes(),
+            _ => 256,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Release {
+    /// Every role waits. `seen` is the version of the last notices that the agent acted on.
+    Evicted { seen: u64 },
+    /// The agent is draining, or an operator has paused the session.
+    Moved,
+    /// It cannot continue without an operator. On resume, `retry` runs its last step again if that had failed.
+    Paused { reason: String, retry: Option<RoleId> },
+}

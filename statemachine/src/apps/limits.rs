@@ -1,0 +1,39 @@
+//! Limits of applications. Every node applies the same ones.
+
+/// Length of a session id, in bytes.
+pub const ID_BYTES: usize = 256;
+/// Length of an app's or schedule's name, in bytes.
+pub const NAME_BYTES: usize = 64;
+/// An input, result, step outcome, output, signal or checkpoint.
+pub const VALUE_BYTES: usize = 4 << 20;
+/// A message between roles.
+pub const MESSAGE_BYTES: usize = 256 << 20;
+/// A revision's compressed code.
+pub const BUNDLE_BYTES: usize = 6 << 20;
+pub const REVISIONS: usize = 1_024;
+pub const SCHEDULES: usize = 64;
+pub const LABELS: usize = 32;
+/// A label's key or value, or a content type.
+pub const LABEL_BYTES: usize = 256;
+pub const KEY_BYTES: usize = 1_024;
+/// An error, reason or log line; longer ones are truncated.
+pub const TEXT_BYTES: usize = 4 << 10;
+/// Unfinished sessions.
+pub const SESSIONS: usize = 4_000_000;
+/// Journals and inputs of all unfinished sessions, above which new ones are rejected. A snapshot has at most 4 GiB.
+pub const LIVE_BYTES: u64 = 3 << 30;
+/// Sessions that one agent hosts at a time.
+pub const SESSIONS_PER_AGENT: usize = 4_096;
+/// Buffered signals of one session.
+pub const SIGNALS: usize = 1_024;
+pub const SIGNALS_BYTES: usize = 8 << 20;
+/// Events of one role since its last checkpoint.
+pub const JOURNAL_EVENTS: usize = 500_000;
+/// Step outcomes, signals and stored messages of one session since its last checkpoints.
+pub const JOURNAL_BYTES: usize = 128 << 20;
+/// Messages that an agent retains for one session.
+pub const RETAINED_BYTES: usize = 1 << 30;
+/// Steps and recoveries in a session's summary.
+pub const SUMMARY_ENTRIES: usize = 64;
+/// The tail of a session's log.
+pub const LOG_BYTES: usize = 128 << 10;

@@ -1,0 +1,158 @@
+//! Applies an agent's records to a session.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+
+use super::ApplyContext;
+use super::command::{AppEffect, AppReply, Refusal};
+use super::history::spill;
+use super::journal::{Checkpoint, Event, Record, Release, Report};
+use super::scheduling::finish;
+use super::session::{AppSession, Pause, Phase, Stop, Timer};
+use super::summary::{Status, fold};
+use crate::ids::EntryTime;
+
+/// A role's outputs move to the history store when it has so many, or so many bytes, in memory.
+const SPILL_OUTPUTS: usize = 256;
+const SPILL_BYTES: usize = 256 << 10;
+
+pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<AppReply, Refusal> {
+    let session = context.state.session(report.session).filter(|session| session.epoch == report.epoch);
+    let session = session.ok_or(Refusal::Stale)?;
+    if report.sequence <= session.sequence {
+        return Ok(AppReply::Done);
+    }
+    if session.host().is_none() || report.sequence != session.sequence + 1 {
+        return Err(Refusal::Stale);
+    }
+    if report.records.iter().filter_map(role_of).any(|role| role.index() >= session.roles.len()) {
+        return Err(Refusal::Invalid("a report names a role that the protocol does not have".to_owned()));
+    }
+    let now = context.now;
+    let stop = context.change(report.session, |session, _, effects| {
+        session.sequence = report.sequence;
+        report.records.iter().for_each(|record| apply_record(session, record, now, effects));
+        session.stop.clone()
+    })?;
+    match (report.records.last(), stop) {
+        (Some(Record::Finish { result: None }), Some(stop)) => {
+            finish(context, report.session, stop.status, stop.reason, None);
+        }
+        // It completed before its agent learned of a stop, so nothing was compensated.
+        (Some(Record::Finish { result }), _) => {
+            finish(context, report.session, Status::Completed, String::new(), result.clone());
+        }
+        _ => {}
+    }
+    Ok(AppReply::Done)
+}
+
+fn role_of(record: &Record) -> Option<RoleId> {
+    match record {
+        Record::Event { role, .. }
+        | Record::Output { role, .. }
+        | Record::Begin { role, .. }
+        | Record::SetTimer { role, .. }
+        | Record::DropTimer { role, .. }
+        | Record::Store { to: role, .. }
+        | Record::Checkpoint { role, .. }
+        | Record::Question { role, .. } => Some(*role),
+        Record::Recovery(_) | Record::Log(_) | Record::Fail { .. } | Record::Release(_) | Record::Finish { .. } => None,
+    }
+}
+
+fn apply_record(session: &mut AppSession, record: &Record, now: EntryTime, effects: &mut Vec<AppEffect>) {
+    match record {
+        Record::Event { role, event } => append(session, *role, event),
+        Record::Output { role, payload } => {
+            append(session, *role, &Event::Output);
+            session.bytes += payload.data.len() as u64;
+            let outputs = &mut session.roles[role.index()].outputs;
+            outputs.count = outputs.count.saturating_add(1);
+            outputs.recent.push(payload.clone());
+            let bytes: usize = outputs.recent.iter().map(|output| output.data.len()).sum();
+            if outputs.recent.len() >= SPILL_OUTPUTS || bytes >= SPILL_BYTES {
+                session.spilled_bytes += spill(session.generation, *role, outputs, effects);
+                session.bytes = session.bytes.saturating_sub(bytes as u64);
+            }
+        }
+        Record::Begin { role, attempt } => session.roles[role.index()].journal.begun.push(attempt.clone()),
+        Record::SetTimer { role, key, duration_ms } => {
+            if !session.timers.iter().any(|timer| timer.role == *role && timer.key == *key) {
+                let due = EntryTime(now.0.saturating_add(*duration_ms));
+                session.timers.reserve_exact(1);
+                session.timers.push(Timer { role: *role, key: key.clone(), due, fired: false });
+            }
+        }
+        Record::DropTimer { role, key } => session.timers.retain(|timer| timer.role != *role || timer.key != *key),
+        Record::Store { to, message } => {
+            session.bytes += message.bytes() as u64;
+            session.roles[to.index()].journal.stored.push(message.clone());
+        }
+        Record::Checkpoint { role, checkpoint } => store_checkpoint(session, *role, checkpoint),
+        Record::Question { role, question } => session.roles[role.index()].question = Some(question.clone()),
+        Record::Recovery(recovery) => session.note_recovery(recovery.clone()),
+        Record::Log(line) => session.bytes += session.log.push(line.clone()),
+        Record::Fail { reason } => {
+            session.stop.get_or_insert_with(|| Box::new(Stop { status: Status::Failed, reason: reason.clone() }));
+        }
+        Record::Release(release) => {
+            effects.extend(
+                session.host().map(|host| AppEffect::Direct { host: host.clone(), session: session.generation }),
+            );
+            session.phase = phase_after(session, release);
+        }
+        Record::Finish { .. } => {}
+    }
+}
+
+fn append(session: &mut AppSession, id: RoleId, event: &Event) {
+    let role = &mut session.roles[id.index()];
+    match event {
+        Event::Step(outcome) => {
+            role.journal.begun.retain(|attempt| attempt.key != outcome.attempt.key);
+            session.steps = session.steps.max(outcome.order);
+        }
+        Event::Fired(fired) => session.timers.retain(|timer| timer.role != id || timer.key != fired.key),
+        Event::Signal(signal) => {
+            role.question = None;
+            session.signals.retain(|buffered| buffered.number != signal.number);
+        }
+        Event::Cancelled => session.timers.retain(|timer| timer.role != id),
+        Event::Sent { .. } | Event::Received { .. } | Event::Output => {}
+    }
+    if matches!(event, Event::Fired(_)) && Mutant::TimerFiresTwice.is_in() {
+        return;
+    }
+    session.bytes += event.bytes() as u64;
+    role.journal.events.push(event.clone());
+}
+
+/// Garbage-collects what replay no longer needs.
+fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpoint) {
+    let journal = &mut session.roles[role.index()].journal;
+    let before = journal.checkpoint.as_ref().map_or(0, |old| old.progress.position);
+    let passed = usize::try_from(checkpoint.progress.position.saturating_sub(before)).unwrap_or(usize::MAX);
+    for event in journal.events.drain(..passed.min(journal.events.len())) {
+        if let Event::Step(outcome) = event {
+            fold(&mut session.past_steps, role, &outcome.attempt, Some(&outcome));
+        }
+    }
+    journal.stored.retain(|stored| stored.index > checkpoint.progress.received.get(stored.from));
+    journal.checkpoint = Some(Box::new(checkpoint.clone()));
+    session.measure();
+}
+
+fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
+    if let Release::Paused { reason, retry } = release {
+        session.pause = Some(Box::new(Pause { reason: reason.clone(), retry: *retry }));
+    }
+    match release {
+        _ if session.pause.is_some() => Phase::Paused,
+        Release::Evicted { seen } if *seen == session.version => {
+            session.roles.iter_mut().for_each(|role| role.journal.events.shrink_to_fit());
+            Phase::Waiting
+        }
+        _ => Phase::Ready,
+    }
+}

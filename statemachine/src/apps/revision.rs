@@ -1,0 +1,234 @@
+//! Apps and their immutable revisions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ::bytes::Bytes;
+use rekindle_protocol::image::{Image, RoleId};
+use serde::{Deserialize, Serialize};
+
+use super::command::{AppEffect, AppReply, Refusal};
+use super::payload::{Payload, read_bytes, write_bytes};
+use super::{ApplyContext, limits};
+use crate::ids::{EntryTime, Generation};
+use crate::printable::excerpt;
+
+/// The index of the entry that deployed a revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RevisionId(pub u64);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct App {
+    /// `None` once the app is deleted; it stays until its last session has finished.
+    pub latest: Option<RevisionId>,
+    /// The number of the newest revision.
+    pub deployed: u64,
+    /// Of the newest revision. It applies to the sessions of all revisions.
+    pub max_concurrent: Option<u64>,
+    pub ticks: BTreeMap<String, LastTick>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastTick {
+    /// The time of the last tick, or of the deployment that added the schedule.
+    pub at: EntryTime,
+    pub session: Option<Generation>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision {
+    /// From 1 within its app.
+    pub number: u64,
+    pub deployed: EntryTime,
+    #[serde(with = "shared_spec")]
+    pub spec: Arc<RevisionSpec>,
+}
+
+/// The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevisionSpec {
+    pub app: String,
+    pub image: Image,
+    /// Parallel to the image's roles.
+    pub roles: Vec<RoleSettings>,
+    /// The role whose return value is the result.
+    pub result_role: RoleId,
+    pub code: Code,
+    pub command: Vec<String>,
+    pub environment: BTreeMap<String, String>,
+    pub timeout_ms: Option<u64>,
+    pub keep_ms: u64,
+    pub max_concurrent: Option<u64>,
+    pub max_queued: u64,
+    pub max_restarts: u32,
+    pub evict_after_ms: Option<u64>,
+    pub abort_timeout_ms: u64,
+    pub durable_messages: bool,
+    pub schedules: Vec<Schedule>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Code {
+    /// A gzip-compressed tar archive.
+    Bundle(#[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")] Bytes),
+    /// An absolute path that exists on every agent.
+    Directory(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RoleSettings {
+    /// Instances share a pool of so many processes on each agent.
+    Shared { processes: u16 },
+    /// Each instance has a process of its own.
+    Process,
+    /// Clients send its messages as signals.
+    External,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    pub name: String,
+    pub cron: String,
+    pub timezone: String,
+    pub input: Payload,
+    /// Whether a tick starts a session while that of the previous tick is unfinished.
+    pub overlap: bool,
+}
+
+/// Writes a shared spec as the spec itself.
+pub(super) mod shared_spec {
+    use serde::{Deserializer, Serializer};
+
+    use super::{Arc, Deserialize, RevisionSpec, Serialize};
+
+    pub(in crate::apps) fn serialize<S: Serializer>(spec: &Arc<RevisionSpec>, to: S) -> Result<S::Ok, S::Error> {
+        RevisionSpec::serialize(spec, to)
+    }
+
+    pub(in crate::apps) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<RevisionSpec>, D::Error> {
+        RevisionSpec::deserialize(from).map(Arc::new)
+    }
+}
+
+impl RevisionSpec {
+    pub fn is_external(&self, role: RoleId) -> bool {
+        self.roles.get(role.index()) == Some(&RoleSettings::External)
+    }
+
+    /// The role of that name, or an error that lists the roles.
+    pub fn role(&self, name: &str) -> Result<RoleId, Refusal> {
+        self.image.role(name).ok_or_else(|| unknown_role(name, &self.image.roles))
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        check_name("an app", &self.app)?;
+        let invalid = |message: &str| Err(Refusal::Invalid(message.to_owned()));
+        if self.roles.len() != self.image.roles.len() || self.result_role.index() >= self.roles.len() {
+            return invalid("the manifest must list exactly the roles of the protocol");
+        }
+        if self.command.is_empty() {
+            return invalid("`command` is empty");
+        }
+        if self.max_concurrent == Some(0) || self.roles.contains(&RoleSettings::Shared { processes: 0 }) {
+            return invalid("`max_concurrent` and `processes` must be at least 1");
+        }
+        match &self.code {
+            Code::Bundle(bundle) if bundle.len() > limits::BUNDLE_BYTES => {
+                let (size, limit) = (bundle.len(), limits::BUNDLE_BYTES);
+                return Err(Refusal::Limit(format!("the code bundle has {size} bytes, and the limit is {limit}")));
+            }
+            Code::Directory(path) if !path.starts_with('/') => {
+                return invalid("a revision needs a code bundle or an absolute directory");
+            }
+            Code::Bundle(_) | Code::Directory(_) => {}
+        }
+        if self.schedules.len() > limits::SCHEDULES {
+            return Err(Refusal::Limit(format!("an app has at most {} schedules", limits::SCHEDULES)));
+        }
+        let mut names = BTreeSet::new();
+        for schedule in &self.schedules {
+            check_name("a schedule", &schedule.name)?;
+            schedule.input.check("a schedule's input")?;
+            if !names.insert(&schedule.name) {
+                return Err(Refusal::Invalid(format!("two schedules are named `{}`", schedule.name)));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub fn unknown_role(name: &str, roles: &[String]) -> Refusal {
+    let (name, roles) = (excerpt(name, limits::NAME_BYTES), roles.join(", "));
+    Refusal::Invalid(format!("the protocol has no role `{name}`; its roles are {roles}"))
+}
+
+pub(super) fn unknown_app(name: &str) -> Refusal {
+    Refusal::UnknownApp(excerpt(name, limits::NAME_BYTES))
+}
+
+fn check_name(of: &str, name: &str) -> Result<(), Refusal> {
+    let allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    if (1..=limits::NAME_BYTES).contains(&name.len()) && name.chars().all(allowed) {
+        return Ok(());
+    }
+    let (name, limit) = (excerpt(name, limits::NAME_BYTES), limits::NAME_BYTES);
+    Err(Refusal::Invalid(format!("`{name}` cannot name {of}: use 1 to {limit} letters, digits, `-`, `_` or `.`")))
+}
+
+pub(super) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -> Result<AppReply, Refusal> {
+    spec.check()?;
+    let previous = context.state.latest(&spec.app);
+    if let Some((_, latest)) = previous.filter(|(_, latest)| latest.spec == *spec) {
+        return Ok(AppReply::Deployed { revision: latest.number, created: false });
+    }
+    if context.state.revisions.len() >= limits::REVISIONS {
+        return Err(Refusal::Limit(format!(
+            "the cluster holds {} revisions, which is the limit; delete an app, or let sessions of old revisions finish",
+            limits::REVISIONS
+        )));
+    }
+    let before = context.state.app(&spec.app).cloned().unwrap_or_default();
+    // A schedule whose times change starts counting now, so that it does not make up for times it never had.
+    let last_tick = |schedule: &Schedule| {
+        let is_same = |old: &Schedule| {
+            (&old.name, &old.cron, &old.timezone) == (&schedule.name, &schedule.cron, &schedule.timezone)
+        };
+        let kept = previous.is_some_and(|(_, latest)| latest.spec.schedules.iter().any(is_same));
+        let last = before.ticks.get(&schedule.name).filter(|_| kept).copied();
+        (schedule.name.clone(), last.unwrap_or(LastTick { at: context.now, session: None }))
+    };
+    let ticks = spec.schedules.iter().map(last_tick).collect();
+    let (id, number) = (RevisionId(context.entry), before.deployed + 1);
+    let app = App { latest: Some(id), deployed: number, max_concurrent: spec.max_concurrent, ticks };
+    context.state.apps.insert(spec.app.clone(), app);
+    context.state.revisions.insert(id, Revision { number, deployed: context.now, spec: Arc::clone(spec) });
+    context.effects.push(AppEffect::RevisionsChanged);
+    if let Some(old) = before.latest {
+        collect(context, old);
+    }
+    Ok(AppReply::Deployed { revision: number, created: true })
+}
+
+pub(super) fn delete_app(context: &mut ApplyContext<'_>, name: &str) -> Result<AppReply, Refusal> {
+    let app = context.state.apps.get_mut(&name.to_owned()).ok_or_else(|| unknown_app(name))?;
+    let latest = app.latest.take().ok_or_else(|| unknown_app(name))?;
+    app.ticks.clear();
+    context.effects.push(AppEffect::RevisionsChanged);
+    collect(context, latest);
+    Ok(AppReply::Done)
+}
+
+/// Deletes a revision that is neither the latest nor in use, and a deleted app with its last revision.
+pub(super) fn collect(context: &mut ApplyContext<'_>, id: RevisionId) {
+    let Some(revision) = context.state.revision(id).filter(|_| context.index.sessions_of(id) == 0) else { return };
+    let name = revision.spec.app.clone();
+    let latest = context.state.app(&name).and_then(|app| app.latest);
+    if latest == Some(id) {
+        return;
+    }
+    context.state.revisions.remove(&id);
+    context.effects.push(AppEffect::RevisionsChanged);
+    if latest.is_none() && context.state.revisions.values().all(|other| other.spec.app != name) {
+        context.state.apps.remove(&name);
+    }
+}

@@ -1,0 +1,196 @@
+//! A session's way from its start to an agent, and from its end into the history.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::mutants::Mutant;
+
+use super::command::{AppEffect, AppReply, Host, Refusal, Start, Tick};
+use super::history::{Kind, app_hash};
+use super::journal::Recovery;
+use super::payload::Payload;
+use super::revision::{self, LastTick, RevisionSpec, unknown_app};
+use super::session::{AppSession, Phase};
+use super::summary::{Details, Status, Summary};
+use super::{ApplyContext, limits};
+use crate::ids::{EntryTime, Generation, SessionId};
+use crate::printable::excerpt;
+use crate::shared::Shared;
+
+/// The label of a session that a schedule started.
+const SCHEDULE_LABEL: &str = "schedule";
+
+pub(super) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
+    check(start)?;
+    if let Some(is_same_app) = owner(context, &start.id, &start.app) {
+        let exists = AppReply::Started { created: false };
+        return if is_same_app { Ok(exists) } else { Err(Refusal::IdInUse(start.id.clone())) };
+    }
+    let (id, revision) = context.state.latest(&start.app).ok_or_else(|| unknown_app(&start.app))?;
+    check_capacity(context, &revision.spec)?;
+    let generation = Generation(context.entry);
+    let session = AppSession::new(start, generation, (id, &revision.spec), context.now);
+    context.index.add(&session, &start.app);
+    context.state.ids.insert(start.id.clone(), generation);
+    context.state.sessions.insert(Reverse(generation), Shared::new(session));
+    wake(context, generation, start.host.as_ref())?;
+    Ok(AppReply::Started { created: true })
+}
+
+/// If the id is in use: whether by a session of this app.
+fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool> {
+    if let Some(session) = context.state.find(id) {
+        return Some(context.state.spec_of(session).app == name);
+    }
+    let finished = context.state.history.get(id).filter(|_| !Mutant::IdRunsTwice.is_in());
+    match finished.map(|finished| finished.kind) {
+        Some(Kind::App { app, .. }) => Some(app == app_hash(name)),
+        Some(Kind::Deployment { .. }) => Some(false),
+        None => context.cluster.has_session(id).then_some(false),
+    }
+}
+
+fn check(start: &Start) -> Result<(), Refusal> {
+    let id = &start.id.0;
+    if !(1..=limits::ID_BYTES).contains(&id.len()) || id.chars().any(char::is_control) {
+        let (id, limit) = (excerpt(id, limits::NAME_BYTES), limits::ID_BYTES);
+        return Err(Refusal::Invalid(format!(
+            "`{id}` cannot be a session id: use 1 to {limit} bytes without control characters"
+        )));
+    }
+    let is_too_long = |(key, value): (&String, &String)| key.len().max(value.len()) > limits::LABEL_BYTES;
+    if start.labels.len() > limits::LABELS || start.labels.iter().any(is_too_long) {
+        let (count, bytes) = (limits::LABELS, limits::LABEL_BYTES);
+        return Err(Refusal::Limit(format!(
+            "a session has at most {count} labels, with keys and values of at most {bytes} bytes"
+        )));
+    }
+    start.input.check("the input")
+}
+
+fn check_capacity(context: &ApplyContext<'_>, spec: &RevisionSpec) -> Result<(), Refusal> {
+    let (app, limit) = (&spec.app, spec.max_queued);
+    let queued = context.index.queue(app).map_or(0, BTreeSet::len) as u64;
+    if queued >= limit && (queued > 0 || !has_free_slot(context, app)) {
+        return Err(Refusal::QueueFull(format!("the queue of app `{app}` is full (`max_queued` is {limit})")));
+    }
+    if context.state.sessions.len() >= limits::SESSIONS || context.index.bytes() >= limits::LIVE_BYTES {
+        let (count, bytes) = (limits::SESSIONS, limits::LIVE_BYTES);
+        return Err(Refusal::QueueFull(format!(
+            "the cluster has reached its limit for unfinished sessions ({count} sessions or {bytes} bytes)"
+        )));
+    }
+    Ok(())
+}
+
+fn has_free_slot(context: &ApplyContext<'_>, app: &str) -> bool {
+    context.state.app(app).and_then(|app| app.max_concurrent).is_none_or(|limit| context.index.active(app) < limit)
+}
+
+pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppReply, Refusal> {
+    let (_, revision) = context.state.latest(&tick.app).ok_or(Refusal::Stale)?;
+    let schedule = revision.spec.schedules.iter().find(|schedule| schedule.name == tick.schedule);
+    let last = context.state.app(&tick.app).and_then(|app| app.ticks.get(&tick.schedule));
+    let (Some(schedule), Some(&last)) = (schedule, last.filter(|last| last.at < tick.at)) else {
+        return Err(Refusal::Stale);
+    };
+    let overlaps = last.session.is_some_and(|previous| context.state.session(previous).is_some());
+    let outcome = if overlaps && !schedule.overlap {
+        Ok(AppReply::Started { created: false })
+    } else {
+        let request = Start {
+            app: tick.app.clone(),
+            id: tick.id.clone(),
+            input: schedule.input.clone(),
+            timeout_ms: None,
+            delay_ms: 0,
+            labels: BTreeMap::from([(SCHEDULE_LABEL.to_owned(), schedule.name.clone())]),
+            seed: tick.seed,
+            host: None,
+        };
+        start(context, &request)
+    };
+    // A tick that is rejected is spent too; otherwise the leader would propose it for ever.
+    let created = outcome == Ok(AppReply::Started { created: true });
+    let session = if created { Some(Generation(context.entry)) } else { last.session };
+    if let Some(app) = context.state.apps.get_mut(&tick.app) {
+        app.ticks.insert(tick.schedule.clone(), LastTick { at: tick.at, session });
+    }
+    outcome
+}
+
+pub(super) fn wake(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    host: Option<&Host>,
+) -> Result<AppReply, Refusal> {
+    let now = context.now;
+    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let timed_out = session.stop.is_none() && session.deadline.is_some_and(|deadline| deadline <= now);
+    if timed_out && session.epoch.0 == 0 {
+        finish(context, generation, Status::TimedOut, "the session timed out before it ran".to_owned(), None);
+        return Ok(AppReply::Done);
+    }
+    let app = &context.state.spec_of(session).app;
+    let is_next = context.index.queue(app).and_then(BTreeSet::first).is_none_or(|first| *first >= generation);
+    let may_run = is_next && has_free_slot(context, app);
+    let lost = session.host().filter(|host| !context.cluster.holds_lease(host)).map(|host| host.agent.clone());
+    let host = host.filter(|host| {
+        context.cluster.accepts(host, &session.id) && context.index.load(host) < limits::SESSIONS_PER_AGENT
+    });
+    context.change(generation, |session, _, effects| {
+        if let Some(agent) = lost {
+            session.note_recovery(Recovery { time: now, cause: format!("agent `{agent}` was lost"), role: None });
+            session.phase = if session.pause.is_some() { Phase::Paused } else { Phase::Ready };
+        }
+        if timed_out {
+            session.stop(Status::TimedOut, "the session timed out".to_owned(), effects);
+        }
+        fire_timers(session, now, effects);
+        if session.phase == Phase::Delayed && session.not_before <= now {
+            session.phase = Phase::Queued;
+        }
+        if session.phase == Phase::Queued && may_run {
+            (session.phase, session.admitted) = (Phase::Ready, true);
+        }
+        if let Some(host) = host.filter(|_| session.phase == Phase::Ready) {
+            session.epoch.0 += 1;
+            (session.phase, session.sequence) = (Phase::Running(host.clone()), 0);
+            effects.push(AppEffect::Direct { host: host.clone(), session: generation });
+        }
+        AppReply::Done
+    })
+}
+
+fn fire_timers(session: &mut AppSession, now: EntryTime, effects: &mut Vec<AppEffect>) {
+    let mut any = false;
+    for timer in session.timers.iter_mut().filter(|timer| !timer.fired && timer.due <= now) {
+        (timer.fired, any) = (true, true);
+    }
+    if any {
+        session.notify(effects);
+    }
+}
+
+/// Moves a session into the history.
+pub(super) fn finish(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    status: Status,
+    reason: String,
+    result: Option<Payload>,
+) {
+    let Some(session) = context.state.sessions.remove(&Reverse(generation)) else { return };
+    let Some(revision) = context.state.revision(session.revision).cloned() else { return };
+    context.state.ids.remove(&session.id);
+    context.index.remove(&session, &revision.spec.app);
+    let finished = Some(context.now);
+    let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
+    let mut details = Details { result, ..Details::of(&session, &revision) };
+    details.roles.iter_mut().for_each(|role| role.question = None);
+    let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
+    context.state.history.add((&summary, &details), session.spilled_bytes, expires, context.effects);
+    context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
+    context.effects.push(AppEffect::Changed(generation));
+    revision::collect(context, session.revision);
+}

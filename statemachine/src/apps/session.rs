@@ -1,0 +1,247 @@
+//! An unfinished session of an application.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::command::{AppEffect, Host, Start};
+use super::journal::{Journal, LogLine, Question, Recovery, Signal};
+use super::limits;
+use super::payload::Payload;
+use super::revision::{RevisionId, RevisionSpec};
+use super::summary::{Status, StepSummary};
+use crate::ids::{EntryTime, Epoch, Generation, SessionId};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppSession {
+    pub id: SessionId,
+    pub generation: Generation,
+    pub revision: RevisionId,
+    pub(super) seed: [u8; 16],
+    pub(super) input: Payload,
+    pub labels: BTreeMap<String, String>,
+    pub started: EntryTime,
+    /// The end of its delay.
+    pub(super) not_before: EntryTime,
+    pub(super) deadline: Option<EntryTime>,
+    pub phase: Phase,
+    /// Whether it counts against `max_concurrent`.
+    pub(super) admitted: bool,
+    /// Counts its assignments.
+    pub epoch: Epoch,
+    /// Reports of this epoch that are applied.
+    pub(super) sequence: u64,
+    /// Of its [`Notices`](super::directive::Notices).
+    pub(super) version: u64,
+    pub(super) stop: Option<Box<Stop>>,
+    /// Set from the request for a pause until the resume.
+    pub(super) pause: Option<Box<Pause>>,
+    pub roles: Vec<RoleState>,
+    pub(super) timers: Vec<Timer>,
+    /// Not consumed yet.
+    pub(super) signals: Vec<Signal>,
+    pub(super) signalled: u64,
+    /// Step outcomes so far.
+    pub(super) steps: u64,
+    /// Of the steps before the roles' checkpoints.
+    pub(super) past_steps: Vec<StepSummary>,
+    pub(super) recoveries: Vec<Recovery>,
+    pub(super) recovered: u64,
+    pub log: Log,
+    /// An estimate of its memory.
+    pub(super) bytes: u64,
+    /// Of its outputs in the history store.
+    pub(super) spilled_bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    Delayed,
+    /// Waits for `max_concurrent`.
+    Queued,
+    /// Waits for an agent.
+    Ready,
+    Running(Host),
+    /// Waits for a timer or a signal, on no agent.
+    Waiting,
+    Paused,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stop {
+    /// How it finishes after its cleanup.
+    pub(super) status: Status,
+    pub(super) reason: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Pause {
+    pub(super) reason: String,
+    pub(super) retry: Option<RoleId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleState {
+    pub(super) journal: Journal,
+    pub(super) question: Option<Box<Question>>,
+    pub outputs: Outputs,
+}
+
+/// A role's outputs. Older ones are in the history store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outputs {
+    pub count: u64,
+    /// The last ones, up to `count`.
+    pub recent: Vec<Payload>,
+}
+
+impl Outputs {
+    /// The number of outputs before the recent ones.
+    pub fn before(&self) -> u64 {
+        self.count.saturating_sub(self.recent.len() as u64)
+    }
+
+    /// The recent outputs after a number, with their numbers.
+    pub fn after(&self, after: u64) -> impl Iterator<Item = (u64, &Payload)> {
+        (self.before() + 1..).zip(&self.recent).filter(move |(number, _)| *number > after)
+    }
+}
+
+/// The tail of what a session's roles have logged.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Log {
+    count: u64,
+    bytes: u64,
+    lines: VecDeque<LogLine>,
+}
+
+impl Log {
+    /// Returns by how much the log has grown.
+    pub(super) fn push(&mut self, line: LogLine) -> u64 {
+        let before = self.bytes;
+        self.count += 1;
+        self.bytes += line.bytes() as u64;
+        self.lines.push_back(line);
+        while self.bytes > limits::LOG_BYTES as u64
+            && let Some(oldest) = self.lines.pop_front()
+        {
+            self.bytes = self.bytes.saturating_sub(oldest.bytes() as u64);
+        }
+        self.bytes.saturating_sub(before)
+    }
+
+    /// The lines after a number, with their numbers.
+    pub fn after(&self, after: u64) -> impl Iterator<Item = (u64, &LogLine)> {
+        let first = self.count.saturating_sub(self.lines.len() as u64) + 1;
+        (first..).zip(&self.lines).filter(move |(number, _)| *number > after)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Timer {
+    pub(super) role: RoleId,
+    pub(super) key: String,
+    pub(super) due: EntryTime,
+    pub(super) fired: bool,
+}
+
+impl AppSession {
+    pub(super) fn new(
+        start: &Start,
+        generation: Generation,
+        (revision, spec): (RevisionId, &RevisionSpec),
+        now: EntryTime,
+    ) -> Self {
+        let not_before = EntryTime(now.0.saturating_add(start.delay_ms));
+        let mut session = AppSession {
+            id: start.id.clone(),
+            generation,
+            revision,
+            seed: start.seed,
+            input: start.input.clone(),
+            labels: start.labels.clone(),
+            started: now,
+            not_before,
+            deadline: start.timeout_ms.or(spec.timeout_ms).map(|ms| EntryTime(not_before.0.saturating_add(ms))),
+            phase: Phase::Delayed,
+            admitted: false,
+            epoch: Epoch(0),
+            sequence: 0,
+            version: 0,
+            stop: None,
+            pause: None,
+            roles: vec![RoleState::default(); spec.roles.len()],
+            timers: Vec::new(),
+            signals: Vec::new(),
+            signalled: 0,
+            steps: 0,
+            past_steps: Vec::new(),
+            recoveries: Vec::new(),
+            recovered: 0,
+            log: Log::default(),
+            bytes: 0,
+            spilled_bytes: 0,
+        };
+        session.measure();
+        session
+    }
+
+    pub fn host(&self) -> Option<&Host> {
+        match &self.phase {
+            Phase::Running(host) => Some(host),
+            _ => None,
+        }
+    }
+
+    /// The next time at which the leader has to wake it.
+    pub(super) fn due(&self) -> Option<EntryTime> {
+        let deadline = self.deadline.filter(|_| self.stop.is_none());
+        let other = match self.phase {
+            Phase::Delayed => Some(self.not_before),
+            Phase::Running(_) | Phase::Waiting => {
+                self.timers.iter().filter(|timer| !timer.fired).map(|timer| timer.due).min()
+            }
+            Phase::Queued | Phase::Ready | Phase::Paused => None,
+        };
+        deadline.into_iter().chain(other).min()
+    }
+
+    /// Its notices have changed: its agent is told, or it needs one.
+    pub(super) fn notify(&mut self, effects: &mut Vec<AppEffect>) {
+        self.version += 1;
+        match &self.phase {
+            Phase::Running(host) => effects.push(AppEffect::Direct { host: host.clone(), session: self.generation }),
+            Phase::Waiting => self.phase = Phase::Ready,
+            Phase::Delayed | Phase::Queued | Phase::Ready | Phase::Paused => {}
+        }
+    }
+
+    /// Begins a graceful stop. It overrides a pause, because cleanup has to run.
+    pub(super) fn stop(&mut self, status: Status, reason: String, effects: &mut Vec<AppEffect>) {
+        self.stop.get_or_insert(Box::new(Stop { status, reason }));
+        self.pause = None;
+        if self.phase == Phase::Paused {
+            self.phase = Phase::Ready;
+        }
+        self.notify(effects);
+    }
+
+    pub(super) fn note_recovery(&mut self, recovery: Recovery) {
+        self.recovered += 1;
+        if self.recoveries.len() >= limits::SUMMARY_ENTRIES {
+            self.recoveries.remove(0);
+        }
+        self.recoveries.push(recovery);
+    }
+
+    /// Recomputes [`AppSession::bytes`]. Between calls it only grows.
+    pub(super) fn measure(&mut self) {
+        let roles = self.roles.iter().map(|role| size_of::<RoleState>() + role.journal.bytes());
+        let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
+        let signals = self.signals.iter().map(|signal| signal.payload.size());
+        self.bytes = (size_of::<Self>() + self.input.size() + roles.chain(outputs).chain(signals).sum::<usize>())
+            as u64
+            + self.log.bytes;
+    }
+}

@@ -1,0 +1,169 @@
+//! A session as clients see it, whether it is unfinished or in the history.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::journal::{Attempt, Event, Question, Recovery, StepOutcome, Verdict};
+use super::limits;
+use super::payload::Payload;
+use super::revision::Revision;
+use super::session::{AppSession, Log, Outputs, Phase};
+use crate::ids::{AgentId, EntryTime, Generation, SessionId};
+
+/// Errors that a step's summary keeps.
+const ERRORS: usize = 8;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Status {
+    Delayed,
+    Queued,
+    Running,
+    Waiting,
+    Paused,
+    Completed,
+    Failed,
+    Cancelled,
+    TimedOut,
+    Terminated,
+}
+
+/// What a listing shows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    pub id: SessionId,
+    pub generation: Generation,
+    pub app: String,
+    pub revision: u64,
+    pub status: Status,
+    pub reason: String,
+    pub started: EntryTime,
+    pub finished: Option<EntryTime>,
+    pub labels: BTreeMap<String, String>,
+    pub agent: Option<AgentId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Details {
+    pub input: Payload,
+    pub result: Option<Payload>,
+    pub result_role: RoleId,
+    pub roles: Vec<RoleDetails>,
+    pub steps: Vec<StepSummary>,
+    pub recoveries: Vec<Recovery>,
+    pub log: Log,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleDetails {
+    pub name: String,
+    pub external: bool,
+    pub question: Option<Box<Question>>,
+    pub outputs: Outputs,
+}
+
+/// A step with all its attempts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepSummary {
+    pub role: RoleId,
+    pub name: String,
+    pub attempts: u32,
+    /// Of the last attempt; `None` while it runs.
+    pub verdict: Option<Verdict>,
+    pub errors: Vec<String>,
+    pub time: EntryTime,
+}
+
+/// Adds an attempt to the summary of its step.
+pub(super) fn fold(steps: &mut Vec<StepSummary>, role: RoleId, attempt: &Attempt, outcome: Option<&StepOutcome>) {
+    let is_earlier_attempt = |step: &StepSummary| {
+        step.role == role
+            && step.name == attempt.name
+            && step.attempts < attempt.number
+            && step.verdict != Some(Verdict::Ok)
+    };
+    let earlier = steps.iter().rposition(is_earlier_attempt).map(|at| steps.remove(at));
+    let mut errors = earlier.map(|step| step.errors).unwrap_or_default();
+    errors.extend(outcome.filter(|outcome| outcome.verdict != Verdict::Ok).map(|outcome| outcome.error.clone()));
+    errors.drain(..errors.len().saturating_sub(ERRORS));
+    if steps.len() >= limits::SUMMARY_ENTRIES {
+        steps.remove(0);
+    }
+    let (verdict, time) = (outcome.map(|outcome| outcome.verdict), outcome.map(|outcome| outcome.time));
+    let (name, attempts) = (attempt.name.clone(), attempt.number);
+    steps.push(StepSummary { role, name, attempts, verdict, errors, time: time.unwrap_or_default() });
+}
+
+impl Status {
+    pub fn of(phase: &Phase) -> Self {
+        match phase {
+            Phase::Delayed => Status::Delayed,
+            Phase::Queued | Phase::Ready => Status::Queued,
+            Phase::Running(_) => Status::Running,
+            Phase::Waiting => Status::Waiting,
+            Phase::Paused => Status::Paused,
+        }
+    }
+}
+
+impl Summary {
+    pub fn of(session: &AppSession, revision: &Revision) -> Self {
+        let reason = match (&session.pause, &session.stop, &session.phase) {
+            (Some(pause), _, _) => pause.reason.clone(),
+            (_, Some(stop), _) => format!("stopping: {}", stop.reason),
+            (_, _, Phase::Queued) => "the app has reached `max_concurrent`".to_owned(),
+            (_, _, Phase::Ready) => "waiting for an agent with free capacity".to_owned(),
+            _ => String::new(),
+        };
+        Summary {
+            id: session.id.clone(),
+            generation: session.generation,
+            app: revision.spec.app.clone(),
+            revision: revision.number,
+            status: Status::of(&session.phase),
+            reason,
+            started: session.started,
+            finished: None,
+            labels: session.labels.clone(),
+            agent: session.host().map(|host| host.agent.clone()),
+        }
+    }
+}
+
+impl Details {
+    pub fn of(session: &AppSession, revision: &Revision) -> Self {
+        let spec = &revision.spec;
+        let roles = || spec.image.role_ids().zip(&session.roles);
+        let mut outcomes: Vec<(RoleId, &StepOutcome)> = Vec::new();
+        for (id, role) in roles() {
+            outcomes.extend(role.journal.events.iter().filter_map(|event| match event {
+                Event::Step(outcome) => Some((id, &**outcome)),
+                _ => None,
+            }));
+        }
+        outcomes.sort_by_key(|(_, outcome)| outcome.order);
+        let mut steps = session.past_steps.clone();
+        for (role, outcome) in outcomes {
+            fold(&mut steps, role, &outcome.attempt, Some(outcome));
+        }
+        for (id, role) in roles() {
+            role.journal.begun.iter().for_each(|attempt| fold(&mut steps, id, attempt, None));
+        }
+        let details = roles().map(|(id, role)| RoleDetails {
+            name: spec.image.role_name(id).to_owned(),
+            external: spec.is_external(id),
+            question: role.question.clone(),
+            outputs: role.outputs.clone(),
+        });
+        Details {
+            input: session.input.clone(),
+            result: None,
+            result_role: spec.result_role,
+            roles: details.collect(),
+            steps,
+            recoveries: session.recoveries.clone(),
+            log: session.log.clone(),
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Connects applications and the history to the rest of the state.
+
+use crate::agents::Agent;
+use crate::apps::command::{AppCommand, Host, Refusal};
+use crate::apps::history::Kind;
+use crate::apps::{AppIndex, ApplyContext, Apps, Cluster};
+use crate::command::{Duty, Outcome, Rejection, Reply};
+use crate::ids::{AgentId, EntryTime, Generation, SessionId};
+use crate::limits;
+use crate::machine::StateMachine;
+use crate::protocols;
+use crate::session::{Phase, Session};
+use crate::shared::{Shared, SharedMap};
+use crate::state::State;
+use crate::view::View;
+
+/// A history entry stores the index into this list.
+const OUTCOMES: [Outcome; 3] = [Outcome::Completed, Outcome::Failed, Outcome::Cancelled];
+
+struct Rest<'a> {
+    agents: &'a SharedMap<AgentId, Agent>,
+    duties: &'a SharedMap<AgentId, Duty>,
+    sessions: &'a SharedMap<SessionId, Shared<Session>>,
+}
+
+impl Rest<'_> {
+    fn agent(&self, host: &Host) -> Option<&Agent> {
+        self.agents.get(&host.agent).filter(|agent| agent.holds_lease() && agent.instance == host.instance)
+    }
+}
+
+impl Cluster for Rest<'_> {
+    fn holds_lease(&self, host: &Host) -> bool {
+        self.agent(host).is_some()
+    }
+
+    fn accepts(&self, host: &Host, session: &SessionId) -> bool {
+        !self.duties.contains_key(&host.agent)
+            && self.agent(host).is_some_and(|agent| agent.traits.serves(session.namespace()))
+    }
+
+    fn has_session(&self, id: &SessionId) -> bool {
+        self.sessions.contains_key(id)
+    }
+}
+
+impl StateMachine {
+    pub fn apps(&self) -> &Apps {
+        &self.state.apps
+    }
+
+    pub fn app_index(&self) -> &AppIndex {
+        &self.app_index
+    }
+
+    fn rest(&self) -> Rest<'_> {
+        Rest { agents: &self.state.agents, duties: &self.state.duties, sessions: &self.state.sessions }
+    }
+
+    pub fn holds_lease(&self, host: &Host) -> bool {
+        self.rest().holds_lease(host)
+    }
+
+    /// Whether an agent may be given this application session, capacity aside.
+    pub fn accepts(&self, host: &Host, session: &SessionId) -> bool {
+        self.rest().accepts(host, session)
+    }
+
+    pub(super) fn apply_to_apps(&mut self, entry: u64, command: &AppCommand) -> Result<Reply, Rejection> {
+        if let AppCommand::Deploy(spec) = command {
+            protocols::check(&spec.image)?;
+        }
+        let State { agents, duties, sessions, apps, time, .. } = &mut self.state;
+        let cluster = &Rest { agents, duties, sessions };
+        let (index, effects) = (&mut self.app_index, &mut self.app_effects);
+        let mut context = ApplyContext { state: apps, index, effects, now: *time, entry, cluster };
+        context.apply(command).map(Reply::App).map_err(Rejection::App)
+    }
+
+    /// Rejects the start of a session from a deployment file if its id belongs to an application or is in the history.
+    pub(super) fn check_id_is_free(&self, id: &SessionId) -> Result<(), Rejection> {
+        match self.state.apps.history().get(id).map(|finished| finished.kind) {
+            Some(Kind::Deployment { outcome }) => {
+                let outcome = OUTCOMES.get(usize::from(outcome)).copied().unwrap_or(Outcome::Failed);
+                Err(Rejection::NameTaken { session: id.clone(), outcome, reason: None })
+            }
+            None if self.state.apps.find(id).is_none() => Ok(()),
+            _ => Err(Rejection::App(Refusal::IdInUse(id.clone()))),
+        }
+    }
+
+    /// Copies an ended session of a deployment file into the history, before it leaves memory.
+    pub(super) fn archive(&mut self, id: &SessionId) {
+        let Some(session) = self.state.sessions.get(id) else { return };
+        let Phase::Ended { outcome, time, .. } = session.phase else { return };
+        let Some(image) = self.state.protocols.get(&session.protocol) else { return };
+        let mut copy = Session::clone(session);
+        copy.orders.clear();
+        let alone = State {
+            time: self.state.time,
+            level: self.state.level,
+            protocols: SharedMap::from_iter([(session.protocol.clone(), image.clone())]),
+            sessions: SharedMap::from_iter([(id.clone(), Shared::new(copy))]),
+            ended: Shared::new([id.clone()].into()),
+            ..State::default()
+        };
+        let outcome = (0..).zip(OUTCOMES).find_map(|(number, known)| (known == outcome).then_some(number));
+        let name = (id, session.generation, outcome.unwrap_or_default());
+        let expires = EntryTime(time.0.saturating_add(limits::KEEP_MS));
+        self.state.apps.history.add_snapshot(
+            name,
+            View { state: alone, loads: SharedMap::default() }.snapshot(),
+            expires,
+            &mut self.app_effects,
+        );
+    }
+
+    /// Deletes a session of a deployment file from the history, and says whether it was there.
+    pub(super) fn delete_archived(&mut self, id: &SessionId, named: Generation) -> bool {
+        let found = self.state.apps.history().get(id).is_some_and(|finished| {
+            matches!(finished.kind, Kind::Deployment { .. })
+                && [Generation::UNNAMED, finished.generation].contains(&named)
+        });
+        if found {
+            self.state.apps.history.delete(id, &mut self.app_effects);
+        }
+        found
+    }
+}
