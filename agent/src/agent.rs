@@ -31,6 +31,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
+use crate::apps::{Apps, Environment};
 use crate::blobs::{Blobs, Janitor};
 use crate::channel::carrier::{Carriers, MESSAGE_LIMIT};
 use crate::error::{AgentError, StartError};
@@ -177,7 +178,14 @@ impl Agent {
         let (leader, led) = watch::channel(None);
         let hook = config.hook;
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
+        let apps = Apps::new(Environment {
+            keeper: keeper.clone(),
+            log: Arc::clone(&config.log),
+            limits: config.limits.clone(),
+            code_dir: config.data_dir.as_ref().map(|directory| directory.join("code")),
+        });
         let host = Arc::new(Host {
+            apps,
             setup: Setup {
                 me: config.id.clone(),
                 limits: config.limits,

@@ -16,6 +16,7 @@
 //! Invariant: no event of a worker counts, and no message leaves the host, before the monitor has checked it.
 
 pub mod agent;
+mod apps;
 mod blobs;
 mod blocking;
 mod channel;

@@ -17,6 +17,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
 use super::lease::Moment;
+use crate::apps::Route;
 
 const STREAM: usize = 64;
 const CONNECT: Duration = Duration::from_millis(250);
@@ -81,6 +82,8 @@ pub(crate) struct Attached {
     pub(crate) first: v1::NodeMessage,
     /// When `hello` was sent.
     pub(crate) hello_at: Moment,
+    /// For further streams to the same node.
+    pub(crate) route: Route,
 }
 
 /// A search for the leader. People are told of a long one, once, and of its end.
@@ -260,6 +263,7 @@ impl Endpoints {
 
     async fn try_one(&mut self, endpoint: &str, hello: &v1::Hello, relays: Relays) -> Result<Attached, Status> {
         let channel = self.channel(endpoint)?;
+        let route = Route { channel: channel.clone(), credential: self.approach.credential.clone() };
         let (say, said) = mpsc::channel(STREAM);
         let hello_at = Moment::now();
         let greeting = v1::AgentMessage { kind: Some(Kind::Hello(hello.clone())) };
@@ -272,7 +276,7 @@ impl Endpoints {
         }
         let mut hear = client.attach(request).await?.into_inner();
         let first = hear.message().await?.ok_or_else(|| Status::unavailable("the stream ended at once"))?;
-        Ok(Attached { say, hear, first, hello_at })
+        Ok(Attached { say, hear, first, hello_at, route })
     }
 
     fn channel(&mut self, endpoint: &str) -> Result<Channel, Status> {

@@ -28,6 +28,7 @@ use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as Say;
 use rekindle_proto::v1::node_message::Kind as Hear;
 use rekindle_session::{Report, Wanted};
+use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::command::{Rejection, Reply};
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::features::Level;
@@ -274,7 +275,7 @@ impl Link {
     }
 
     async fn serve(&mut self, attached: Attached) -> Over {
-        let Attached { say, mut hear, first, hello_at } = attached;
+        let Attached { say, mut hear, first, hello_at, route } = attached;
         self.lease.attached(hello_at);
         self.pending.start_over();
         self.roll_call = None;
@@ -286,6 +287,7 @@ impl Link {
         if let Some(over) = self.hear(first).await {
             return over;
         }
+        self.sessions.apps().attach(Host { agent: self.agent.clone(), instance: self.instance }, route);
         loop {
             let renew_at = self.lease.renew_at(self.sessions.runs_any());
             let renew = renew_at.is_some_and(|at| at <= Instant::now());

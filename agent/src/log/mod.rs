@@ -1,7 +1,7 @@
 //! Where the words of workers go: their standard error and their `log` lines.
 
 pub(crate) mod archive;
-mod rate_limit;
+pub(crate) mod rate_limit;
 mod secrets;
 
 use std::collections::HashMap;

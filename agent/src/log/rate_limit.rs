@@ -16,7 +16,7 @@ const NEWEST_CHARS: usize = 200;
 
 /// Sizes in bytes.
 #[derive(Debug)]
-pub(super) struct Allowance {
+pub(crate) struct Allowance {
     burst: u64,
     per_second: u64,
     left: u64,
@@ -32,12 +32,12 @@ struct Missing {
 }
 
 impl Allowance {
-    pub(super) fn new(burst: u64, per_second: u64, now: Instant) -> Self {
+    pub(crate) fn new(burst: u64, per_second: u64, now: Instant) -> Self {
         Allowance { burst, per_second, left: burst, filled_at: now, missing: Missing::default() }
     }
 
     /// Gives to `out` what goes to the log now that the role says `line`.
-    pub(super) fn take(&mut self, line: &str, now: Instant, mut out: impl FnMut(&str)) {
+    pub(crate) fn take(&mut self, line: &str, now: Instant, mut out: impl FnMut(&str)) {
         self.fill(now);
         // Its place in the log costs something too, or empty lines would be free.
         let cost = line.len() as u64 + 16;

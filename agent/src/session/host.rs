@@ -8,6 +8,7 @@ use rekindle_statemachine::ids::NodeId;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
+use crate::apps::Apps;
 use crate::blobs::Blobs;
 use crate::channel::carrier::Carriers;
 use crate::local_event::EventHook;
@@ -32,6 +33,7 @@ pub(crate) struct Host {
     pub(crate) records: Option<Records>,
     pub(crate) carriers: Carriers,
     pub(crate) keeper: Keeper,
+    pub(crate) apps: Apps,
     /// Of the code of workers.
     pub(crate) versions: Versions,
     pub(crate) reports: mpsc::Sender<Report>,

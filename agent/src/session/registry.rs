@@ -21,6 +21,7 @@ use rekindle_statemachine::ids::{Generation, RecoveryNumber, SessionId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
+use crate::apps::Apps;
 use crate::channel::carrier::Named;
 use crate::channel::mac::Seals;
 use crate::inbox::{Control, Input};
@@ -175,6 +176,7 @@ impl Sessions {
         for Stopped { stop, .. } in stopped.values() {
             stop.at_once();
         }
+        self.apps().clear().await;
         for (session, Stopped { task, .. }) in stopped {
             gone(&session, task).await;
         }
@@ -233,9 +235,13 @@ impl Sessions {
         &self.host.archive
     }
 
+    pub(crate) fn apps(&self) -> &Apps {
+        &self.host.apps
+    }
+
     /// Whether any session runs here.
     pub(crate) fn runs_any(&self) -> bool {
-        !self.table().running.is_empty()
+        !self.table().running.is_empty() || self.apps().session_count() > 0
     }
 
     /// Some sessions that do not run here, and of which something is kept that workers said: the next ones after `last`.
@@ -249,6 +255,7 @@ impl Sessions {
 
     /// Tells every session something, those too that begin later.
     pub(crate) async fn tell_all(&self, said: Said) {
+        self.apps().set_draining(said.draining || said.ending);
         let controls: Vec<_> = {
             let mut table = self.table();
             table.said = said;
@@ -266,6 +273,7 @@ impl Sessions {
 
     /// Waits until no role can leave any more.
     pub(crate) async fn departed(&self) {
+        self.apps().drained().await;
         loop {
             // A session that has ended has no roles here.
             let may_go = |it: &watch::Receiver<Option<usize>>| it.has_changed().is_ok() && *it.borrow() != Some(0);

@@ -99,8 +99,8 @@ struct Process {
 }
 
 /// A process that is being started.
-pub(crate) struct Launched {
-    pub(crate) stdin: OwnedFd,
+pub(crate) struct Launched<Input = OwnedFd> {
+    pub(crate) stdin: Input,
     pub(crate) stdout: OwnedFd,
     pub(crate) stderr: OwnedFd,
     /// Or why it does not run.
@@ -141,7 +141,17 @@ impl Keeper {
 
     /// Starts a process.
     pub(crate) fn launch(&self, number: u64, program: Program) -> io::Result<Launched> {
-        let (their_input, our_input) = io::pipe()?;
+        let (theirs, ours) = io::pipe()?;
+        self.launch_with_input(number, program, (ours.into(), theirs.into()))
+    }
+
+    /// Starts a process whose standard input is the second end of a pipe or socket pair.
+    pub(crate) fn launch_with_input<Input>(
+        &self,
+        number: u64,
+        program: Program,
+        (stdin, their_input): (Input, OwnedFd),
+    ) -> io::Result<Launched<Input>> {
         let (our_output, their_output) = io::pipe()?;
         let (our_error, their_error) = io::pipe()?;
         descriptors::leave_enough(&their_error)?;
@@ -157,8 +167,8 @@ impl Keeper {
         }
         let name = program.name.clone();
         table.processes.insert(number, Process { name, started: Some(born), ended: Some(dead), hangs: Some(stuck) });
-        table.give(Queued::Start(number, program, [their_input.into(), their_output.into(), their_error.into()]));
-        let (stdin, stdout, stderr) = (our_input.into(), our_output.into(), our_error.into());
+        table.give(Queued::Start(number, program, [their_input, their_output.into(), their_error.into()]));
+        let (stdout, stderr) = (our_output.into(), our_error.into());
         Ok(Launched { stdin, stdout, stderr, started, ended, hangs })
     }
 

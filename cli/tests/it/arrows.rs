@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// What each crate may use of the workspace, in the built product.
-const ALLOWED: [(&str, &[&str]); 19] = [
+const ALLOWED: [(&str, &[&str]); 20] = [
     ("rekindle-files", &[]),
     ("rekindle-os", &[]),
     ("rekindle-keeper", &["rekindle-os"]),
@@ -15,12 +15,24 @@ const ALLOWED: [(&str, &[&str]); 19] = [
     ("rekindle-statemachine", &["rekindle-protocol"]),
     ("rekindle-net", &["rekindle-files", "rekindle-statemachine"]),
     ("rekindle-proto", &["rekindle-files", "rekindle-net", "rekindle-protocol", "rekindle-statemachine"]),
-    ("rekindle-node", &["rekindle-os", "rekindle-files", "rekindle-net", "rekindle-proto", "rekindle-statemachine"]),
+    (
+        "rekindle-node",
+        &[
+            "rekindle-os",
+            "rekindle-files",
+            "rekindle-net",
+            "rekindle-proto",
+            "rekindle-protocol",
+            "rekindle-statemachine",
+        ],
+    ),
+    ("rekindle-apps", &["rekindle-protocol", "rekindle-statemachine"]),
     ("rekindle-session", &["rekindle-protocol", "rekindle-statemachine"]),
     (
         "rekindle-agent",
         &[
             "rekindle-os",
+            "rekindle-apps",
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-net",

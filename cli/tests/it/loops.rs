@@ -16,6 +16,18 @@ enum Waits {
 
 /// File, function, and what its loops wait for, in their order.
 const LOOPS: &[(&str, &str, &[Waits])] = &[
+    ("agent/src/apps/actor.rs", "run", &[For("inputs")]),
+    ("agent/src/apps/link.rs", "follow", &[Retries("backoff.next_wait()")]),
+    ("agent/src/apps/link.rs", "serve", &[For("directives")]),
+    ("agent/src/apps/process.rs", "log", &[For("a worker's output")]),
+    ("agent/src/apps/process.rs", "read", &[For("frames from a worker")]),
+    ("agent/src/apps/process.rs", "write", &[For("frames for a worker")]),
+    ("node/src/raft/network/transfer.rs", "transfer_history", &[For("each page to be stored")]),
+    ("node/src/services/apps/follow.rs", "stream", &[For("changes of a session")]),
+    ("node/src/services/apps/follow.rs", "wait", &[For("the end of a session")]),
+    ("node/src/services/apps/hosts.rs", "serve", &[For("reports, their answers, and changes")]),
+    ("node/src/services/apps/scheduler.rs", "lead", &[Retries("backoff.next_wait()")]),
+    ("node/src/services/apps/scheduler.rs", "run", &[For("leadership")]),
     ("cli/src/commands/agent/counters.rs", "follow", &[For("the next look at the sessions")]),
     ("bench/src/cluster.rs", "ask", &[For("answers: it is a load")]),
     ("bench/src/cluster.rs", "lose_leader", &[For("answers: it is a load"), For("the first of them")]),

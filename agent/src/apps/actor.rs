@@ -1,0 +1,154 @@
+//! The task that owns the engine: brings it inputs and carries out its effects. It waits for nothing but its inputs.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rekindle_apps::frames::{Frame, FromWorker, ToWorker};
+use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
+use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::ids::EntryTime;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::TaskTracker;
+
+use super::Environment;
+use super::code::CodeDir;
+use super::process::{self, Event, Process};
+
+const INPUTS: usize = 256;
+/// Deadlines further away are reached in several sleeps.
+const MAX_SLEEP_MS: u64 = 3_600_000;
+
+/// From the stream to the leader.
+pub(super) enum Input {
+    /// A new stream. It holds at most one report per session, and stream items within the instances' credit.
+    Connected(mpsc::UnboundedSender<ToLeader>),
+    Directives(Vec<ToAgent>),
+}
+
+pub(super) struct Actor {
+    engine: Engine,
+    environment: Arc<Environment>,
+    tasks: TaskTracker,
+    inputs: mpsc::Receiver<Input>,
+    events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
+    processes: HashMap<ProcessId, Process>,
+    code: BTreeMap<RevisionId, Arc<CodeDir>>,
+    leader: Option<mpsc::UnboundedSender<ToLeader>>,
+    sessions: watch::Sender<usize>,
+    /// The wall clock is read once, so that a jump of it does not move deadlines.
+    origin: (Instant, Duration),
+}
+
+impl Actor {
+    pub(super) fn new(
+        environment: Arc<Environment>,
+        tasks: TaskTracker,
+        sessions: watch::Sender<usize>,
+    ) -> (Self, mpsc::Sender<Input>) {
+        let (sender, inputs) = mpsc::channel(INPUTS);
+        let actor = Actor {
+            engine: Engine::default(),
+            environment,
+            tasks,
+            inputs,
+            events: mpsc::channel(INPUTS),
+            processes: HashMap::new(),
+            code: BTreeMap::new(),
+            leader: None,
+            sessions,
+            origin: (Instant::now(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
+        };
+        (actor, sender)
+    }
+
+    fn now(&self) -> EntryTime {
+        EntryTime((self.origin.1 + self.origin.0.elapsed()).as_millis().try_into().unwrap_or(u64::MAX))
+    }
+
+    /// Runs until it is dropped, which kills its workers.
+    pub(super) async fn run(mut self, mut draining: watch::Receiver<bool>) {
+        draining.mark_changed();
+        let mut timer = std::pin::pin!(sleep(Duration::ZERO));
+        let mut armed: Option<EntryTime> = None;
+        loop {
+            tokio::select! {
+                Some(input) = self.inputs.recv() => self.input(input),
+                Some(event) = self.events.1.recv() => self.event(event),
+                Ok(()) = draining.changed() => self.engine.set_draining(*draining.borrow()),
+                () = &mut timer, if armed.is_some() => armed = None,
+            }
+            for _ in 0..INPUTS {
+                let Ok(event) = self.events.1.try_recv() else { break };
+                self.event(event);
+            }
+            let now = self.now();
+            let (effects, deadline) = self.engine.poll(now);
+            self.perform(effects);
+            if let Some(deadline) = deadline.filter(|deadline| armed.is_none_or(|armed| *deadline < armed)) {
+                let wait = Duration::from_millis(deadline.0.saturating_sub(now.0).min(MAX_SLEEP_MS));
+                timer.as_mut().reset(Instant::now() + wait);
+                armed = Some(deadline);
+            }
+            let count = self.engine.session_count();
+            self.sessions.send_if_modified(|known| std::mem::replace(known, count) != count);
+        }
+    }
+
+    fn input(&mut self, input: Input) {
+        let now = self.now();
+        match input {
+            Input::Connected(leader) => self.leader = Some(leader),
+            Input::Directives(directives) => {
+                for directive in directives {
+                    if let ToAgent::Revisions(live) = &directive {
+                        self.code.retain(|revision, _| live.contains(revision));
+                    }
+                    self.engine.obey(directive, now);
+                }
+            }
+        }
+    }
+
+    fn event(&mut self, event: Event) {
+        let now = self.now();
+        match event {
+            Event::Frames(process, frames) => self.accept(process, frames, now),
+            Event::Exited(process, cause) => {
+                self.processes.remove(&process);
+                self.engine.exited(process, &cause, now);
+            }
+        }
+    }
+
+    fn accept(&mut self, process: ProcessId, frames: Vec<Frame<FromWorker>>, now: EntryTime) {
+        for frame in frames {
+            self.engine.accept(process, frame, now);
+        }
+    }
+
+    fn perform(&mut self, effects: Vec<Effect>) {
+        let mut writes: BTreeMap<ProcessId, Vec<Frame<ToWorker>>> = BTreeMap::new();
+        for effect in effects {
+            match effect {
+                Effect::Write(process, frame) => writes.entry(process).or_default().push(frame),
+                Effect::Spawn { process, revision, spec } => {
+                    let new = || Arc::new(CodeDir::new(spec, self.environment.code_dir.clone()));
+                    let code = Arc::clone(self.code.entry(revision).or_insert_with(new));
+                    let (environment, events) = (Arc::clone(&self.environment), self.events.0.clone());
+                    self.processes.insert(process, process::spawn(process, code, environment, events, &self.tasks));
+                }
+                Effect::Kill(process) => drop(self.processes.remove(&process)),
+                // Without a stream a report is repeated on the next one, and a stream item is lost.
+                Effect::Tell(message) => drop(self.leader.as_ref().map(|leader| leader.send(message))),
+            }
+        }
+        for (process, frames) in writes {
+            if let Some(process) = self.processes.get(&process) {
+                process.write(frames);
+            }
+        }
+    }
+}

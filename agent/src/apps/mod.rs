@@ -1,0 +1,110 @@
+//! Application sessions on this agent: processes and a stream to the leader around the engine of `rekindle-apps`.
+//!
+//! Invariant: an engine belongs to one lease. When the lease ends, its workers are killed and it is dropped with all it knows.
+
+mod actor;
+mod code;
+mod link;
+mod process;
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rekindle_net::secret::Credential;
+use rekindle_session::Limits;
+use rekindle_statemachine::apps::command::Host;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::transport::Channel;
+
+use self::actor::Actor;
+use crate::log::LogSink;
+use crate::worker::keeper::Keeper;
+
+/// A process in uninterruptible sleep is not waited for any longer than this.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What workers of applications need from their agent.
+pub(crate) struct Environment {
+    pub(crate) keeper: Keeper,
+    pub(crate) log: LogSink,
+    pub(crate) limits: Limits,
+    /// Where code bundles are unpacked; the system's temporary directory if `None`.
+    pub(crate) code_dir: Option<PathBuf>,
+}
+
+/// The way to the leader that has granted the lease.
+#[derive(Clone)]
+pub(crate) struct Route {
+    pub(crate) channel: Channel,
+    pub(crate) credential: Credential,
+}
+
+pub(crate) struct Apps {
+    environment: Arc<Environment>,
+    lease: Mutex<Option<Lease>>,
+    draining: watch::Sender<bool>,
+    sessions: watch::Sender<usize>,
+}
+
+struct Lease {
+    route: watch::Sender<Route>,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl Apps {
+    pub(crate) fn new(environment: Environment) -> Self {
+        if let Some(stale) = &environment.code_dir {
+            // What cannot be removed only takes space.
+            drop(std::fs::remove_dir_all(stale));
+        }
+        let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
+        Apps { environment: Arc::new(environment), lease: Mutex::default(), draining, sessions }
+    }
+
+    fn lease(&self) -> MutexGuard<'_, Option<Lease>> {
+        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A leader has granted or confirmed the lease.
+    pub(crate) fn attach(&self, host: Host, route: Route) {
+        let mut lease = self.lease();
+        if let Some(lease) = &*lease {
+            lease.route.send_replace(route);
+            return;
+        }
+        let (route, routes) = watch::channel(route);
+        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let (actor, inputs) = Actor::new(Arc::clone(&self.environment), tasks.clone(), self.sessions.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(actor.run(self.draining.subscribe())));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(link::follow(host, routes, inputs)));
+        *lease = Some(Lease { route, stop, tasks });
+    }
+
+    /// Kills every worker and waits until they are gone.
+    pub(crate) async fn clear(&self) {
+        let Some(Lease { stop, tasks, .. }) = self.lease().take() else { return };
+        stop.cancel();
+        tasks.close();
+        if tokio::time::timeout(EXIT_TIMEOUT, tasks.wait()).await.is_err() {
+            tracing::error!("a killed application worker has not exited");
+        }
+        self.sessions.send_replace(0);
+    }
+
+    pub(crate) fn set_draining(&self, draining: bool) {
+        self.draining.send_if_modified(|known| std::mem::replace(known, draining) != draining);
+    }
+
+    pub(crate) fn session_count(&self) -> usize {
+        *self.sessions.borrow()
+    }
+
+    /// Returns when no session is left here.
+    pub(crate) async fn drained(&self) {
+        drop(self.sessions.subscribe().wait_for(|count| *count == 0).await);
+    }
+}

@@ -1,0 +1,252 @@
+//! One shared worker: starts it through the keeper, exchanges frames with it, and reports its end after its last frame.
+
+use std::collections::VecDeque;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use rekindle_apps::ProcessId;
+use rekindle_apps::frames::{self, Frame, FromWorker, ToWorker};
+use rekindle_keeper::orders::{End, Limits, Program};
+use rekindle_statemachine::command::signal_name;
+use rekindle_statemachine::ids::{Incarnation, SessionId};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::net::unix::{ReadHalf, WriteHalf, pipe};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use super::Environment;
+use super::code::CodeDir;
+use crate::log::rate_limit::Allowance;
+use crate::log::{LogLines, WorkerLog};
+use crate::worker::descriptors;
+
+const READ_BYTES: usize = 64 << 10;
+/// Larger bodies are written from where they are.
+const COPIED_BYTES: usize = 32 << 10;
+const SOCKET_BUFFER_BYTES: usize = 4 << 20;
+/// A worker that closes its socket is usually exiting, and its exit status says more than that.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Lines of standard error that are part of the cause of a worker's death.
+const TAIL_LINES: usize = 8;
+
+pub(super) enum Event {
+    Frames(ProcessId, Vec<Frame<FromWorker>>),
+    /// The text completes the sentence "the worker …".
+    Exited(ProcessId, String),
+}
+
+/// Dropping it kills the process.
+pub(super) struct Process {
+    /// Holds only answers to the worker's own requests, and starts.
+    frames: mpsc::UnboundedSender<Vec<Frame<ToWorker>>>,
+    _kill: DropGuard,
+}
+
+impl Process {
+    pub(super) fn write(&self, frames: Vec<Frame<ToWorker>>) {
+        // A process that has exited reads nothing.
+        drop(self.frames.send(frames));
+    }
+}
+
+pub(super) fn spawn(
+    id: ProcessId,
+    code: Arc<CodeDir>,
+    environment: Arc<Environment>,
+    events: mpsc::Sender<Event>,
+    tasks: &TaskTracker,
+) -> Process {
+    let (frames, outgoing) = mpsc::unbounded_channel();
+    let kill = CancellationToken::new();
+    let attendant = Attendant { id, code, environment, events, kill: kill.clone() };
+    tasks.spawn(async move {
+        let cause = attendant.run(outgoing).await.unwrap_or_else(|error| format!("could not be started: {error}"));
+        if !attendant.kill.is_cancelled() {
+            tracing::warn!(app = attendant.code.spec.app, "a worker {cause}");
+        }
+        drop(attendant.events.send(Event::Exited(id, cause)).await);
+    });
+    Process { frames, _kill: kill.drop_guard() }
+}
+
+struct Attendant {
+    id: ProcessId,
+    code: Arc<CodeDir>,
+    environment: Arc<Environment>,
+    events: mpsc::Sender<Event>,
+    kill: CancellationToken,
+}
+
+impl Attendant {
+    /// Returns how the process ended, or why it did not start.
+    async fn run(&self, outgoing: mpsc::UnboundedReceiver<Vec<Frame<ToWorker>>>) -> Result<String, String> {
+        let program = self.program(self.code.path().await?);
+        let socket = socket_pair().map_err(|error| error.to_string())?;
+        let keeper = &self.environment.keeper;
+        let number = keeper.number();
+        let launched = keeper.launch_with_input(number, program, socket);
+        keeper.forget(number);
+        let mut launched = launched.map_err(|error| error.to_string())?;
+        let started = launched.started.await.map_err(|_| "the keeper has exited".to_owned())?;
+        started.map_err(|obstacle| obstacle.message)?;
+        let (reader, writer) = launched.stdin.split();
+        let mut ended = launched.ended;
+        let exchange = async {
+            let complaint = tokio::select! {
+                complaint = self.read(reader) => complaint,
+                () = write(writer, outgoing) => None,
+                () = self.kill.cancelled() => Some("was stopped because it did not confirm an abort in time".to_owned()),
+            };
+            let patience = if complaint.is_some() { Duration::ZERO } else { EXIT_TIMEOUT };
+            if let Ok(end) = timeout(patience, &mut ended).await {
+                return complaint.unwrap_or_else(|| describe(end.ok().map(|(end, _)| end)));
+            }
+            keeper.kill(number);
+            drop(ended.await);
+            complaint.unwrap_or_else(|| "closed its socket".to_owned())
+        };
+        let (mut exchange, mut tail) = (std::pin::pin!(exchange), VecDeque::new());
+        let cause = {
+            let mut unused = VecDeque::new();
+            let logs =
+                async { tokio::join!(self.log(launched.stdout, &mut unused), self.log(launched.stderr, &mut tail)) };
+            let mut logs = std::pin::pin!(logs);
+            tokio::select! {
+                cause = &mut exchange => {
+                    drop(timeout(EXIT_TIMEOUT, logs).await);
+                    cause
+                }
+                ((), ()) = &mut logs => exchange.await,
+            }
+        };
+        let tail = Vec::from(tail).join("\n");
+        Ok(if tail.is_empty() { cause } else { format!("{cause}; its standard error ends with:\n{tail}") })
+    }
+
+    fn program(&self, directory: &Path) -> Program {
+        let spec = &self.code.spec;
+        let mut command = spec.command.clone();
+        // The interpreter that deployed the app may be somewhere else on this host.
+        if let Some(program) = command.first_mut()
+            && let path = Path::new(program)
+            && path.is_absolute()
+            && !path.exists()
+            && let Some(name) = path.file_name().and_then(|name| name.to_str())
+        {
+            *program = name.to_owned();
+        }
+        let mut environment = spec.environment.clone();
+        environment.insert("REKINDLE_WORKER_FD".to_owned(), "0".to_owned());
+        Program {
+            name: spec.app.clone(),
+            command,
+            folder: directory.to_string_lossy().into_owned(),
+            environment,
+            marks: [("REKINDLE_WORKER_ID".to_owned(), format!("{:032x}", rand::random::<u128>()))].into(),
+            limits: Limits { usual_open_files: descriptors::raise(), ..Limits::default() },
+        }
+    }
+
+    /// Passes frames on until the socket closes. Returns what was wrong with a malformed one.
+    async fn read(&self, mut socket: ReadHalf<'_>) -> Option<String> {
+        let mut buffer = BytesMut::new();
+        loop {
+            if buffer.capacity() == buffer.len() {
+                buffer.reserve(READ_BYTES);
+            }
+            if !matches!(socket.read_buf(&mut buffer).await, Ok(1..)) {
+                return None;
+            }
+            let mut frames = Vec::new();
+            let malformed = loop {
+                match Frame::read(&mut buffer) {
+                    Ok(Some(Frame { header: FromWorker::Hello { protocol }, .. })) if protocol != frames::VERSION => {
+                        break Some(format!("speaks worker protocol {protocol} instead of {}", frames::VERSION));
+                    }
+                    Ok(Some(frame)) => frames.push(frame),
+                    Ok(None) => break None,
+                    Err(what) => break Some(format!("was stopped because it sent {what}")),
+                }
+            };
+            if !frames.is_empty() {
+                self.events.send(Event::Frames(self.id, frames)).await.ok()?;
+            }
+            if malformed.is_some() {
+                return malformed;
+            }
+        }
+    }
+
+    /// Copies standard output or error to the agent's log, and keeps the last lines.
+    async fn log(&self, pipe: OwnedFd, tail: &mut VecDeque<String>) {
+        let Ok(mut pipe) = pipe::Receiver::from_owned_fd(pipe) else { return };
+        let (limits, session) = (&self.environment.limits, SessionId(self.code.spec.app.clone()));
+        let mut allowance = Allowance::new(limits.log_burst_bytes, limits.log_bytes_per_second, Instant::now());
+        let mut line = |text: &str| {
+            let incarnation = Incarnation(self.id.0);
+            allowance.take(text, Instant::now(), |text| {
+                (self.environment.log)(&WorkerLog { session: &session, role: "worker", incarnation, text });
+            });
+            tail.push_back(text.to_owned());
+            tail.drain(..tail.len().saturating_sub(TAIL_LINES));
+        };
+        let (mut lines, mut chunk) = (LogLines::new(limits.log_line_bytes), vec![0; 8 << 10]);
+        while let Ok(count @ 1..) = pipe.read(&mut chunk).await {
+            lines.push(&chunk[..count], &mut line);
+        }
+        lines.finish(line);
+    }
+}
+
+fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
+    let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
+    for end in [&ours, &theirs] {
+        // Large payloads cross in fewer system calls. The kernel caps the size, and the default works too.
+        let _ = rustix::net::sockopt::set_socket_send_buffer_size(end, SOCKET_BUFFER_BYTES);
+    }
+    ours.set_nonblocking(true)?;
+    Ok((UnixStream::from_std(ours)?, theirs.into()))
+}
+
+/// Never returns: if the worker stops reading, the reader still has to pass on what the worker wrote.
+async fn write(mut socket: WriteHalf<'_>, mut outgoing: mpsc::UnboundedReceiver<Vec<Frame<ToWorker>>>) {
+    let (mut batches, mut buffer) = (Vec::new(), BytesMut::new());
+    let writing = async {
+        while outgoing.recv_many(&mut batches, usize::MAX).await > 0 {
+            for frame in batches.drain(..).flatten() {
+                frame.write_head(&mut buffer);
+                if frame.body.len() <= COPIED_BYTES {
+                    buffer.extend_from_slice(&frame.body);
+                } else {
+                    socket.write_all_buf(&mut buffer).await?;
+                    socket.write_all(&frame.body).await?;
+                }
+            }
+            socket.write_all_buf(&mut buffer).await?;
+        }
+        io::Result::Ok(())
+    };
+    drop(writing.await);
+    std::future::pending().await
+}
+
+fn describe(end: Option<End>) -> String {
+    match end {
+        Some(End::Status(status)) => format!("exited with status {status}"),
+        Some(End::Signal(signal)) => {
+            format!(
+                "was killed by signal {signal}{}",
+                signal_name(signal).map(|it| format!(" ({it})")).unwrap_or_default()
+            )
+        }
+        Some(End::OutOfMemory { .. }) => "was killed because it ran out of memory".to_owned(),
+        None => "ended with its keeper".to_owned(),
+    }
+}

@@ -1,0 +1,222 @@
+//! Worker protocol 2, as `docs/reference/worker-protocol-2.md` defines it.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use rekindle_statemachine::apps::journal::Verdict;
+use rekindle_statemachine::apps::limits;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+pub const VERSION: u32 = 2;
+/// Instance id and the two lengths.
+const PREFIX: usize = 16;
+const HEADER_BYTES: usize = 1 << 20;
+/// Smaller bodies are copied out of the read buffer, so that keeping them does not keep the buffer.
+const SHARED_BYTES: usize = 64 << 10;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct InstanceId(pub u64);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Frame<H> {
+    pub instance: InstanceId,
+    pub header: H,
+    pub body: Bytes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub enum ToWorker {
+    Restore {
+        content_type: String,
+    },
+    Start {
+        session: String,
+        generation: u64,
+        role: String,
+        incarnation: u64,
+        seed: String,
+        now: u64,
+        stopping: bool,
+        content_type: String,
+    },
+    Message {
+        request: u64,
+        from: String,
+        label: String,
+        content_type: String,
+        now: u64,
+    },
+    Run {
+        request: u64,
+        unknown: bool,
+    },
+    Result {
+        request: u64,
+        outcome: Verdict,
+        order: u64,
+        content_type: String,
+        now: u64,
+    },
+    Fired {
+        request: u64,
+        now: u64,
+    },
+    Due,
+    Credit {
+        bytes: u64,
+    },
+    Cancel {
+        reason: String,
+    },
+    Abort,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub enum FromWorker {
+    Hello {
+        protocol: u32,
+    },
+    Send {
+        to: String,
+        label: String,
+        content_type: Option<String>,
+    },
+    Receive {
+        request: u64,
+        from: Option<String>,
+    },
+    Step {
+        request: u64,
+        key: String,
+        name: String,
+        attempt: u32,
+        begin: bool,
+        compensates: Option<u64>,
+    },
+    Complete {
+        request: u64,
+        outcome: Verdict,
+        error: Option<String>,
+        content_type: Option<String>,
+    },
+    Sleep {
+        request: u64,
+        key: String,
+        ms: u64,
+    },
+    Output {
+        content_type: Option<String>,
+    },
+    Stream {
+        step: Option<u64>,
+        content_type: Option<String>,
+    },
+    Checkpoint {
+        content_type: Option<String>,
+    },
+    Log {
+        level: String,
+        text: String,
+    },
+    Idle {
+        seen: u64,
+    },
+    Done {
+        content_type: Option<String>,
+        #[serde(default)]
+        compensations: bool,
+        error: Option<String>,
+    },
+    Failed {
+        error: String,
+        traceback: Option<String>,
+    },
+    Cancelled,
+    Aborted,
+}
+
+impl<H: Serialize> Frame<H> {
+    /// Appends everything but the body, which the caller may write without a copy.
+    pub fn write_head(&self, out: &mut BytesMut) {
+        let start = out.len();
+        out.put_u64(self.instance.0);
+        out.put_u64(0);
+        // Headers hold only strings and numbers, and the buffer grows.
+        let _ = serde_json::to_writer(out.writer(), &self.header);
+        let lengths = ((out.len() - start - PREFIX) as u64) << 32 | self.body.len() as u64;
+        out[start + 8..start + PREFIX].copy_from_slice(&lengths.to_be_bytes());
+    }
+}
+
+impl<H: DeserializeOwned> Frame<H> {
+    /// Takes the next frame out of the buffer. If it is incomplete, makes room for the rest of it.
+    pub fn read(buffer: &mut BytesMut) -> Result<Option<Self>, String> {
+        let Some(mut prefix) = buffer.get(..PREFIX) else { return Ok(None) };
+        let instance = InstanceId(prefix.get_u64());
+        let (header_bytes, body_bytes) = (prefix.get_u32() as usize, prefix.get_u32() as usize);
+        if header_bytes > HEADER_BYTES || body_bytes > limits::MESSAGE_BYTES {
+            return Err(format!(
+                "a frame with a header of {header_bytes} bytes and a body of {body_bytes} bytes; the limits are \
+                 {HEADER_BYTES} and {}",
+                limits::MESSAGE_BYTES
+            ));
+        }
+        let length = PREFIX + header_bytes + body_bytes;
+        if buffer.len() < length {
+            buffer.reserve(length - buffer.len());
+            return Ok(None);
+        }
+        let header = serde_json::from_slice(&buffer[PREFIX..PREFIX + header_bytes])
+            .map_err(|error| format!("a frame whose header is malformed: {error}"))?;
+        buffer.advance(PREFIX + header_bytes);
+        let body = buffer.split_to(body_bytes);
+        let body = if body_bytes < SHARED_BYTES { Bytes::copy_from_slice(&body) } else { body.freeze() };
+        Ok(Some(Frame { instance, header, body }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bytes_of(header: &str, body: &[u8]) -> BytesMut {
+        let mut bytes = BytesMut::new();
+        bytes.put_u64(7);
+        bytes.put_u32(header.len().try_into().expect("short"));
+        bytes.put_u32(body.len().try_into().expect("short"));
+        bytes.put_slice(header.as_bytes());
+        bytes.put_slice(body);
+        bytes
+    }
+
+    #[test]
+    fn a_frame_is_read_however_it_is_cut() {
+        let whole = bytes_of(r#"{"type":"send","to":"b","label":"x","later":1}"#, b"\0\xff");
+        let header = FromWorker::Send { to: "b".into(), label: "x".into(), content_type: None };
+        let expected = Frame { instance: InstanceId(7), header, body: Bytes::from_static(b"\0\xff") };
+        for cut in 0..whole.len() {
+            let mut buffer = BytesMut::from(&whole[..cut]);
+            assert_eq!(Frame::<FromWorker>::read(&mut buffer), Ok(None));
+            buffer.put_slice(&whole[cut..]);
+            assert_eq!(Frame::read(&mut buffer), Ok(Some(expected.clone())));
+            assert!(buffer.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_frame_is_written_as_documented() {
+        let mut written = BytesMut::from(&b"before"[..]);
+        let header = ToWorker::Credit { bytes: 3 };
+        Frame { instance: InstanceId(7), header, body: Bytes::from_static(b"abc") }.write_head(&mut written);
+        written.put_slice(b"abc");
+        assert_eq!(written[6..], bytes_of(r#"{"type":"credit","bytes":3}"#, b"abc"));
+    }
+
+    #[test]
+    fn malformed_frames_are_named() {
+        let read = |mut bytes: BytesMut| Frame::<FromWorker>::read(&mut bytes).expect_err("malformed");
+        assert!(read(bytes_of(r#"{"type":"dance"}"#, b"")).contains("unknown variant `dance`"));
+        assert!(read(BytesMut::from(&b"Traceback (most recent call last)"[..])).contains("the limits are"));
+    }
+}

@@ -1,0 +1,402 @@
+//! One application session on this agent: starts and restarts its roles, and decides when it is finished or leaves.
+
+mod channels;
+mod checkpoints;
+mod context;
+mod external;
+mod instance;
+mod reporter;
+mod role;
+mod runner;
+mod steps;
+mod track;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::{Assignment, Notices, StreamEvent};
+use rekindle_statemachine::apps::journal::{Checkpoint, Record, Release, Report};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
+
+use self::channels::Channels;
+use self::checkpoints::Candidate;
+use self::context::Context;
+use self::reporter::Reporter;
+pub(crate) use self::role::Failure;
+use self::role::{Life, Role};
+use self::track::Track;
+use crate::frames::{FromWorker, ToWorker};
+
+/// An external role checkpoints after so many events.
+const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
+
+/// What the engine does for a session.
+#[derive(Debug)]
+pub(crate) enum Output {
+    /// Create an instance of the role; frames for it follow.
+    Launch(RoleId),
+    Write(RoleId, ToWorker, Bytes),
+    Abort(RoleId),
+    /// The instance has ended by itself.
+    Ended(RoleId),
+    Report(Report),
+    Stream(StreamEvent),
+}
+
+#[derive(Debug)]
+pub(crate) struct Session {
+    identity: Identity,
+    slots: Vec<Slot>,
+    context: Context,
+    stage: Stage,
+    /// The version of the last notices, and the number of the last signal in any of them.
+    notices: (u64, u64),
+    /// Since when every role has been waiting for a timer or a signal.
+    waiting_since: Option<EntryTime>,
+}
+
+/// What each instance is told at its start.
+#[derive(Debug)]
+struct Identity {
+    id: SessionId,
+    generation: Generation,
+    seed: String,
+    input: Payload,
+}
+
+#[derive(Debug)]
+struct Slot {
+    track: Track,
+    candidate: Option<Candidate>,
+    /// `None` for an external role.
+    role: Option<Role>,
+    incarnation: u64,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Running,
+    /// Its instances are being aborted; then this is reported.
+    Releasing(Release),
+    /// Its last record is on its way to the log.
+    Closed,
+}
+
+impl Session {
+    pub(crate) fn new(assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime) -> Self {
+        let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
+        let channels = Channels::restore(&journals);
+        let roles = spec.image.role_ids().zip(&spec.image.machines).zip(journals);
+        let slots = roles.map(|((id, machine), mut journal)| {
+            let begun = std::mem::take(&mut journal.begun);
+            let role = (!spec.is_external(id)).then(|| Role::new(begun, epoch.0 > 1, now));
+            // Higher than any before: each earlier instance ended with a recovery or with its assignment.
+            let incarnation = epoch.0.saturating_sub(1) + assignment.recoveries;
+            Slot { track: Track::new(id, machine, journal, started), candidate: None, role, incarnation }
+        });
+        let slots = slots.collect();
+        let context = Context {
+            spec,
+            now,
+            channels,
+            reporter: Reporter::new(generation, epoch, sequence),
+            streams: Vec::new(),
+            stop: None,
+            fired: Vec::new(),
+            signals: Vec::new(),
+            steps,
+            result: Payload::default(),
+        };
+        let seed = format!("{:032x}", u128::from_be_bytes(seed));
+        let identity = Identity { id, generation, seed, input };
+        let mut session =
+            Session { identity, slots, context, stage: Stage::Running, notices: (0, 0), waiting_since: None };
+        session.notify(assignment.notices);
+        session
+    }
+
+    pub(crate) fn notify(&mut self, notices: Notices) {
+        let (version, last_signal) = &mut self.notices;
+        if notices.version < *version {
+            return;
+        }
+        *version = notices.version;
+        let newest = notices.signals.last().map_or(0, |signal| signal.number);
+        self.context.signals.extend(notices.signals.into_iter().filter(|signal| signal.number > *last_signal));
+        *last_signal = newest.max(*last_signal);
+        self.context.fired = notices.fired;
+        self.context.stop = self.context.stop.take().or(notices.stop);
+        if notices.pause {
+            self.release(Release::Moved);
+        }
+    }
+
+    /// Hands the session back to the cluster once its running steps have ended.
+    pub(crate) fn release(&mut self, release: Release) {
+        if matches!(self.stage, Stage::Running) {
+            self.stage = Stage::Releasing(release);
+        }
+    }
+
+    pub(crate) fn acknowledge(&mut self, sequence: u64) {
+        self.context.reporter.acknowledge(sequence);
+    }
+
+    pub(crate) fn report_in_flight(&self) -> Option<&Report> {
+        self.context.reporter.in_flight()
+    }
+
+    /// Whether the agent has nothing more to do for it.
+    pub(crate) fn is_over(&self) -> bool {
+        matches!(self.stage, Stage::Closed) && self.context.reporter.is_drained()
+    }
+
+    /// How far a role has ever got.
+    pub(crate) fn furthest(&self, role: RoleId) -> u64 {
+        self.slots[role.index()].track.achieved()
+    }
+
+    /// Takes in a frame of a role's current instance, other than `failed` and `aborted`.
+    pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
+        self.context.now = now;
+        let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
+        if let Err(violation) = role.accept(track, &mut self.context, header, body) {
+            self.fail(id, Failure::Violation(violation));
+        }
+    }
+
+    /// A role's instance no longer exists. What it sent before still counts.
+    pub(crate) fn lose_instance(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
+        self.context.now = now;
+        let Slot { track, candidate, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
+        let is_running = matches!(self.stage, Stage::Running);
+        let drained = if is_running { role.drain((track, candidate), &mut self.context) } else { Ok(()) };
+        let violation = drained.err().map(Failure::Violation);
+        if let Some(failure) = violation.or(failure) {
+            self.fail(id, failure);
+        }
+        if let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] {
+            role.lose_instance(track, &mut self.context);
+        }
+    }
+
+    fn fail(&mut self, id: RoleId, failure: Failure) {
+        if let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()]
+            && role.life == Life::Running
+            && matches!(self.stage, Stage::Running)
+            && let Some(pause) = role.fail(track, &mut self.context, failure)
+        {
+            self.release(pause);
+        }
+    }
+
+    /// Does everything that can be done now, and returns when to call it again if nothing else happens.
+    pub(crate) fn advance(&mut self, now: EntryTime, out: &mut Vec<Output>) -> Option<EntryTime> {
+        self.context.now = now;
+        if matches!(self.stage, Stage::Running) {
+            self.launch(out);
+            self.run(out);
+            self.commit_checkpoints();
+            self.decide();
+        }
+        self.abort(out);
+        for Slot { track, role, .. } in &mut self.slots {
+            let Some(role) = role.as_mut().filter(|role| matches!(role.life, Life::Running | Life::Draining(_))) else {
+                continue;
+            };
+            while let Some((header, body)) = role.instance.next_frame(&self.context.reporter) {
+                out.push(Output::Write(track.role, header, body));
+            }
+        }
+        out.extend(self.context.streams.drain(..).map(Output::Stream));
+        out.extend(self.context.reporter.next(now).map(Output::Report));
+        self.deadline()
+    }
+
+    fn roles(&self) -> impl Iterator<Item = &Role> {
+        self.slots.iter().filter_map(|slot| slot.role.as_ref())
+    }
+
+    fn launch(&mut self, out: &mut Vec<Output>) {
+        let (identity, context) = (&self.identity, &self.context);
+        for Slot { track, role, incarnation, candidate } in &mut self.slots {
+            let Some(role) = role.as_mut().filter(|role| matches!(role.life, Life::Absent(at) if at <= context.now))
+            else {
+                continue;
+            };
+            // A checkpoint must not be committed ahead of the instance that replays towards it.
+            *candidate = None;
+            *incarnation += 1;
+            let start = ToWorker::Start {
+                session: identity.id.0.clone(),
+                generation: identity.generation.0,
+                role: context.spec.image.role_name(track.role).to_owned(),
+                incarnation: *incarnation,
+                seed: identity.seed.clone(),
+                now: track.base().now.0,
+                stopping: context.stop.is_some(),
+                content_type: identity.input.content_type.clone(),
+            };
+            role.start(track, start, identity.input.data.clone());
+            out.push(Output::Launch(track.role));
+        }
+    }
+
+    /// Advances the roles until none of them moves.
+    fn run(&mut self, out: &mut Vec<Output>) {
+        let state = |session: &Self| {
+            let positions: u64 = session.slots.iter().map(|slot| slot.track.progress.position).sum();
+            (positions, session.context.stop.is_some(), session.compensation_turn())
+        };
+        let mut before = state(self);
+        loop {
+            for at in 0..self.slots.len() {
+                let Slot { track, candidate, role, .. } = &mut self.slots[at];
+                let id = track.role;
+                match role {
+                    None => external::advance(track, &mut self.context),
+                    Some(role) if role.life == Life::Running => {
+                        match role.advance((track, candidate), &mut self.context, before.2) {
+                            Ok(()) => out.extend((role.life == Life::Finished).then_some(Output::Ended(id))),
+                            Err(violation) => self.fail(id, Failure::Violation(violation)),
+                        }
+                    }
+                    Some(_) => {}
+                }
+            }
+            if std::mem::replace(&mut before, state(self)) == before || !matches!(self.stage, Stage::Running) {
+                return;
+            }
+        }
+    }
+
+    /// Compensations start when every role has finished its own cleanup, and run one at a time, newest first.
+    fn compensation_turn(&self) -> Option<u64> {
+        self.context.stop.as_ref()?;
+        let mut unfinished = self.roles().filter(|role| role.life != Life::Finished);
+        unfinished.try_fold(0, |newest, role| Some(role.compensation()?.max(newest)))
+    }
+
+    fn commit_checkpoints(&mut self) {
+        for Slot { track, candidate, .. } in self.slots.iter_mut().filter(|slot| slot.role.is_none()) {
+            if track.len() >= EXTERNAL_CHECKPOINT_EVENTS && track.recorded().is_none() {
+                let checkpoint = || Checkpoint { progress: track.progress.clone(), state: Payload::default() };
+                candidate.get_or_insert_with(|| Candidate { checkpoint: checkpoint(), since: self.context.now });
+            }
+        }
+        if self.slots.iter().any(|slot| slot.candidate.is_some()) {
+            let mut roles: Vec<_> = self.slots.iter_mut().map(|slot| (&mut slot.track, &mut slot.candidate)).collect();
+            checkpoints::commit(&mut roles, &mut self.context);
+        }
+    }
+
+    /// Finishes, evicts or pauses the session if its roles cannot or need not continue here.
+    fn decide(&mut self) {
+        let image = &self.context.spec.image;
+        let is_complete =
+            |slot: &Slot| slot.role.as_ref().map_or(slot.track.edges(image).is_empty(), Role::has_returned);
+        let is_finished = match self.context.stop {
+            Some(_) => self.roles().all(|role| role.life == Life::Finished),
+            None => self.slots.iter().all(is_complete),
+        };
+        if is_finished && matches!(self.stage, Stage::Running) {
+            let result = self.context.stop.is_none().then(|| std::mem::take(&mut self.context.result));
+            self.context.reporter.push_now(Record::Finish { result });
+            self.stage = Stage::Closed;
+        } else if let Some(reason) = self.exceeded_limit() {
+            self.release(Release::Paused { reason, retry: None });
+        } else if self.roles().all(Role::is_blocked) {
+            self.all_blocked();
+        } else {
+            self.waiting_since = None;
+        }
+    }
+
+    fn all_blocked(&mut self) {
+        let awaits_signal = |slot: &Slot| slot.role.is_none() && external::awaits_signal(&slot.track, &self.context);
+        let can_wake = self.roles().any(|role| !role.instance.sleeps.is_empty())
+            || (self.context.stop.is_none() && self.slots.iter().any(awaits_signal));
+        let roles = self.slots.iter_mut().filter_map(|slot| slot.role.as_mut());
+        if let Some(throttled) = roles.into_iter().find(|role| role.instance.is_out_of_credit() && !role.has_returned())
+        {
+            // Backpressure must not wait for a receiver that waits for this sender.
+            self.waiting_since = None;
+            if !can_wake {
+                throttled.return_credit();
+            }
+        } else if !can_wake {
+            let waits = self.slots.iter().filter(|slot| slot.role.as_ref().is_some_and(|role| !role.has_returned()));
+            let image = &self.context.spec.image;
+            let describe =
+                |slot: &Slot| format!("`{}` has to {}", image.role_name(slot.track.role), slot.track.expected(image));
+            let reason = format!("deadlock: every role waits; {}", waits.map(describe).collect::<Vec<_>>().join("; "));
+            self.release(Release::Paused { reason: truncated(reason), retry: None });
+        } else {
+            self.waiting_since.get_or_insert(self.context.now);
+            if self.eviction_time().is_some_and(|at| at <= self.context.now) {
+                self.release(Release::Evicted { seen: self.notices.0 });
+            }
+        }
+    }
+
+    /// A session with a long journal stays longer, because resuming it costs a replay.
+    fn eviction_time(&self) -> Option<EntryTime> {
+        let events: usize = self.slots.iter().map(|slot| slot.track.len()).sum();
+        let delay = self.context.spec.evict_after_ms?.saturating_add(events as u64);
+        Some(EntryTime(self.waiting_since?.0.saturating_add(delay)))
+    }
+
+    fn exceeded_limit(&self) -> Option<String> {
+        let longest = self.slots.iter().map(|slot| &slot.track).max_by_key(|track| track.len())?;
+        let journal_bytes: usize = self.slots.iter().map(|slot| slot.track.bytes()).sum();
+        let (what, limit) = if self.context.stop.is_some() {
+            return None;
+        } else if longest.len() > limits::JOURNAL_EVENTS {
+            ("events of a role", limits::JOURNAL_EVENTS)
+        } else if journal_bytes > limits::JOURNAL_BYTES {
+            ("bytes of step outcomes and signals", limits::JOURNAL_BYTES)
+        } else if self.context.channels.retained_bytes() > limits::RETAINED_BYTES {
+            ("bytes of messages", limits::RETAINED_BYTES)
+        } else {
+            return None;
+        };
+        Some(format!(
+            "limit reached: more than {limit} {what} since the last checkpoint (role `{}` has the longest journal); \
+             call `ctx.checkpoint` at the head of every role's loop",
+            self.context.spec.image.role_name(longest.role)
+        ))
+    }
+
+    /// Aborts the instances that are no longer wanted, and reports a release once none is left.
+    fn abort(&mut self, out: &mut Vec<Output>) {
+        let is_leaving = !matches!(self.stage, Stage::Running);
+        for Slot { track, role, .. } in &mut self.slots {
+            let Some(role) = role else { continue };
+            if is_leaving && role.life == Life::Running {
+                role.life = Life::Draining(self.context.now);
+            }
+            if let Life::Draining(next) = role.life
+                && !role.instance.runs_a_step()
+            {
+                role.life = Life::Aborting(next);
+                out.push(Output::Abort(track.role));
+            }
+        }
+        if let Stage::Releasing(release) = &self.stage
+            && self.roles().all(|role| matches!(role.life, Life::Absent(_) | Life::Finished))
+        {
+            self.context.reporter.push_now(Record::Release(release.clone()));
+            self.stage = Stage::Closed;
+        }
+    }
+
+    fn deadline(&self) -> Option<EntryTime> {
+        let restarts = self.roles().filter_map(|role| if let Life::Absent(at) = role.life { Some(at) } else { None });
+        let own = restarts.chain(self.eviction_time()).min().filter(|_| matches!(self.stage, Stage::Running));
+        own.into_iter().chain(self.context.reporter.deadline()).min()
+    }
+}

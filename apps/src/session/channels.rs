@@ -1,0 +1,147 @@
+//! The messages between a session's roles, retained from each receiver's checkpoint on.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::{Journal, Message, StoredMessage};
+
+use super::reporter::Ticket;
+
+#[derive(Debug, Default)]
+pub(super) struct Channels {
+    /// By sender and receiver.
+    channels: BTreeMap<(RoleId, RoleId), Channel>,
+}
+
+/// Messages are numbered from 1.
+#[derive(Debug, Default)]
+pub(super) struct Channel {
+    /// Messages before the retained ones.
+    dropped: u64,
+    dropped_bytes: usize,
+    retained: VecDeque<Retained>,
+    /// The last message that is in the log, or that the receiver's checkpoint is past.
+    stored: u64,
+    /// The last message that any instance of the receiver has received.
+    delivered: u64,
+}
+
+#[derive(Debug)]
+struct Retained {
+    message: Message,
+    /// It is not delivered before this is durable.
+    ticket: Ticket,
+    /// Bytes of the channel's messages up to and including this one.
+    end: usize,
+}
+
+impl Channels {
+    pub(super) fn restore(journals: &[Journal]) -> Self {
+        let mut channels = Channels::default();
+        for (to, journal) in (0..).map(RoleId).zip(journals) {
+            for (from, received) in journal.checkpoint.iter().flat_map(|saved| saved.progress.received.iter()) {
+                channels.get_mut(from, to).drop_through(received);
+            }
+            let mut stored: Vec<&StoredMessage> = journal.stored.iter().collect();
+            stored.sort_by_key(|stored| stored.index);
+            // Messages after a gap were stored for a checkpoint that did not reach the log; their senders repeat them.
+            for StoredMessage { from, index, message } in stored {
+                let channel = channels.get_mut(*from, to);
+                if channel.append(*index, message.clone()) {
+                    channel.stored = *index;
+                }
+            }
+        }
+        channels
+    }
+
+    pub(super) fn get(&self, from: RoleId, to: RoleId) -> Option<&Channel> {
+        self.channels.get(&(from, to))
+    }
+
+    pub(super) fn get_mut(&mut self, from: RoleId, to: RoleId) -> &mut Channel {
+        self.channels.entry((from, to)).or_default()
+    }
+
+    pub(super) fn retained_bytes(&self) -> usize {
+        self.channels.values().map(|channel| channel.bytes(0, u64::MAX)).sum()
+    }
+
+    pub(super) fn stored_bytes(&self) -> usize {
+        self.channels.values().map(|channel| channel.bytes(0, channel.stored)).sum()
+    }
+
+    /// Bytes that a role has sent and that no receiver has taken yet.
+    pub(super) fn backlog(&self, from: RoleId) -> usize {
+        let outgoing = self.channels.range((from, RoleId(0))..=(from, RoleId(u16::MAX)));
+        outgoing.map(|(_, channel)| channel.bytes(channel.delivered, u64::MAX)).sum()
+    }
+}
+
+impl Channel {
+    fn last(&self) -> u64 {
+        self.dropped + self.retained.len() as u64
+    }
+
+    fn at(&self, index: u64) -> Option<&Retained> {
+        self.retained.get(usize::try_from(index.checked_sub(self.dropped + 1)?).ok()?)
+    }
+
+    pub(super) fn message(&self, index: u64) -> Option<(&Message, Ticket)> {
+        self.at(index).map(|retained| (&retained.message, retained.ticket))
+    }
+
+    /// Adds the message if it is the next one; a replaying sender repeats earlier ones.
+    pub(super) fn append(&mut self, index: u64, message: Message) -> bool {
+        let is_next = index == self.last() + 1;
+        if is_next {
+            let end = self.end_of(self.last()) + size_of::<StoredMessage>() + message.payload.size();
+            self.retained.push_back(Retained { message, ticket: Ticket::default(), end });
+        }
+        is_next
+    }
+
+    pub(super) fn hold_last_until(&mut self, ticket: Ticket) {
+        if let Some(last) = self.retained.back_mut() {
+            last.ticket = ticket;
+        }
+    }
+
+    pub(super) fn mark_delivered(&mut self, index: u64) {
+        self.delivered = self.delivered.max(index);
+    }
+
+    fn end_of(&self, index: u64) -> usize {
+        self.at(index.min(self.last())).map_or(self.dropped_bytes, |retained| retained.end)
+    }
+
+    /// The size of the retained messages after one number and up to another.
+    fn bytes(&self, after: u64, through: u64) -> usize {
+        self.end_of(through).saturating_sub(self.end_of(after))
+    }
+
+    /// What has to be stored if the sender's checkpoint is at `sent` and the receiver's at `received`.
+    pub(super) fn bytes_to_store(&self, received: u64, sent: u64) -> usize {
+        self.bytes(self.stored.max(received), sent)
+    }
+
+    /// Marks messages up to `sent` as stored, and returns those that were not.
+    pub(super) fn store_through(&mut self, from: RoleId, sent: u64) -> Vec<StoredMessage> {
+        let stored = |index| Some(StoredMessage { from, index, message: self.at(index)?.message.clone() });
+        let messages = (self.stored + 1..=sent).filter_map(stored).collect();
+        self.stored = self.stored.max(sent);
+        messages
+    }
+
+    /// The receiver's checkpoint is past these messages.
+    pub(super) fn drop_through(&mut self, received: u64) {
+        while self.dropped < received
+            && let Some(oldest) = self.retained.pop_front()
+        {
+            (self.dropped, self.dropped_bytes) = (self.dropped + 1, oldest.end);
+        }
+        self.dropped = self.dropped.max(received);
+        self.stored = self.stored.max(received);
+        self.mark_delivered(received);
+    }
+}

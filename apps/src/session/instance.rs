@@ -1,0 +1,149 @@
+//! What the agent knows of one instance of a role: its pending requests, and the frames on their way to and from it.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::Attempt;
+use rekindle_statemachine::apps::payload::Payload;
+
+use super::reporter::{Reporter, Ticket};
+use crate::frames::ToWorker;
+
+/// What an instance starts with.
+pub(super) const CREDIT_BYTES: u64 = 8 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Instance {
+    /// What it has done without waiting for an answer, in order.
+    pub(super) actions: VecDeque<Action>,
+    pub(super) receives: Vec<Receive>,
+    pub(super) sleeps: Vec<Sleep>,
+    pub(super) steps: Vec<Step>,
+    /// Keys of the timers that it abandoned during replay.
+    pub(super) abandoned: Vec<String>,
+    /// Frames for it, in order; each waits until its ticket is durable.
+    outbox: VecDeque<(Ticket, ToWorker, Bytes)>,
+    written: u64,
+    idle: bool,
+    /// Credit that it has used and not got back.
+    pub(super) spent: u64,
+    pub(super) checkpoint_requested: bool,
+    pub(super) cancel: Cancel,
+    /// The role has returned, and the instance stays for its compensations.
+    pub(super) has_returned: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Cancel {
+    #[default]
+    NotSent,
+    Sent,
+    Confirmed,
+}
+
+#[derive(Debug)]
+pub(super) enum Action {
+    Send {
+        to: String,
+        label: String,
+        payload: Payload,
+    },
+    Output(Payload),
+    Stream(Payload),
+    /// `abandoned` are the timers that the role had stopped waiting for.
+    Checkpoint {
+        state: Payload,
+        abandoned: Vec<Sleep>,
+    },
+    Log {
+        level: String,
+        text: String,
+    },
+    Done {
+        result: Payload,
+        compensations: bool,
+        error: Option<String>,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Receive {
+    pub(super) request: u64,
+    pub(super) from: Option<RoleId>,
+}
+
+#[derive(Debug)]
+pub(super) struct Sleep {
+    pub(super) request: u64,
+    pub(super) key: String,
+    pub(super) duration_ms: u64,
+    pub(super) registered: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) request: u64,
+    pub(super) attempt: Attempt,
+    pub(super) begin: bool,
+    pub(super) compensates: Option<u64>,
+    /// Set once it may run.
+    pub(super) granted: Option<Grant>,
+    pub(super) streamed: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Grant {
+    pub(super) unknown: bool,
+}
+
+impl Instance {
+    pub(super) fn pending(&self) -> usize {
+        self.receives.len() + self.sleeps.len() + self.steps.len()
+    }
+
+    pub(super) fn is_out_of_credit(&self) -> bool {
+        self.spent >= CREDIT_BYTES
+    }
+
+    pub(super) fn runs_a_step(&self) -> bool {
+        self.steps.iter().any(|step| step.granted.is_some())
+    }
+
+    pub(super) fn forget_requests(&mut self) {
+        self.receives.clear();
+        self.sleeps.clear();
+        self.steps.clear();
+    }
+
+    pub(super) fn write(&mut self, header: ToWorker) {
+        self.write_after(Ticket::default(), header, Bytes::new());
+    }
+
+    pub(super) fn write_after(&mut self, ticket: Ticket, header: ToWorker, body: Bytes) {
+        self.idle = false;
+        self.outbox.push_back((ticket, header, body));
+    }
+
+    /// The next frame that may be written.
+    pub(super) fn next_frame(&mut self, reporter: &Reporter) -> Option<(ToWorker, Bytes)> {
+        let (_, header, body) = self.outbox.pop_front_if(|(ticket, ..)| reporter.is_durable(*ticket))?;
+        self.written += 1;
+        Some((header, body))
+    }
+
+    /// Whether the `run` frame of a step has not left the agent.
+    pub(super) fn withholds_run(&self, step: u64) -> bool {
+        self.outbox.iter().any(|(_, header, _)| matches!(header, ToWorker::Run { request, .. } if *request == step))
+    }
+
+    /// It reports that it is blocked after so many frames (`Some`), or it has done something (`None`).
+    pub(super) fn set_idle(&mut self, seen: Option<u64>) {
+        self.idle = self.outbox.is_empty() && seen == Some(self.written);
+    }
+
+    /// Whether only a frame from the agent can make it do anything.
+    pub(super) fn is_idle(&self) -> bool {
+        self.idle && !self.runs_a_step()
+    }
+}

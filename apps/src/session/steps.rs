@@ -1,0 +1,110 @@
+//! Lets a role's steps run and records their outcomes.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, Verdict};
+use rekindle_statemachine::apps::payload::{Payload, truncated};
+
+use super::context::Context;
+use super::instance::{Cancel, Grant, Instance};
+use super::reporter::Ticket;
+use super::track::Track;
+use crate::frames::ToWorker;
+
+/// What outlives an instance.
+#[derive(Debug)]
+pub(super) struct StepLog {
+    /// Attempts whose beginning is recorded and whose outcome is not.
+    begun: Vec<Begun>,
+    /// Covers the last outcome.
+    recorded: Ticket,
+}
+
+#[derive(Debug)]
+struct Begun {
+    key: String,
+    /// False if no instance was ever told to run it.
+    may_have_run: bool,
+}
+
+impl StepLog {
+    pub(super) fn new(begun: Vec<Attempt>) -> Self {
+        let begun = begun.into_iter().map(|attempt| Begun { key: attempt.key, may_have_run: true }).collect();
+        StepLog { begun, recorded: Ticket::default() }
+    }
+
+    pub(super) fn has_open_attempts(&self) -> bool {
+        !self.begun.is_empty()
+    }
+
+    pub(super) fn is_open(&self, key: &str) -> bool {
+        self.begun.iter().any(|begun| begun.key == key)
+    }
+
+    /// Grants the requested steps. Of compensations, only the one with this `order` may run.
+    pub(super) fn grant(&mut self, role: RoleId, instance: &mut Instance, context: &mut Context, turn: Option<u64>) {
+        // An attempt that was interrupted by a crash is resolved even in a stopping session: it may need to be compensated.
+        let awaits_cancel = context.stop.is_some() && instance.cancel == Cancel::NotSent;
+        for at in 0..instance.steps.len() {
+            let step = &mut instance.steps[at];
+            if step.granted.is_some() || (step.compensates.is_some() && step.compensates != turn) {
+                continue;
+            }
+            let (unknown, ticket) = match self.begun.iter_mut().find(|begun| begun.key == step.attempt.key) {
+                Some(begun) => (std::mem::replace(&mut begun.may_have_run, true), context.reporter.flush()),
+                None if awaits_cancel => continue,
+                None if step.begin => {
+                    self.begun.push(Begun { key: step.attempt.key.clone(), may_have_run: true });
+                    (false, context.reporter.push_now(Record::Begin { role, attempt: step.attempt.clone() }))
+                }
+                None => (false, context.reporter.flush_choices()),
+            };
+            step.granted = Some(Grant { unknown });
+            let run = ToWorker::Run { request: step.request, unknown };
+            instance.write_after(ticket, run, bytes::Bytes::new());
+        }
+    }
+
+    pub(super) fn complete(
+        &mut self,
+        (track, instance): (&mut Track, &mut Instance),
+        context: &mut Context,
+        request: u64,
+        (verdict, value, error): (Verdict, Payload, String),
+    ) -> Result<(), String> {
+        let running = instance.steps.iter().position(|step| step.request == request && step.granted.is_some());
+        let step = instance.steps.remove(running.ok_or("it completed a step that it was not told to run")?);
+        value.check("the outcome of a step").map_err(|refusal| refusal.to_string())?;
+        if verdict != Verdict::Ok && step.streamed > 0 {
+            context.stream(track.role, &step.attempt.key, 0, None);
+        }
+        self.begun.retain(|begun| begun.key != step.attempt.key);
+        context.steps += 1;
+        let (error, order, time) = (truncated(error), context.steps, context.now);
+        let outcome = StepOutcome { attempt: step.attempt, verdict, value, error, order, time };
+        context.record(track, Event::Step(Box::new(outcome.clone())));
+        self.recorded = context.reporter.flush();
+        self.answer(track, instance, request, outcome);
+        Ok(())
+    }
+
+    /// Sends an outcome to the instance once it is durable.
+    pub(super) fn answer(&self, track: &mut Track, instance: &mut Instance, request: u64, outcome: StepOutcome) {
+        let StepOutcome { verdict, value: Payload { content_type, data }, order, time, .. } = outcome;
+        let header =
+            ToWorker::Result { request, outcome: verdict, order, content_type, now: track.advance_clock(time) };
+        instance.write_after(self.recorded, header, data);
+    }
+
+    /// The instance is gone in the middle of these steps.
+    pub(super) fn abandon(&mut self, role: RoleId, instance: &Instance, context: &mut Context) {
+        for step in &instance.steps {
+            let Some(Grant { unknown }) = step.granted else { continue };
+            if step.streamed > 0 {
+                context.stream(role, &step.attempt.key, 0, None);
+            }
+            if let Some(begun) = self.begun.iter_mut().find(|begun| begun.key == step.attempt.key) {
+                begun.may_have_run = unknown || !instance.withholds_run(step.request);
+            }
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! The replicated state machine and agents' engines together, with model workers in a deterministic world of faults.
+
+mod audit;
+mod rules;
+mod simulation;
+mod worker;
+mod world;

@@ -1,0 +1,294 @@
+//! Random schedules with crashes of workers and agents, broken streams, drains, pauses, cancellations and repeated starts.
+//! `SEEDS=N` runs more seeds; a failure names its seed.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
+use rand::{Rng, SeedableRng};
+use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
+use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_protocol::mutants::{self, Mutant};
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{Action, AppCommand, Host, Start};
+use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
+use rekindle_statemachine::apps::journal::{Event, Record, Report};
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::summary::Status;
+use rekindle_statemachine::ids::Generation;
+
+use crate::audit;
+use crate::worker::{Instance, Outside};
+use crate::world::{self, Cluster};
+
+const SESSIONS: [&str; 3] = ["a", "b", "c"];
+const FAULTY_STEPS: usize = 1_500;
+const STEPS: usize = 30_000;
+
+#[derive(Default)]
+struct Process {
+    inbox: VecDeque<Frame<ToWorker>>,
+    instances: BTreeMap<InstanceId, Instance>,
+}
+
+struct Agent {
+    host: Host,
+    engine: Engine,
+    processes: BTreeMap<ProcessId, Process>,
+    to_leader: VecDeque<Report>,
+    from_leader: VecDeque<ToAgent>,
+}
+
+struct World {
+    random: StdRng,
+    cluster: Cluster,
+    agents: Vec<Agent>,
+    outside: Outside,
+    created: BTreeSet<&'static str>,
+    fired: BTreeSet<(Generation, String)>,
+}
+
+impl Agent {
+    fn new(host: Host) -> Self {
+        let (to_leader, from_leader) = Default::default();
+        Agent { host, engine: Engine::default(), processes: BTreeMap::new(), to_leader, from_leader }
+    }
+
+    fn direct(&mut self, cluster: &Cluster, generation: Generation) {
+        let apps = cluster.machine.apps();
+        match apps.session(generation).filter(|session| session.host() == Some(&self.host)) {
+            Some(session) => self.from_leader.extend([
+                ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))),
+                ToAgent::Assign(Box::new(session.into())),
+            ]),
+            None => self.from_leader.push_back(ToAgent::Revoke { session: generation, epoch: None }),
+        }
+    }
+
+    fn reconnect(&mut self, cluster: &Cluster) {
+        self.to_leader.clear();
+        self.from_leader.clear();
+        let sessions: BTreeSet<Generation> = cluster.machine.app_index().hosted(&self.host).collect();
+        for session in &sessions {
+            self.direct(cluster, *session);
+        }
+        self.from_leader.push_back(ToAgent::Synchronized(sessions));
+    }
+
+    fn poll(&mut self, cluster: &Cluster) {
+        let mut killed = Vec::new();
+        for effect in self.engine.poll(cluster.now).0 {
+            match effect {
+                Effect::Spawn { process, .. } => {
+                    self.processes.insert(process, Process::default());
+                    let hello = FromWorker::Hello { protocol: 2 };
+                    self.engine.accept(
+                        process,
+                        Frame { instance: InstanceId(0), header: hello, body: "".into() },
+                        cluster.now,
+                    );
+                }
+                Effect::Kill(process) => killed.push(process),
+                Effect::Write(process, frame) => {
+                    self.processes.get_mut(&process).expect("it exists").inbox.push_back(frame)
+                }
+                Effect::Tell(ToLeader::Report(report)) => self.to_leader.push_back(report),
+                Effect::Tell(_) => {}
+            }
+        }
+        for process in killed {
+            self.kill(process, cluster);
+        }
+    }
+
+    fn kill(&mut self, process: ProcessId, cluster: &Cluster) {
+        self.processes.remove(&process);
+        self.engine.exited(process, "was killed", cluster.now);
+    }
+}
+
+impl World {
+    fn new(seed: u64, spec: &RevisionSpec) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let (durable_messages, max_concurrent) = (random.random_bool(0.2), random.random_bool(0.3).then_some(2));
+        let mut cluster = Cluster::with(RevisionSpec { durable_messages, max_concurrent, ..spec.clone() });
+        let agents = ["east", "west"].map(|name| Agent::new(cluster.register(name, 1))).into();
+        World { random, cluster, agents, outside: Outside::default(), created: BTreeSet::new(), fired: BTreeSet::new() }
+    }
+
+    fn step(&mut self, faulty: bool) {
+        let at = self.random.random_range(0..self.agents.len());
+        match self.random.random_range(0..100) {
+            0..45 => self.work(at),
+            45..60 => self.report(at),
+            60..80 => {
+                let agent = &mut self.agents[at];
+                if let Some(directive) = agent.from_leader.pop_front() {
+                    agent.engine.obey(directive, self.cluster.now);
+                }
+            }
+            80..87 => self.cluster.now.0 += self.random.random_range(1..40),
+            87..93 => self.wake(at),
+            93..98 => self.act_as_client(),
+            _ if faulty => self.fault(at),
+            _ => self.agents[at].engine.set_draining(false),
+        }
+        for (host, session) in std::mem::take(&mut self.cluster.directives) {
+            if let Some(agent) = self.agents.iter_mut().find(|agent| agent.host == host) {
+                agent.direct(&self.cluster, session);
+            }
+        }
+        self.agents[at].poll(&self.cluster);
+    }
+
+    /// A worker reads a frame, or some of what one of its instances wrote reaches the agent.
+    fn work(&mut self, at: usize) {
+        let Agent { engine, processes, .. } = &mut self.agents[at];
+        let busy =
+            processes.iter_mut().filter(|(_, process)| !process.inbox.is_empty() || !process.instances.is_empty());
+        let Some((id, process)) = busy.choose(&mut self.random) else { return };
+        if self.random.random_bool(0.6)
+            && let Some(Frame { instance, header, body }) = process.inbox.pop_front()
+        {
+            let begins = matches!(header, ToWorker::Restore { .. } | ToWorker::Start { .. } | ToWorker::Abort);
+            if begins || process.instances.get(&instance).is_some_and(|it| !it.gone) {
+                process.instances.entry(instance).or_default().take(header, &body, &mut self.outside);
+            }
+            return;
+        }
+        process.instances.retain(|_, instance| !instance.gone || !instance.out.is_empty());
+        let Some((instance, model)) = process.instances.iter_mut().choose(&mut self.random) else { return };
+        if model.out.is_empty() {
+            model.idle();
+        }
+        for (header, body) in model.out.drain(..model.out.len().min(self.random.random_range(1..4))) {
+            engine.accept(*id, Frame { instance: *instance, header, body }, self.cluster.now);
+        }
+    }
+
+    fn report(&mut self, at: usize) {
+        let Some(report) = self.agents[at].to_leader.pop_front() else { return };
+        let Report { session, epoch, sequence, .. } = report;
+        let position = |cluster: &Cluster| {
+            let session = cluster.machine.apps().session(session)?;
+            Some(rekindle_statemachine::apps::directive::Assignment::from(session).sequence)
+        };
+        let before = position(&self.cluster);
+        let applied = self.cluster.apply(AppCommand::Report(report.clone())).is_ok();
+        for record in report.records.iter().filter(|_| applied && position(&self.cluster) != before) {
+            if let Record::Event { event: Event::Fired(timer), .. } = record
+                && !self.fired.insert((session, timer.key.clone()))
+            {
+                self.outside.complaints.push(format!("timer {} fired twice", timer.key));
+            }
+        }
+        self.agents[at].from_leader.push_back(if applied {
+            ToAgent::Acknowledge { session, epoch, sequence }
+        } else {
+            ToAgent::Revoke { session, epoch: Some(epoch) }
+        });
+    }
+
+    /// The state machine has to tolerate a wake of any session at any time.
+    fn wake(&mut self, at: usize) {
+        let sessions = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
+        if let Some(session) = sessions.map(|session| session.generation).choose(&mut self.random) {
+            drop(self.cluster.apply(AppCommand::Wake { session, host: Some(self.agents[at].host.clone()) }));
+        }
+    }
+
+    fn act_as_client(&mut self) {
+        let name = SESSIONS[self.random.random_range(0..SESSIONS.len())];
+        match self.cluster.get(name) {
+            Some((summary, _)) if summary.status == Status::Paused => {
+                if summary.reason.contains("differs") || summary.reason.contains("deadlock") {
+                    self.outside.complaints.push(summary.reason);
+                }
+                drop(self.cluster.control(name, Action::Resume));
+            }
+            Some((summary, mut details)) if summary.finished.is_none() => {
+                if let Some(question) = details.roles[2].question.take() {
+                    drop(self.cluster.approve(name, question.payload, Some(question.number)));
+                }
+            }
+            _ => {
+                let timeout_ms = self.random.random_bool(0.15).then(|| self.random.random_range(100..4_000));
+                if self.cluster.start(Start { timeout_ms, ..world::start(name) }) == Ok(true)
+                    && !self.created.insert(name)
+                {
+                    self.outside.complaints.push(format!("{name} was started twice"));
+                }
+            }
+        }
+    }
+
+    fn fault(&mut self, at: usize) {
+        let name = SESSIONS[self.random.random_range(0..SESSIONS.len())];
+        let agent = &mut self.agents[at];
+        match self.random.random_range(0..40) {
+            0..10 => {
+                if let Some(process) = agent.processes.keys().copied().choose(&mut self.random) {
+                    agent.kill(process, &self.cluster);
+                }
+            }
+            10..13 => *agent = Agent::new(self.cluster.register(&agent.host.agent.0, agent.host.instance.0 + 1)),
+            13..18 => agent.reconnect(&self.cluster),
+            18..28 => {
+                let instances = agent.processes.values_mut().flat_map(|process| process.instances.values_mut());
+                instances.filter(|it| !it.out.is_empty()).choose(&mut self.random).map(Instance::glitch);
+            }
+            28..31 => drop(self.cluster.control(name, Action::Pause)),
+            31 => drop(self.cluster.control(name, Action::Cancel)),
+            32..34 => agent.engine.set_draining(true),
+            34..39 => agent.engine.set_draining(false),
+            _ => {
+                let restored = StateMachine::restore(&self.cluster.machine.snapshot()).expect("its own snapshot");
+                assert_eq!(restored, self.cluster.machine);
+            }
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        self.created.len() == SESSIONS.len()
+            && self.cluster.machine.apps().unfinished() == 0
+            && self.agents.iter().all(|agent| agent.engine.session_count() == 0)
+    }
+}
+
+fn run(seed: u64, spec: &RevisionSpec) -> Result<Vec<Status>, String> {
+    let mut world = World::new(seed, spec);
+    for step in 0..STEPS {
+        world.step(step < FAULTY_STEPS);
+        if let Some(complaint) = world.outside.complaints.pop() {
+            return Err(complaint);
+        }
+        if world.is_finished() {
+            return SESSIONS.iter().map(|name| audit::check(&world.cluster, &world.outside, name)).collect();
+        }
+    }
+    Err(format!(
+        "sessions did not finish: {:#?}\n{:#?}",
+        SESSIONS.map(|name| world.cluster.get(name)),
+        world.agents[0].engine
+    ))
+}
+
+#[test]
+fn orders_are_charged_once_or_compensated_whatever_fails() {
+    let (spec, mut outcomes) = (world::spec(), Vec::new());
+    for seed in 0..std::env::var("SEEDS").map_or(300, |seeds| seeds.parse().expect("a number")) {
+        outcomes.extend(run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
+    }
+    for status in [Status::Completed, Status::Cancelled, Status::TimedOut] {
+        assert!(outcomes.contains(&status), "no session was {status:?}");
+    }
+}
+
+#[test]
+fn every_mutant_is_caught() {
+    let spec = world::spec();
+    for mutant in Mutant::OF_APPLICATIONS {
+        assert!(mutants::with(mutant, || (0..300).any(|seed| run(seed, &spec).is_err())), "{mutant:?} was not caught");
+    }
+}

@@ -1,0 +1,257 @@
+//! A model of an SDK and of an app: `shop` places orders in a loop, `bank` charges them, and an external `manager` approves them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use rekindle_apps::frames::{FromWorker, ToWorker};
+use rekindle_statemachine::apps::journal::Verdict;
+use serde::{Deserialize, Serialize};
+
+pub(crate) const PROTOCOL: &str = "global protocol Orders(role shop, role bank, role manager) {
+  rec Next {
+    choice at shop {
+      charge() from shop to bank;
+      paid() from bank to shop;
+      ask() from shop to manager;
+      approve() from manager to shop;
+      continue Next;
+    } or {
+      stop() from shop to bank;
+      stop() from shop to manager;
+    }
+  }
+}";
+pub(crate) const ROUNDS: u64 = 3;
+/// A label that the protocol does not have.
+pub(crate) const GLITCH: &str = "glitch";
+
+/// What has happened outside, by session and round.
+#[derive(Debug, Default)]
+pub(crate) struct Outside {
+    pub(crate) charges: BTreeMap<(String, u64), Vec<u64>>,
+    pub(crate) refunds: BTreeMap<String, Vec<u64>>,
+    /// Makes every quote differ.
+    pub(crate) quotes: u64,
+    pub(crate) complaints: Vec<String>,
+}
+
+/// What a checkpoint holds.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct State {
+    round: u64,
+    amount: u64,
+    /// The round and `order` of each charge.
+    compensations: Vec<(u64, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Request {
+    Quote,
+    Timer,
+    Paid,
+    Approval,
+    Order,
+    Charge,
+    Refund,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Instance {
+    session: String,
+    state: State,
+    pending: BTreeMap<u64, Request>,
+    requests: u64,
+    seen: u64,
+    due: bool,
+    cancelled: bool,
+    pub(crate) gone: bool,
+    pub(crate) out: VecDeque<(FromWorker, Bytes)>,
+}
+
+pub(crate) fn number(body: &[u8]) -> u64 {
+    serde_json::from_slice(body).expect("a number")
+}
+
+impl Instance {
+    pub(crate) fn take(&mut self, header: ToWorker, body: &[u8], outside: &mut Outside) {
+        self.seen += 1;
+        match header {
+            ToWorker::Restore { .. } => self.state = serde_json::from_slice(body).expect("its own checkpoint"),
+            ToWorker::Start { session, role, .. } => {
+                self.session = session;
+                if role == "shop" { self.order() } else { self.await_order() }
+            }
+            ToWorker::Due => self.due = true,
+            ToWorker::Credit { .. } => {}
+            ToWorker::Abort => {
+                self.emit(FromWorker::Aborted, 0);
+                self.gone = true;
+            }
+            ToWorker::Cancel { .. } => {
+                self.pending.clear();
+                self.cancelled = true;
+                self.emit(FromWorker::Cancelled, 0);
+                self.compensate();
+            }
+            ToWorker::Run { request, unknown } => self.run(request, unknown, outside),
+            ToWorker::Message { request, ref label, .. } => match self.answered(request, outside) {
+                Some(Request::Order) if label == "stop" => self.done(),
+                Some(Request::Order) => {
+                    self.state.amount = number(body);
+                    self.step(Request::Charge, None);
+                }
+                Some(Request::Paid) => {
+                    self.emit(FromWorker::Output { content_type: None }, self.state.amount);
+                    self.send("manager", "ask");
+                    self.receive(Request::Approval);
+                }
+                Some(_) => {
+                    // The manager repeats the amount of the question that it answers.
+                    if number(body) != self.state.amount {
+                        outside.complaints.push(format!("{}: an approval of another question", self.session));
+                    }
+                    self.state.round += 1;
+                    self.checkpoint();
+                    self.order();
+                }
+                None => {}
+            },
+            ToWorker::Fired { request, .. } => {
+                if self.answered(request, outside).is_some() {
+                    self.race(1);
+                }
+            }
+            ToWorker::Result { request, order, .. } => match self.answered(request, outside) {
+                Some(Request::Quote) => self.race(number(body)),
+                Some(Request::Charge) => {
+                    self.state.compensations.push((self.state.round, order));
+                    self.send("shop", "paid");
+                    self.state.round += 1;
+                    self.checkpoint();
+                    self.await_order();
+                }
+                Some(_) => {
+                    self.state.compensations.pop();
+                    self.compensate();
+                }
+                None => {}
+            },
+        }
+    }
+
+    /// Says that it is blocked, if it is.
+    pub(crate) fn idle(&mut self) {
+        if !self.pending.is_empty() && !self.gone {
+            self.emit(FromWorker::Idle { seen: self.seen }, 0);
+        }
+    }
+
+    /// Breaks the protocol once, ahead of what it was about to send.
+    pub(crate) fn glitch(&mut self) {
+        let send = FromWorker::Send { to: "bank".into(), label: GLITCH.into(), content_type: None };
+        self.out.push_front((send, Bytes::new()));
+    }
+
+    fn answered(&mut self, request: u64, outside: &mut Outside) -> Option<Request> {
+        let pending = self.pending.remove(&request);
+        if pending.is_none() {
+            outside.complaints.push(format!("{}: an answer to request {request}, which is not pending", self.session));
+        }
+        pending
+    }
+
+    fn emit(&mut self, header: FromWorker, body: u64) {
+        self.out.push_back((header, body.to_string().into()));
+    }
+
+    fn request(&mut self, kind: Request) -> u64 {
+        self.requests += 1;
+        self.pending.insert(self.requests, kind);
+        self.requests
+    }
+
+    fn send(&mut self, to: &str, label: &str) {
+        self.emit(FromWorker::Send { to: to.into(), label: label.into(), content_type: None }, self.state.amount);
+    }
+
+    fn receive(&mut self, kind: Request) {
+        let request = self.request(kind);
+        self.emit(FromWorker::Receive { request, from: None }, 0);
+    }
+
+    fn step(&mut self, kind: Request, compensates: Option<(u64, u64)>) {
+        let (request, round) = (self.request(kind), compensates.map_or(self.state.round, |(round, _)| round));
+        let (key, name) = (format!("{kind:?}/{round}"), format!("{kind:?}"));
+        let (begin, compensates) = (kind != Request::Quote, compensates.map(|(_, order)| order));
+        self.emit(FromWorker::Step { request, key, name, attempt: 1, begin, compensates }, 0);
+    }
+
+    fn checkpoint(&mut self) {
+        if std::mem::take(&mut self.due) {
+            let state = serde_json::to_vec(&self.state).expect("plain data");
+            self.out.push_back((FromWorker::Checkpoint { content_type: None }, state.into()));
+        }
+    }
+
+    fn await_order(&mut self) {
+        self.receive(Request::Order);
+    }
+
+    fn order(&mut self) {
+        if self.state.round == ROUNDS {
+            self.send("bank", "stop");
+            self.send("manager", "stop");
+            return self.done();
+        }
+        self.step(Request::Quote, None);
+        let request = self.request(Request::Timer);
+        self.emit(FromWorker::Sleep { request, key: format!("timer/{}", self.state.round), ms: 20 }, 0);
+    }
+
+    /// The amount depends on the order in which the quote and the timer come.
+    fn race(&mut self, value: u64) {
+        self.state.amount = (self.state.amount * 31 + value) % 1_000_003;
+        if self.pending.is_empty() {
+            self.send("bank", "charge");
+            self.receive(Request::Paid);
+        }
+    }
+
+    fn run(&mut self, request: u64, unknown: bool, outside: &mut Outside) {
+        let mut value = 0;
+        match self.pending.get(&request) {
+            Some(Request::Quote) => {
+                outside.quotes += 2;
+                value = outside.quotes;
+            }
+            Some(Request::Charge) => {
+                let charges = outside.charges.entry((self.session.clone(), self.state.round)).or_default();
+                if !unknown || charges.is_empty() {
+                    charges.push(self.state.amount);
+                }
+            }
+            Some(Request::Refund) => {
+                let refunds = outside.refunds.entry(self.session.clone()).or_default();
+                let round = self.state.compensations.last().expect("it asked for one").0;
+                if !unknown || !refunds.contains(&round) {
+                    refunds.push(round);
+                }
+            }
+            _ => return outside.complaints.push(format!("{}: told to run request {request}", self.session)),
+        }
+        self.emit(FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type: None }, value);
+    }
+
+    fn compensate(&mut self) {
+        match self.state.compensations.last().copied() {
+            Some(newest) => self.step(Request::Refund, Some(newest)),
+            None => self.done(),
+        }
+    }
+
+    fn done(&mut self) {
+        let compensations = !self.cancelled && !self.state.compensations.is_empty();
+        self.emit(FromWorker::Done { content_type: None, compensations, error: None }, self.state.amount);
+        self.gone = !compensations;
+    }
+}

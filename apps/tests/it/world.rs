@@ -1,0 +1,138 @@
+//! One state machine, as every node has it, with the history store beside it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{
+    Action, AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal, SignalRequest, Start,
+};
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::{Code, RevisionSpec, RoleSettings};
+use rekindle_statemachine::apps::summary::{Details, Summary};
+use rekindle_statemachine::command::{Command, Entry, Rejection, Reply};
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Generation, NodeId, SessionId, StoreId};
+
+pub(crate) const APP: &str = "orders";
+
+pub(crate) fn spec() -> RevisionSpec {
+    let mut read = |_: &str| Some(crate::worker::PROTOCOL.to_owned());
+    let program = rekindle_protocol::program::load("orders.scr", &[], &mut read).expect("a valid protocol");
+    let shared = RoleSettings::Shared { processes: 2 };
+    RevisionSpec {
+        app: APP.to_owned(),
+        image: program.compile(None).expect("a valid protocol"),
+        roles: vec![shared, shared, RoleSettings::External],
+        result_role: RoleId(0),
+        code: Code::Directory("/app".to_owned()),
+        command: vec!["worker".to_owned()],
+        environment: BTreeMap::new(),
+        timeout_ms: None,
+        keep_ms: 3_600_000,
+        max_concurrent: None,
+        max_queued: 100,
+        max_restarts: 7,
+        evict_after_ms: Some(10),
+        abort_timeout_ms: 5_000,
+        durable_messages: false,
+        schedules: Vec::new(),
+    }
+}
+
+pub(crate) fn id(text: &str) -> SessionId {
+    SessionId(text.to_owned())
+}
+
+pub(crate) fn start(name: &str) -> Start {
+    let (app, input, labels) = (APP.to_owned(), Payload::default(), BTreeMap::new());
+    Start { app, id: id(name), input, timeout_ms: None, delay_ms: 0, labels, seed: [7; 16], host: None }
+}
+
+#[derive(Default)]
+pub(crate) struct Cluster {
+    pub(crate) machine: StateMachine,
+    pub(crate) store: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) now: EntryTime,
+    pub(crate) entries: u64,
+    /// Sessions about which an agent has to be told.
+    pub(crate) directives: Vec<(Host, Generation)>,
+}
+
+impl Cluster {
+    pub(crate) fn with(spec: RevisionSpec) -> Self {
+        let mut cluster = Cluster { now: EntryTime(1_000_000), entries: 1, ..Cluster::default() };
+        cluster.commit(Command::RaiseLevel { to: Level::HIGHEST });
+        cluster.deploy(spec).expect("a valid revision");
+        cluster
+    }
+
+    pub(crate) fn commit(&mut self, command: Command) -> Reply {
+        self.entries += 1;
+        let entry = Entry { time: self.now, proposer: NodeId(1), request: None, command };
+        let applied = self.machine.apply(self.entries, &entry);
+        for effect in applied.app_effects {
+            match effect {
+                AppEffect::Direct { host, session } => self.directives.push((host, session)),
+                AppEffect::History(write) => self.write(write),
+                AppEffect::Changed(_) | AppEffect::RevisionsChanged => {}
+            }
+        }
+        applied.reply
+    }
+
+    pub(crate) fn write(&mut self, write: HistoryWrite) {
+        match write {
+            HistoryWrite::Put { key, value } => drop(self.store.insert(key, value)),
+            HistoryWrite::Delete { key } => drop(self.store.remove(&key)),
+            HistoryWrite::DeleteRange { from, to } => self.store.retain(|key, _| *key < from || *key >= to),
+        }
+    }
+
+    pub(crate) fn apply(&mut self, command: AppCommand) -> Result<AppReply, Refusal> {
+        match self.commit(Command::App(command)) {
+            Reply::App(reply) => Ok(reply),
+            Reply::Rejected(Rejection::App(refusal)) => Err(refusal),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    pub(crate) fn deploy(&mut self, spec: RevisionSpec) -> Result<AppReply, Refusal> {
+        self.apply(AppCommand::Deploy(Arc::new(spec)))
+    }
+
+    /// Whether it created a session.
+    pub(crate) fn start(&mut self, start: Start) -> Result<bool, Refusal> {
+        self.apply(AppCommand::Start(Box::new(start))).map(|reply| reply == AppReply::Started { created: true })
+    }
+
+    pub(crate) fn control(&mut self, name: &str, action: Action) -> Result<AppReply, Refusal> {
+        self.apply(AppCommand::Control { id: id(name), action, reason: String::new() })
+    }
+
+    pub(crate) fn approve(&mut self, name: &str, payload: Payload, question: Option<u64>) -> Result<AppReply, Refusal> {
+        let (role, label) = ("manager".to_owned(), "approve".to_owned());
+        self.apply(AppCommand::Signal(Box::new(SignalRequest { id: id(name), role, label, payload, question })))
+    }
+
+    /// A new instance ends the lease of the one before.
+    pub(crate) fn register(&mut self, name: &str, instance: u64) -> Host {
+        let host = Host { agent: AgentId(name.to_owned()), instance: AgentInstance(instance) };
+        let (agent, address, traits) = (host.agent.clone(), format!("{name}:1"), <_>::default());
+        self.commit(Command::RegisterAgent { agent, instance: host.instance, address, store: StoreId::NONE, traits });
+        host
+    }
+
+    /// An unfinished or finished session, as a client sees it.
+    pub(crate) fn get(&self, name: &str) -> Option<(Summary, Details)> {
+        let apps = self.machine.apps();
+        if let Some((session, revision)) = apps.share(&id(name)) {
+            return Some((Summary::of(&session, &revision), Details::of(&session, &revision)));
+        }
+        let generation = apps.history().get(&id(name))?.generation;
+        let summary = history::decode(&self.store[&history::summary_key(generation)]).expect("a summary");
+        Some((summary, history::decode(&self.store[&history::details_key(generation)]).expect("details")))
+    }
+}
