@@ -12,7 +12,7 @@ CARGO := cargo
 RUNS ?= 1000000
 
 .PHONY: run build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
-.PHONY: bench bench-protocol evaluation fuzz jepsen mixed-cluster compose image setup venv
+.PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image setup venv
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
 # `--workspace` selects the same features as `make test`, which can then reuse the compiled dependencies.
@@ -39,6 +39,7 @@ test-rust: setup venv
 
 test-python: build venv
 	cd clients/python && $(IN_VENV) python -m pytest tests
+	cd bench/apps && $(IN_VENV) python -m pytest tests
 
 # Checks the links of all Markdown pages, and runs the tutorials as printed.
 test-docs: build venv
@@ -86,6 +87,13 @@ bless: setup
 bench: setup bench-protocol
 	$(CARGO) run --locked --release --bin rekindle -- bench recovery
 	$(CARGO) run --locked --release --bin rekindle -- bench load
+
+# Compares applications with DBOS, Ray and Temporal; see bench/apps/README.md. Needs root. ARGS go to compare.py.
+BENCH_VENV := $(abspath $(TARGET))/bench-venv
+bench-apps: setup
+	$(CARGO) build --locked --release --bin rekindle
+	bench/apps/install.sh "$(BENCH_VENV)"
+	"$(BENCH_VENV)/bin/python" bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
 # Writes the figures and pictures of docs/reference/benchmarks.md anew: half an hour on a machine that does nothing else. Erlang is in them if
 # `erl` is there.

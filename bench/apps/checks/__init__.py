@@ -1,0 +1,1 @@
+"""The scale checks. Each module has a `main` that runs in the sandbox."""

@@ -1,0 +1,1 @@
+"""Isolation, process accounting, and the cluster that the benchmarks run on."""

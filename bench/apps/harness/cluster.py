@@ -1,0 +1,131 @@
+"""Three Rekindle nodes and their agents, as real processes with default settings."""
+
+import argparse
+import asyncio
+import json
+import subprocess
+import sys
+import time
+import urllib.request
+from typing import Any
+
+import grpc
+import psutil
+from rekindle.client import apps_pb2
+
+from harness import processes, sandbox
+
+NODES = (1, 2, 3)
+PROGRAMS = sandbox.ROOT / "programs"
+
+
+def endpoint(node: int) -> str:
+    return f"127.0.0.1:{7100 + node}"
+
+
+class Cluster:
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.options = options
+        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
+        self.agents: dict[int, subprocess.Popen[bytes]] = {}
+
+    async def start(self, agents: int = 1) -> None:
+        for node in NODES:
+            self.start_node(node)
+        leader = await self.leader()
+        for agent in range(1, agents + 1):
+            self.start_agent(agent)
+        await processes.until(
+            lambda: sum(name.startswith("lease_age_seconds") for name in self.metrics(leader)) >= agents, "the agents"
+        )
+
+    def start_node(self, node: int, *more: str) -> None:
+        peers = ",".join(f"{peer}={endpoint(peer)}" for peer in NODES)
+        name = f"node-{node}"
+        flags = f"--id {node} --peers {peers} --data-dir {name} --metrics 127.0.0.1:{7300 + node}".split()
+        command = [self.options.rekindle, "node", "start", *flags, *self.options.node_options, *more]
+        self.nodes[node] = processes.spawn("nodes", name, *command)
+
+    def start_agent(self, agent: int) -> None:
+        name = f"agent-{agent}"
+        flags = f"--name {name} --listen 127.0.0.1:{7200 + agent} --data-dir {name}".split()
+        self.agents[agent] = processes.spawn("agents", name, self.options.rekindle, "agent", "start", *flags)
+
+    def kill_node(self, node: int) -> None:
+        processes.kill(self.nodes[node].pid)
+        self.nodes.pop(node).wait()
+
+    def kill_agent(self, agent: int) -> None:
+        processes.kill(self.agents[agent].pid)
+        self.agents.pop(agent).wait()
+
+    def require_running(self) -> None:
+        """Raises if a node or agent has exited by itself."""
+        for kind, children in (("node", self.nodes), ("agent", self.agents)):
+            for number, child in children.items():
+                if child.poll() is not None:
+                    raise RuntimeError(f"{kind} {number} exited with {child.returncode}: see {kind}-{number}.log")
+
+    def metrics(self, node: int) -> dict[str, float]:
+        """Returns a node's metrics without their prefix, or none if the node does not answer."""
+        self.require_running()
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{7300 + node}/metrics", timeout=5) as reply:
+                lines = reply.read().decode().splitlines()
+        except OSError:
+            return {}
+        samples = (line.rsplit(" ", 1) for line in lines if line.startswith("rekindle_"))
+        return {name.removeprefix("rekindle_"): float(value) for name, value in samples}
+
+    async def leader(self) -> int:
+        return await processes.until(
+            lambda: next((node for node in self.nodes if self.metrics(node).get("leading")), None), "a leader", 120
+        )
+
+    async def progress(self, metric: str = "applied_index") -> int:
+        """Returns a position in the leader's log."""
+        leader = await self.leader()
+        return int((await processes.until(lambda: self.metrics(leader), "the leader's metrics"))[metric])
+
+    async def endpoints(self) -> list[str]:
+        """Returns the leader first, which saves clients the relay."""
+        leader = await self.leader()
+        return [endpoint(node) for node in sorted(NODES, key=lambda node: node != leader)]
+
+    def resident_mib(self) -> dict[int, float]:
+        return {node: psutil.Process(child.pid).memory_info().rss / 2**20 for node, child in sorted(self.nodes.items())}
+
+    async def transfer_leader(self, node: int) -> None:
+        command = [self.options.rekindle, "cluster", "transfer-leader", str(node), "--timeout", "60s"]
+        if await self.leader() != node:
+            await asyncio.to_thread(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
+        await processes.until(lambda: self.metrics(node).get("leading"), f"node {node} to lead")
+
+    async def deploy(self, file: str, variables: dict[str, str] | None = None, **settings: Any) -> int:
+        """Deploys a file of `programs` and returns the revision. `settings` replace keys of its manifest."""
+        describe = [sys.executable, "-m", "rekindle", "describe", str(PROGRAMS / file)]
+        environment = {"PYTHONPATH": sandbox.PYTHONPATH, "OMP_NUM_THREADS": "1", **(variables or {})}
+        described = await asyncio.to_thread(lambda: subprocess.check_output(describe, env=environment))
+        manifest = json.loads(described) | settings
+        manifest["environment"] |= environment
+        sources = {manifest["protocol"]: (PROGRAMS / manifest["protocol"]).read_text()}
+        request = apps_pb2.DeployRequest(manifest=json.dumps(manifest), sources=sources, directory=str(PROGRAMS))
+        return apps_pb2.DeployReply.FromString(await self._call("Deploy", request.SerializeToString())).revision
+
+    async def unfinished(self, app: str) -> int:
+        """Counts the unfinished sessions of an app."""
+        apps = apps_pb2.ListAppsReply.FromString(await self._call("ListApps", b"")).apps
+        return sum(revision.sessions for each in apps if each.name == app for revision in each.revisions)
+
+    async def _call(self, method: str, request: bytes) -> bytes:
+        deadline = time.monotonic() + 60
+        while True:
+            try:
+                async with grpc.aio.insecure_channel(endpoint(await self.leader())) as channel:
+                    call: Any = channel.unary_unary(f"/rekindle.v1.Applications/{method}")
+                    return bytes(await call(request, timeout=20))
+            except grpc.aio.AioRpcError as error:
+                final = (grpc.StatusCode.INVALID_ARGUMENT, grpc.StatusCode.UNIMPLEMENTED)
+                if error.code() in final or time.monotonic() > deadline:
+                    raise
+            await asyncio.sleep(0.2)

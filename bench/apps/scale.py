@@ -1,0 +1,50 @@
+"""Checks Rekindle's applications at scale. The exit status is 1 if a result is wrong or missing."""
+
+import argparse
+import sys
+
+from harness import sandbox
+
+
+def size(text: str) -> int:
+    if (number := int(text)) < 2:
+        raise argparse.ArgumentTypeError("must be at least 2")
+    return number
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    checks = parser.add_subparsers(dest="check", required=True)
+
+    def add_check(name: str, summary: str) -> argparse.ArgumentParser:
+        check = checks.add_parser(name, help=summary, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+        sandbox.add_options(check)
+        check.add_argument("--timeout", type=float, default=7200, help="seconds after which the check fails")
+        return check
+
+    faults = add_check("faults", "checkouts under kills, a deploy and cancellations, then an audit")
+    faults.add_argument("--sessions", type=size, default=100_000, help="orders")
+    faults.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
+    faults.add_argument("--seed", type=int, default=1, help="of the kills")
+
+    segfault = add_check("segfault", "one session of a pool crashes its process")
+    segfault.add_argument("--sessions", type=size, default=1000, help="at most 4,096, which one agent hosts")
+
+    capacity = add_check("capacity", "cost of waiting and finished sessions, then catch-up and restart of a node")
+    capacity.add_argument("--waiting", type=size, default=1_000_000, help="sessions")
+    capacity.add_argument("--finished", type=size, default=1_000_000, help="sessions")
+    capacity.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
+
+    for check in (faults, capacity):
+        check.add_argument("--clients", type=int, default=2, help="client processes")
+        check.add_argument("--concurrency", type=int, default=256, help="calls in flight, over all clients")
+        check.add_argument("--seconds", type=float, default=3000, help="end each load early after this time")
+
+    options = parser.parse_args()
+    succeeded = sandbox.run(f"checks.{options.check}", options, options.timeout)
+    print(f"{options.check}: {'passed' if succeeded else 'FAILED'}")
+    return 0 if succeeded else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

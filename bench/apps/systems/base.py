@@ -1,0 +1,63 @@
+"""What the workloads need from a system. A system implements the methods that its measures use."""
+
+import argparse
+import itertools
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from programs.work import Order
+
+Stop = Callable[[], Awaitable[object]]
+Approve = Callable[[str], Awaitable[object]]
+
+_numbers = itertools.count(1)
+
+
+def unique(prefix: str) -> str:
+    return f"{prefix}-{next(_numbers)}"
+
+
+def progress_file() -> str:
+    """Creates an empty progress file."""
+    path = Path(unique("progress")).absolute()
+    path.touch()
+    return str(path)
+
+
+@dataclass
+class Conversation:
+    progress: str
+    large: bool = False
+    stored: bool = False
+    fail_at: int = 0
+
+
+class System:
+    def __init__(self, options: argparse.Namespace) -> None:
+        self.options = options
+
+    async def start(self) -> None:
+        """Starts the servers."""
+        raise NotImplementedError
+
+    async def prepare_orders(self) -> None:
+        """Starts the processes that only `order` needs."""
+
+    async def order(self, order: Order) -> object:
+        """Passes an order through the three services, and returns the result."""
+        raise NotImplementedError
+
+    async def converse(self, conversation: Conversation) -> Stop:
+        """Starts an endless conversation whose answering party marks each round."""
+        raise NotImplementedError
+
+    async def prepare_spare(self) -> None:
+        """Returns when a process is ready to replace the answering one."""
+
+    def answerer_killed(self) -> None:
+        """Does what a service manager would do, if the system needs one."""
+
+    async def wait_for_approval(self, progress: str) -> Approve:
+        """Starts a run that marks and then waits. The returned function sends a decision and returns the result."""
+        raise NotImplementedError

@@ -1,0 +1,92 @@
+# mypy: disable-error-code="import-not-found"
+"""Temporal's development server on SQLite with `synchronous=FULL`, and one worker process per task queue."""
+
+import asyncio
+import socket
+import sys
+from datetime import timedelta
+from pathlib import Path
+
+from temporalio.client import Client
+from temporalio.worker import Worker
+
+from harness import processes
+from programs import work
+from systems import temporal_workflows as workflows
+from systems.base import Conversation, Stop, System, unique
+
+ADDRESS = ("127.0.0.1", 7233)
+# The sticky-queue and task timeouts determine how soon another worker takes over. Both default to 10 s.
+TAKEOVER_TIMEOUT = timedelta(seconds=1)
+SERVER_OPTIONS = """
+    --headless --ip 127.0.0.1 --db-filename temporal.db
+    --sqlite-pragma journal_mode=wal --sqlite-pragma synchronous=full
+    --dynamic-config-value frontend.enableServerVersionCheck=false
+    --dynamic-config-value history.transferProcessorMaxPollRPS=10000
+"""
+
+
+class Temporal(System):
+    async def start(self) -> None:
+        processes.spawn("server", "temporal", self.options.temporal, "server", "start-dev", *SERVER_OPTIONS.split())
+        await processes.until(_is_listening, "Temporal's server")
+        self.client = await _connect()
+        self.has_answerer = False
+        await _start_worker("workflows")
+
+    async def prepare_orders(self) -> None:
+        await asyncio.gather(*(_start_worker(service) for service in work.SERVICES))
+
+    async def order(self, order: work.Order) -> object:
+        run = workflows.ProcessOrder.run
+        return await self.client.execute_workflow(run, order, id=unique("order"), task_queue="workflows")
+
+    async def converse(self, conversation: Conversation) -> Stop:
+        if not self.has_answerer:
+            self.has_answerer = True
+            await _start_worker("answers")
+        asker_id, answerer_id = unique("asker"), unique("answerer")
+        answerer = await self.client.start_workflow(
+            workflows.Answerer.run,
+            args=[asker_id, conversation.progress],
+            id=answerer_id,
+            task_queue="answers",
+            task_timeout=TAKEOVER_TIMEOUT,
+        )
+        asker = await self.client.start_workflow(workflows.Asker.run, answerer_id, id=asker_id, task_queue="workflows")
+        return lambda: asyncio.gather(asker.terminate(), answerer.terminate())
+
+    async def prepare_spare(self) -> None:
+        await _start_worker("answers")
+
+
+def _is_listening() -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(ADDRESS) == 0
+
+
+async def _connect() -> Client:
+    return await Client.connect(f"{ADDRESS[0]}:{ADDRESS[1]}")
+
+
+async def _start_worker(queue: str) -> None:
+    ready = Path(unique("ready"))
+    processes.spawn("workers", queue, sys.executable, "-m", __name__, queue, str(ready))
+    await processes.until(ready.exists, f"the worker of the queue {queue}")
+
+
+async def _run_worker(queue: str, ready: str) -> None:
+    is_service = queue in work.SERVICES
+    async with Worker(
+        await _connect(),
+        task_queue=queue,
+        activities=[workflows.serve] if is_service else [],
+        workflows=[] if is_service else [workflows.ProcessOrder, workflows.Asker, workflows.Answerer],
+        sticky_queue_schedule_to_start_timeout=TAKEOVER_TIMEOUT if queue == "answers" else timedelta(seconds=10),
+    ):
+        Path(ready).touch()
+        await asyncio.Event().wait()
+
+
+if __name__ == "__main__":
+    asyncio.run(_run_worker(*sys.argv[1:]))

@@ -1,0 +1,187 @@
+"""Measures one system. Every workload checks its results and returns a figure with a line of details."""
+
+import argparse
+import asyncio
+import contextlib
+import importlib
+import itertools
+import json
+import statistics
+import time
+import traceback
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+from harness import processes
+from programs import work
+from systems.base import Approve, Conversation, System, progress_file
+
+Figure = tuple[float, str]
+
+
+async def _orders(system: System, clients: int, seconds: float) -> list[float]:
+    """Runs a closed loop and returns the latencies."""
+    latencies = []
+    numbers = itertools.count()
+    end = time.monotonic() + seconds
+
+    async def client() -> None:
+        while (begun := time.monotonic()) < end:
+            number = next(numbers)
+            result = await system.order({"number": number, "served": []})
+            latencies.append(time.monotonic() - begun)
+            if result != {"number": number, "served": list(work.SERVICES)}:
+                raise ValueError(f"order {number} has the result {result!r}")
+
+    await asyncio.gather(*(client() for _ in range(clients)))
+    return sorted(latencies)
+
+
+async def orders(system: System, clients: int) -> Figure:
+    """W1: the median latency in ms with one client, and orders per second with several."""
+    # The first order starts the workers, and the warm-up outlasts the start of spare ones.
+    await _orders(system, 1, 0.01)
+    await _orders(system, clients, min(system.options.seconds, 1.5))
+    cpu, begun = processes.cpu_seconds(), time.monotonic()
+    latencies = await _orders(system, clients, system.options.seconds)
+    rate = len(latencies) / (time.monotonic() - begun)
+    p50, p99 = (latencies[int(len(latencies) * share)] * 1000 for share in (0.5, 0.99))
+    details = f"{len(latencies)} orders, p50 {p50:.2f} ms, p99 {p99:.2f} ms, {_cpu_each(cpu, len(latencies))}"
+    return p50 if clients == 1 else rate, details
+
+
+@contextlib.asynccontextmanager
+async def _running(system: System, conversation: Conversation) -> AsyncIterator[None]:
+    stop = await system.converse(conversation)
+    try:
+        await _more_rounds(conversation.progress)
+        yield
+        # The asker checks each answer, and stops at a wrong one.
+        await _more_rounds(conversation.progress)
+    finally:
+        await stop()
+    if any(mark.round != mark.counted for mark in work.marks(conversation.progress)):
+        raise ValueError("the answering party has lost or repeated a round")
+
+
+async def _more_rounds(progress: str) -> None:
+    wanted = work.mark_count(progress) + 3
+    await processes.until(lambda: work.mark_count(progress) >= wanted, "the conversation to advance", 30)
+
+
+async def rounds(system: System, large: bool = False, stored: bool = False) -> Figure:
+    """W2 in rounds per second, and W3 in MB per second."""
+    progress = progress_file()
+    async with _running(system, Conversation(progress, large, stored)):
+        await asyncio.sleep(min(system.options.seconds, 1.5))
+        cpu, first = processes.cpu_seconds(), work.mark_count(progress)
+        begun = time.monotonic()
+        await asyncio.sleep(system.options.seconds)
+        last, seconds = work.mark_count(progress), time.monotonic() - begun
+        details = f"{last - first} rounds, {_cpu_each(cpu, last - first)}"
+    marks = work.marks(progress)
+    rate = (marks[last - 1].round - marks[first - 1].round) / seconds
+    return rate * (work.ARRAY_BYTES / 1e6 if large else 1), details
+
+
+async def _reached(progress: str, round: int) -> float:
+    """Returns when a round was first answered. Polls rarely, because reading takes CPU time from the recovery."""
+    await asyncio.sleep(0.25)
+    times = await processes.until(
+        lambda: [mark.time for mark in work.marks(progress) if mark.round == round], f"round {round}", 30, 0.25
+    )
+    return times[0]
+
+
+async def kills(system: System) -> Figure:
+    """W4: ms from SIGKILL until the second round that the killed process never saw is answered."""
+    delays = []
+    for _ in range(system.options.kills):
+        # A new conversation for each kill keeps the history short for systems that replay all of it.
+        await system.prepare_spare()
+        progress = progress_file()
+        async with _running(system, Conversation(progress)):
+            await asyncio.sleep(0.3)
+            victim = work.marks(progress)[-1].pid
+            killed = processes.kill(victim)
+            system.answerer_killed()
+            await asyncio.sleep(0.25)
+            last = max(mark.round for mark in work.marks(progress) if mark.pid == victim)
+            delays.append(await _reached(progress, last + 2) - killed)
+    return _median_ms(delays)
+
+
+async def exceptions(system: System) -> Figure:
+    """W4: the same from an exception, at rounds that are spread between two checkpoints."""
+    delays = []
+    for fail_at in (210, 230, 250, 270, 290):
+        progress = progress_file()
+        async with _running(system, Conversation(progress, fail_at=fail_at)):
+            resumed = await _reached(progress, fail_at + 2)
+        raised, _replayed = (mark.time for mark in work.marks(progress) if mark.round == fail_at)
+        delays.append(resumed - raised)
+    return _median_ms(delays)
+
+
+async def waiting(system: System) -> Figure:
+    """W5: KiB that a waiting run adds to all processes."""
+    progress, count = progress_file(), system.options.waiting
+    if await (await system.wait_for_approval(progress))("warm-up") != "warm-up":
+        raise ValueError("the first approval has a wrong result")
+    await asyncio.sleep(2)
+    before, wanted = processes.memory_bytes(), work.mark_count(progress) + count
+    runs: list[Approve] = []
+    while len(runs) < count:
+        runs += await asyncio.gather(*(system.wait_for_approval(progress) for _ in range(min(10, count - len(runs)))))
+    await processes.until(lambda: work.mark_count(progress) >= wanted, "all runs to wait")
+    await asyncio.sleep(2)
+    memory = processes.growth(before, processes.memory_bytes(), 1 / 1024 / count)
+    decisions = [f"approved {number}" for number in range(count)]
+    if await asyncio.gather(*(approve(decision) for approve, decision in zip(runs, decisions))) != decisions:
+        raise ValueError("an approval has a wrong result")
+    return sum(memory.values()), f"{count} runs, each {processes.describe(memory, 'KiB')}"
+
+
+def _cpu_each(before: dict[str, float], count: int) -> str:
+    cpu = processes.growth(before, processes.cpu_seconds(), 1000 / max(count, 1))
+    return f"each {processes.describe(cpu, 'ms of CPU')}"
+
+
+def _median_ms(delays: list[float]) -> Figure:
+    return statistics.median(delays) * 1000, "ms: " + ", ".join(f"{delay * 1000:.1f}" for delay in delays)
+
+
+# W5 comes first, because memory that another workload has freed would hide its growth.
+MEASURES: dict[str, Callable[[System], Awaitable[Figure]]] = {
+    "W5": waiting,
+    "W1.single": lambda system: orders(system, 1),
+    "W1.concurrent": lambda system: orders(system, 32),
+    "W2.plain": rounds,
+    "W2.stored": lambda system: rounds(system, stored=True),
+    "W4.kill": kills,
+    "W4.exception": exceptions,
+    "W3": lambda system: rounds(system, large=True),
+}
+
+
+async def main(options: argparse.Namespace) -> bool:
+    """Appends a line to `options.out` for each of `options.measures` that succeeds on `options.system`."""
+    system: System = getattr(importlib.import_module(f"systems.on_{options.system}"), options.system.title())(options)
+    await system.start()
+    succeeded, has_services = True, False
+    for name in (name for name in MEASURES if name in options.measures):
+        try:
+            if name.startswith("W1") and not has_services:
+                has_services = True
+                await system.prepare_orders()
+            timeout = 45 + 3 * options.seconds + 5 * options.kills + options.waiting / 50
+            value, details = await asyncio.wait_for(MEASURES[name](system), timeout)
+        except Exception:
+            print(f"{options.system} {name}: FAILED\n{traceback.format_exc()}")
+            succeeded = False
+            continue
+        print(f"{options.system} {name}: {value:,.2f}  [{details}]")
+        with open(options.out, "a") as file:
+            print(
+                json.dumps({"system": options.system, "measure": name, "value": value, "details": details}), file=file
+            )
+    return succeeded
