@@ -61,7 +61,7 @@ class Payload(_message.Message):
     def __init__(self, content_type: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class DeployRequest(_message.Message):
-    __slots__ = ("manifest", "sources", "bundle", "directory")
+    __slots__ = ("manifest", "sources", "bundle", "directory", "include")
     class SourcesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -73,11 +73,13 @@ class DeployRequest(_message.Message):
     SOURCES_FIELD_NUMBER: _ClassVar[int]
     BUNDLE_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
+    INCLUDE_FIELD_NUMBER: _ClassVar[int]
     manifest: str
     sources: _containers.ScalarMap[str, str]
     bundle: bytes
     directory: str
-    def __init__(self, manifest: _Optional[str] = ..., sources: _Optional[_Mapping[str, str]] = ..., bundle: _Optional[bytes] = ..., directory: _Optional[str] = ...) -> None: ...
+    include: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, manifest: _Optional[str] = ..., sources: _Optional[_Mapping[str, str]] = ..., bundle: _Optional[bytes] = ..., directory: _Optional[str] = ..., include: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DeployReply(_message.Message):
     __slots__ = ("app", "revision", "created")
