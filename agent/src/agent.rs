@@ -31,7 +31,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
-use crate::apps::{Apps, Environment};
+use crate::apps::Apps;
 use crate::blobs::{Blobs, Janitor};
 use crate::channel::carrier::{Carriers, MESSAGE_LIMIT};
 use crate::error::{AgentError, StartError};
@@ -178,14 +178,8 @@ impl Agent {
         let (leader, led) = watch::channel(None);
         let hook = config.hook;
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
-        let apps = Apps::new(Environment {
-            keeper: keeper.clone(),
-            log: Arc::clone(&config.log),
-            limits: config.limits.clone(),
-            code_dir: config.data_dir.as_ref().map(|directory| directory.join("code")),
-        });
         let host = Arc::new(Host {
-            apps,
+            apps: Apps::new(keeper.clone(), Arc::clone(&config.log), config.limits.clone(), config.data_dir.as_deref()),
             setup: Setup {
                 me: config.id.clone(),
                 limits: config.limits,

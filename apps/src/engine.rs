@@ -97,7 +97,7 @@ impl Engine {
             ToAgent::Assign(assignment) => self.assign(*assignment, now),
             ToAgent::Notify { session, epoch, notices } => self.change(session, epoch, |it| it.notify(notices)),
             ToAgent::Acknowledge { session, epoch, sequence } => {
-                self.change(session, epoch, |it| it.acknowledge(sequence))
+                self.change(session, epoch, |it| it.acknowledge(sequence));
             }
             ToAgent::Revoke { session, epoch } => {
                 if self.sessions.get(&session).is_some_and(|hosted| epoch.is_none_or(|epoch| epoch == hosted.epoch)) {

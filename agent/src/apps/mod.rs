@@ -7,7 +7,7 @@ mod code;
 mod link;
 mod process;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,12 +27,12 @@ use crate::worker::keeper::Keeper;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What workers of applications need from their agent.
-pub(crate) struct Environment {
-    pub(crate) keeper: Keeper,
-    pub(crate) log: LogSink,
-    pub(crate) limits: Limits,
+struct Environment {
+    keeper: Keeper,
+    log: LogSink,
+    limits: Limits,
     /// Where code bundles are unpacked; the system's temporary directory if `None`.
-    pub(crate) code_dir: Option<PathBuf>,
+    code_dir: Option<PathBuf>,
 }
 
 /// The way to the leader that has granted the lease.
@@ -56,7 +56,9 @@ struct Lease {
 }
 
 impl Apps {
-    pub(crate) fn new(environment: Environment) -> Self {
+    pub(crate) fn new(keeper: Keeper, log: LogSink, limits: Limits, data_dir: Option<&Path>) -> Self {
+        let environment =
+            Environment { keeper, log, limits, code_dir: data_dir.map(|directory| directory.join("code")) };
         if let Some(stale) = &environment.code_dir {
             // What cannot be removed only takes space.
             drop(std::fs::remove_dir_all(stale));

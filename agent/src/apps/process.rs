@@ -234,7 +234,7 @@ async fn write(mut socket: WriteHalf<'_>, mut outgoing: mpsc::UnboundedReceiver<
         io::Result::Ok(())
     };
     drop(writing.await);
-    std::future::pending().await
+    std::future::pending::<()>().await;
 }
 
 fn describe(end: Option<End>) -> String {

@@ -11,13 +11,13 @@ pub(crate) fn check(cluster: &Cluster, outside: &Outside, name: &str) -> Result<
     let of_session = outside.charges.range((name.to_owned(), 0)..=(name.to_owned(), u64::MAX));
     let charges: Vec<(u64, &Vec<u64>)> = of_session.map(|((_, round), amounts)| (*round, amounts)).collect();
     require(charges.iter().all(|(_, amounts)| amounts.len() == 1), "an order was charged twice")?;
-    let charged: Vec<u64> = charges.iter().map(|(_, amounts)| amounts[0]).collect();
+    let amounts_paid: Vec<u64> = charges.iter().map(|(_, amounts)| amounts[0]).collect();
     let outputs: Vec<u64> = details.roles[0].outputs.after(0).map(|(_, output)| number(&output.data)).collect();
-    require(charged.starts_with(&outputs), "the outputs are not the amounts that were charged")?;
+    require(amounts_paid.starts_with(&outputs), "the outputs are not the amounts that were charged")?;
     let refunds = outside.refunds.get(name).cloned().unwrap_or_default();
     match summary.status {
         Status::Completed => {
-            require(outputs.len() as u64 == ROUNDS && outputs == charged, "an order or an output is missing")?;
+            require(outputs.len() as u64 == ROUNDS && outputs == amounts_paid, "an order or an output is missing")?;
             require(details.result.map(|result| number(&result.data)) == outputs.last().copied(), "a wrong result")?;
             require(refunds.is_empty(), "a completed session was compensated")?;
         }

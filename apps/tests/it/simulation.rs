@@ -91,7 +91,7 @@ impl Agent {
                 }
                 Effect::Kill(process) => killed.push(process),
                 Effect::Write(process, frame) => {
-                    self.processes.get_mut(&process).expect("it exists").inbox.push_back(frame)
+                    self.processes.get_mut(&process).expect("it exists").inbox.push_back(frame);
                 }
                 Effect::Tell(ToLeader::Report(report)) => self.to_leader.push_back(report),
                 Effect::Tell(_) => {}

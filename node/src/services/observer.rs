@@ -18,7 +18,7 @@ use crate::leases::Leases;
 use crate::raft::consensus::Consensus;
 use crate::raft::inspection::{Logged, NodeNow};
 use crate::state::journal::Compacted;
-use crate::state::metrics::Look;
+use crate::state::metrics::{AppFigures, Look};
 use crate::state::replica::Replica;
 
 /// A look at a node. Cheap to clone.
@@ -82,7 +82,7 @@ impl Observer {
         let Some(observed) = self.0.upgrade() else { return String::new() };
         let Observed { consensus, replica, leases } = &*observed;
         // They are counted while entries are applied.
-        let (applied, view) = replica.look(|state, applied| (applied, state.view()));
+        let (applied, view, apps) = replica.look(|state, applied| (applied, state.view(), AppFigures::of(state)));
         let sessions = view.sessions().count();
         drop(view);
         let leads = consensus.leading().is_ok();
@@ -93,6 +93,7 @@ impl Observer {
             leads,
             applied,
             sessions,
+            apps,
             takes_work,
             queues: consensus.queues(),
             lease_ages,

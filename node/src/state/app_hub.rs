@@ -98,7 +98,9 @@ impl AppHub {
 
     /// The state was replaced by a snapshot's; `obsolete` removes the records that only the old one had.
     pub(super) fn replaced(&self, obsolete: Vec<HistoryWrite>) {
-        obsolete.into_iter().for_each(|write| self.history.push(write));
+        for write in obsolete {
+            self.history.push(write);
+        }
         lock(&self.watchers).values().for_each(|watcher| watcher.send_replace(()));
     }
 

@@ -17,6 +17,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
+use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::recovery::{Record, Stage};
 use tokio::sync::watch;
@@ -70,6 +71,9 @@ struct Levels {
     voters: Gauge,
     learners: Gauge,
     sessions: Gauge,
+    app_sessions: Family<Labels, Gauge>,
+    history_sessions: Gauge,
+    history_bytes: Gauge,
     takes_work: Gauge,
     lease_age: Family<Labels, Level>,
     queues: Family<Labels, Gauge>,
@@ -81,10 +85,29 @@ pub(crate) struct Look {
     pub(crate) leads: bool,
     pub(crate) applied: u64,
     pub(crate) sessions: usize,
+    pub(crate) apps: AppFigures,
     pub(crate) takes_work: bool,
     pub(crate) queues: [(&'static str, u64); 3],
     /// Since each local supervisor renewed its lease; only the leader knows.
     pub(crate) lease_ages: Vec<(String, Duration)>,
+}
+
+pub(crate) struct AppFigures {
+    by_status: [(&'static str, u64); 4],
+    history_sessions: u64,
+    history_bytes: u64,
+}
+
+impl AppFigures {
+    pub(crate) fn of(state: &StateMachine) -> Self {
+        let (index, history) = (state.app_index(), state.apps().history());
+        let running: usize = index.hosts().map(|host| index.load(host)).sum();
+        let queued = index.ready().len() + index.queues().map(|(_, queue)| queue.len()).sum::<usize>();
+        let waiting = (state.apps().unfinished() - running - queued) as u64 - index.paused();
+        let by_status =
+            [("running", running as u64), ("queued", queued as u64), ("paused", index.paused()), ("waiting", waiting)];
+        AppFigures { by_status, history_sessions: history.count(), history_bytes: history.bytes() }
+    }
 }
 
 fn gauge(value: u64) -> i64 {
@@ -122,6 +145,9 @@ impl Metrics {
         r.register("voters", "Nodes that vote", levels.voters.clone());
         r.register("learners", "Nodes that have no vote yet", levels.learners.clone());
         r.register("sessions", "Sessions that are remembered", levels.sessions.clone());
+        r.register("app_sessions", "Unfinished application sessions, by status", levels.app_sessions.clone());
+        r.register("history_sessions", "Finished sessions on disk", levels.history_sessions.clone());
+        r.register("history_bytes", "Size of the finished sessions on disk", levels.history_bytes.clone());
         r.register("takes_work", "0 while the disk is nearly full, or hangs", levels.takes_work.clone());
         let help = "Since a local supervisor renewed its lease; known to the leader";
         r.register_with_unit("lease_age", help, seconds(), levels.lease_age.clone());
@@ -211,6 +237,11 @@ impl Metrics {
         levels.voters.set(gauge(voters as u64));
         levels.learners.set(gauge((progress.members.len() - voters) as u64));
         levels.sessions.set(gauge(look.sessions as u64));
+        for (status, count) in look.apps.by_status {
+            levels.app_sessions.get_or_create(&[("status", status.to_owned())]).set(gauge(count));
+        }
+        levels.history_sessions.set(gauge(look.apps.history_sessions));
+        levels.history_bytes.set(gauge(look.apps.history_bytes));
         levels.takes_work.set(i64::from(look.takes_work));
         for (queue, length) in look.queues {
             levels.queues.get_or_create(&[("queue", queue.to_owned())]).set(gauge(length));

@@ -11,6 +11,7 @@ mod folder;
 mod garbage;
 mod hanging;
 mod harness;
+mod history;
 mod hops;
 mod identity;
 mod large_state;

@@ -1,0 +1,127 @@
+//! Finished sessions on disk: they reach a node with a snapshot, outlive a restart, and count against a budget.
+
+use rekindle_node::NodeConfig;
+use rekindle_proto::client::{Client, ClientError};
+use rekindle_proto::v1;
+use rekindle_proto::v1::applications_client::ApplicationsClient;
+use rekindle_statemachine::limits::ENDED_SESSIONS;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::disks::Disks;
+use crate::harness::{Cluster, compact_soon, ping, session, wait_until};
+
+/// Repeats a call until a leader that supports applications gives a final answer.
+async fn call<T>(
+    client: &Client,
+    call: impl AsyncFn(ApplicationsClient<Channel>) -> Result<tonic::Response<T>, Status>,
+) -> Result<T, Status> {
+    let is_final = |status: &Status| {
+        matches!(status.code(), Code::NotFound | Code::FailedPrecondition)
+            && !status.message().contains("feature level")
+    };
+    let attempt = async || {
+        let answer = call(ApplicationsClient::new(client.find_leader().await.ok()?.channel)).await;
+        Some(answer.map(tonic::Response::into_inner)).filter(|answer| answer.as_ref().err().is_none_or(is_final))
+    };
+    wait_until("a final answer", attempt).await
+}
+
+async fn deploy(client: &Client) {
+    let request = v1::DeployRequest {
+        manifest: r#"{"name": "ping", "protocol": "Ping.scr", "command": ["worker"]}"#.to_owned(),
+        sources: [("Ping.scr".to_owned(), ping("Ping").sources.remove(0).text)].into(),
+        directory: "/app".to_owned(),
+        ..Default::default()
+    };
+    call(client, async |mut apps| apps.deploy(request.clone()).await).await.expect("deployed");
+}
+
+/// Without an agent the session stays queued. Returns whether it is new.
+async fn start(client: &Client, id: &str) -> Result<bool, Status> {
+    let input = Some(v1::Payload { content_type: "text/plain".to_owned(), data: id.repeat(10_000).into() });
+    let request = v1::AppStartRequest { app: "ping".to_owned(), id: id.to_owned(), input, ..Default::default() };
+    call(client, async |mut apps| apps.start(request.clone()).await).await.map(|reply| reply.created)
+}
+
+async fn control(client: &Client, id: &str, action: v1::AppAction) {
+    let request_id = rand::random::<[u8; 16]>().to_vec();
+    let request = v1::AppControlRequest { request_id, id: id.to_owned(), action: action.into(), reason: String::new() };
+    call(client, async |mut apps| apps.control(request.clone()).await).await.expect("done");
+}
+
+#[tokio::test]
+async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
+    let disks = Disks::default();
+    let mounts = disks.clone();
+    let mut cluster = Cluster::start_in(3, compact_soon, move |id, _| mounts.mount(id));
+    let client = cluster.client();
+    deploy(&client).await;
+    let away = cluster.follower().await;
+    cluster.kill(away);
+    // More than one page of records.
+    let ids: Vec<String> = (0..40).map(|number| format!("s-{number:02}")).collect();
+    for id in &ids {
+        start(&client, id).await.expect("started");
+        control(&client, id, v1::AppAction::Terminate).await;
+    }
+    start(&client, "unfinished").await.expect("started");
+    wait_until("the log to be purged", async || {
+        let leader = cluster.leader().await;
+        disks.logs().remove(&leader)?.keys().next().is_none_or(|first| *first > 40).then_some(())
+    })
+    .await;
+    cluster.restart(away);
+    wait_until("the node to lead", async || client.transfer_leader(Some(away)).await.ok()).await;
+    let get = async |mut apps: ApplicationsClient<Channel>| apps.get(v1::AppGetRequest { id: ids[0].clone() }).await;
+    let first = call(&client, get).await.expect("the first session");
+    assert_eq!((first.status(), first.input.map(|input| input.data.len())), (v1::AppStatus::Terminated, Some(40_000)));
+    assert_eq!(start(&client, &ids[0]).await.ok(), Some(false));
+
+    let (mut listed, mut request) = (Vec::new(), v1::AppListRequest { limit: 7, ..Default::default() });
+    loop {
+        let page = call(&client, async |mut apps| apps.list(request.clone()).await).await.expect("a page");
+        listed.extend(page.sessions.into_iter().map(|session| session.id));
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            break;
+        }
+    }
+    listed.reverse();
+    assert_eq!(listed, [ids, vec!["unfinished".to_owned()]].concat());
+}
+
+#[tokio::test]
+async fn a_full_history_rejects_new_sessions_and_keeps_the_old_ones() {
+    let cluster = Cluster::start(1, |config| NodeConfig { history_budget: 1_000, ..config });
+    let client = cluster.client();
+    deploy(&client).await;
+    start(&client, "a").await.expect("started");
+    control(&client, "a", v1::AppAction::Terminate).await;
+    assert!(start(&client, "b").await.is_err_and(|status| status.message().contains("--history-budget")));
+    assert_eq!(start(&client, "a").await.ok(), Some(false));
+    control(&client, "a", v1::AppAction::Delete).await;
+    start(&client, "b").await.expect("there is space again");
+}
+
+#[tokio::test]
+async fn a_session_of_a_deployment_file_is_kept_after_many_others_and_a_restart() {
+    let mut cluster = Cluster::start(1, compact_soon);
+    let client = cluster.client();
+    // Waits for the feature level.
+    deploy(&client).await;
+    let protocol = client.register_protocol(ping("Ping")).await.expect("registered");
+    for number in 0..ENDED_SESSIONS + 30 {
+        let name = format!("s{number}");
+        client.start_session(session(&name, &protocol)).await.expect("started");
+        client
+            .cancel_session(v1::CancelSessionRequest { session: name, ..Default::default() })
+            .await
+            .expect("cancelled");
+    }
+    cluster.kill(1);
+    cluster.restart(1);
+    assert_ne!(client.get_session("s0", false).await.expect("it is kept").ended_at_ms, 0);
+    let again = client.start_session(session("s0", &protocol)).await;
+    assert!(matches!(&again, Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN"), "{again:?}");
+}
