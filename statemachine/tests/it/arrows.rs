@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::layers::{check, uses};
 
 /// From the bottom to the top.
-const LAYERS: [&str; 33] = [
+const LAYERS: [&str; 34] = [
     "cost",
     "features",
     "printable",
