@@ -152,7 +152,7 @@ class Handle:
 
         Raises:
             StaleQuestion: `question` is no longer open.
-            ProtocolError: The role never sends this label.
+            InvalidRequest: The role never sends this label.
             SessionEnded: The session has finished.
         """
         _call(Attempts(self._router), "Signal", messages.signal(self.id, role, label, payload, question))

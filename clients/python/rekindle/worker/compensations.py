@@ -7,15 +7,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..codecs import Encoded, exact
-from ..errors import PayloadError, TerminalError
-from ..retry import Retry
+from ..errors import PayloadError
 from .steps import Step
 
 if TYPE_CHECKING:
     from .instance import Instance
-
-_BACKOFF = Retry(attempts=None, max=5)
-_ATTEMPTS_PER_INCARNATION = 3
 
 
 class Compensation(NamedTuple):
@@ -77,19 +73,15 @@ class Compensation(NamedTuple):
 
 
 class _CompensatingStep(Step):
-    """Counts only the attempts of this incarnation, so that resuming a paused session tries again instead of replaying
-    failures.
-    """
+    """Makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit."""
 
     idempotent = True
-    retry = _BACKOFF
-
-    def may_retry(self, error: BaseException) -> bool:
-        return True
 
     def failed(self, error: Exception, retry: bool) -> None:
-        limit = 1 if isinstance(error, TerminalError) else _ATTEMPTS_PER_INCARNATION
-        super().failed(error, self.attempts_run < limit)
+        if self.has_run:
+            super().failed(error, retry=False)
+        else:
+            self.begin_attempt()
 
     def encode_result(self, value: Any) -> Encoded:
         return super().encode_result(None)

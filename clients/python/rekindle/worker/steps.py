@@ -63,8 +63,8 @@ class Step:
         self.keywords: dict[str, Any] = {}
         self.answer = Answer(loop=instance.loop)
         self.attempt = 0
-        self.attempts_run = 0
-        """Excludes the attempts that were replayed."""
+        self.has_run = False
+        """False while all attempts were replayed."""
         self._request = 0
         self._backing_off = False
         self._timer: asyncio.TimerHandle | None = None
@@ -105,10 +105,6 @@ class Step:
     def encode_result(self, value: Any) -> Encoded:
         """Encodes what an attempt returned."""
         return codecs.check_size(exact.encode(value), "it")
-
-    def may_retry(self, error: BaseException) -> bool:
-        """Decides, when an attempt fails, whether another follows."""
-        return self.retry is not None and self.retry.allows(error, self.attempt)
 
     def failed(self, error: Exception, retry: bool) -> None:
         """Continues after a recorded failure."""
@@ -157,7 +153,7 @@ class Step:
                 self._complete(self._request, "unknown", ("", ()), self._unknown_error())
                 return
             function = self.unknown
-        self.attempts_run += 1
+        self.has_run = True
         self.instance.running_steps.add(self)
         context = self._context.copy()
         context.run(self._launch, self._request, partial(function, *self.arguments, **self.keywords), context)
@@ -234,7 +230,7 @@ class Step:
                 error = type(refusal)(f"the result of step `{self.name}` cannot be saved: {refusal}")
         else:
             try:
-                retry = self.may_retry(error)
+                retry = self.retry is not None and self.retry.allows(error, self.attempt)
             except Exception as predicate_error:
                 error = predicate_error
         self._complete(request, "error", failures.encode(error, retry), error)

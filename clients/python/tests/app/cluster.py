@@ -1,0 +1,121 @@
+"""Three nodes and an agent on loopback, for the end-to-end tests."""
+
+import contextlib
+import io
+import json
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tarfile
+import time
+from pathlib import Path
+
+import rekindle
+from rekindle.client import apps_pb2, sync
+from rekindle.client.routing import Attempts
+
+TIMEOUT = 120
+
+
+def until(condition):
+    """Returns the first true value of `condition`."""
+    deadline = time.monotonic() + TIMEOUT
+    while not (value := condition()):
+        assert time.monotonic() < deadline, "the condition did not become true"
+        time.sleep(0.02)
+    return value
+
+
+def free_endpoints(count):
+    with contextlib.ExitStack() as stack:
+        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{reserved.getsockname()[1]}" for reserved in sockets]
+
+
+class Cluster:
+    """With `secure`, it requires TLS and its secret or a token. With a `snapshot`, its single node is restored."""
+
+    def __init__(self, directory, nodes=3, secure=False, snapshot=None):
+        self.directory = directory
+        self.binary = os.environ.get("REKINDLE") or shutil.which("rekindle")
+        assert self.binary, "set REKINDLE to the path of the binary"
+        self.endpoints = free_endpoints(nodes)
+        self.secure = secure
+        self.snapshot = snapshot
+        self.processes = {}
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith("REKINDLE_")} | {
+            "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+            "REKINDLE_ENDPOINTS": ",".join(self.endpoints),
+            "REKINDLE_TIMEOUT": f"{TIMEOUT}s",
+            "LEDGER": str(directory / "ledger.db"),
+        }
+
+    def __enter__(self):
+        try:
+            self._start()
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_):
+        for process in reversed(self.processes.values()):
+            process.kill()
+            process.wait()
+
+    def _start(self):
+        if self.secure:
+            self.cli("tls", "create", "tls", "--host", "127.0.0.1")
+            self.environment["REKINDLE_SECRET_FILE"] = str(self.directory / "tls" / "secret")
+            self.environment["REKINDLE_TLS_DIR"] = str(self.directory / "tls" / "client")
+        if self.snapshot:
+            printed = self.cli(
+                "cluster", "snapshot", "restore", self.snapshot, "--data-dir", "n", "--at", *self.endpoints
+            )
+            self._spawn("restored", *re.search(r"rekindle (node start .*)", printed)[1].split())
+        for number in range(1, 1 if self.snapshot else len(self.endpoints) + 1):
+            self.start_node(number)
+        self._spawn("agent", "agent", "start", "--name", "agent", "--listen", "127.0.0.1:0", "--data-dir", "agent")
+
+    def start_node(self, number):
+        peers = ",".join(f"{id}={endpoint}" for id, endpoint in enumerate(self.endpoints, 1))
+        # A slow machine must not look like a failure.
+        timing = ["--lease-ttl", "60s", "--heartbeat", "200ms", "--election-timeout", "1s"]
+        self._spawn(number, "node", "start", "--id", str(number), "--peers", peers, "--data-dir", f"n{number}", *timing)
+
+    def _spawn(self, name, *arguments):
+        if self.secure:
+            arguments = (*arguments, "--tls-dir", f"tls/{arguments[0]}")
+        with open(self.directory / f"{name}.log", "a") as log:
+            self.processes[name] = subprocess.Popen(
+                [self.binary, *arguments], cwd=self.directory, env=self.environment, stdout=log, stderr=log
+            )
+
+    def leader(self):
+        return until(lambda: json.loads(self.cli("cluster", "status", "-o", "json"))["leader_id"])
+
+    def cli(self, *arguments):
+        process = subprocess.run(
+            [self.binary, *arguments], cwd=self.directory, env=self.environment, capture_output=True, text=True
+        )
+        assert process.returncode == 0, process.stderr
+        return process.stdout
+
+    def deploy(self, file):
+        """Calls the service directly, as the CLI does."""
+        directory = Path(file).parent
+        manifest = subprocess.check_output([sys.executable, "-m", "rekindle", "describe", file], text=True)
+        bundle = io.BytesIO()
+        with tarfile.open(fileobj=bundle, mode="w:gz") as archive:
+            for source in directory.glob("*.py"):
+                archive.add(source, source.name)
+        sources = {source.name: source.read_text() for source in directory.glob("*.scr")}
+        request = apps_pb2.DeployRequest(manifest=manifest, sources=sources, bundle=bundle.getvalue())
+        with self.client(secret_file=self.environment.get("REKINDLE_SECRET_FILE")) as client:
+            sync._call(Attempts(client._router), "Deploy", request)
+
+    def client(self, **options):
+        return rekindle.Client(self.endpoints, timeout=TIMEOUT, **options)
