@@ -30,7 +30,7 @@ class _Collector:
     is_open: bool = True
 
 
-_collector: ContextVar[_Collector | None] = ContextVar("rekindle_step_outputs", default=None)
+_collector: "ContextVar[_Collector | None]" = ContextVar("rekindle_step_outputs", default=None)
 
 
 @contextlib.contextmanager
