@@ -58,12 +58,12 @@ const SPENT: &str = "spent";
 const STRATEGIES: [(&str, Strategy, Mode); 6] = [
     ("protocol", Strategy::Protocol, Mode::Stateless),
     ("protocol, workers start over", Strategy::Protocol, Mode::Restart),
-    (RESTART_ALL, Strategy::AllForOne, Mode::Stateless),
+    (RESTART_ALL, Strategy::AllForOne, Mode::Checkpoint),
     ("one-for-one", Strategy::OneForOne, Mode::Restart),
     ("rest-for-one", Strategy::RestForOne, Mode::Restart),
     (ALL_FOR_ONE, Strategy::AllForOne, Mode::Restart),
 ];
-/// The baseline: the same workers as under `protocol`, all restarted from their last common checkpoint.
+/// The baseline: workers save a checkpoint after every event, and all restart from the last common one.
 const RESTART_ALL: &str = "restart-all from checkpoint";
 /// The baseline for workers that save nothing.
 const ALL_FOR_ONE: &str = "all-for-one";
@@ -302,12 +302,10 @@ async fn play(client: &Client, case: &Case, by: (&str, Strategy, Mode), folder: 
     }
     let launch_ms = launched.map(|launched| as_ms(launched - begin));
     let counts = Counts::read(&marks)?;
-    let Counts { sent, received, hit, starts } = counts;
-    // A worker that is killed from outside may have done one event without marking it, and then resumes after that event.
-    let unmarked = if name == RESTART_ALL { starts.saturating_sub(case.workload.roles.len() as u64) } else { 0 };
+    let Counts { sent, received, hit, .. } = counts;
     ensure!(
         outcome != Outcome::Done
-            || (sent.min(received) + unmarked >= case.workload.events() / 2 && hit == case.crashes.len() as u64),
+            || (sent.min(received) >= case.workload.events() / 2 && hit == case.crashes.len() as u64),
         "{:?} has ended under `{name}` with a part left out: {sent} messages sent, {received} received, {hit} crashes",
         case.kind
     );

@@ -52,10 +52,14 @@ struct Start {
     role: String,
     #[serde(default)]
     position: usize,
+    #[serde(default)]
+    mode: String,
 }
 
 #[derive(Deserialize)]
 struct Heard {
+    #[serde(default, rename = "type")]
+    kind: String,
     payload: Option<String>,
 }
 
@@ -80,6 +84,10 @@ pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
     let steps = plan.steps.get(&start.role).context("no such role")?;
     let mut output = io::stdout().lock();
     for (number, step) in steps.iter().enumerate().skip(start.position) {
+        if start.mode == "checkpoint" && number > start.position {
+            writeln!(output, "{}", json!({"type": "checkpoint", "data": number}))?;
+            output.flush()?;
+        }
         plan.crash_if_due(&start.role, number)?;
         match step {
             Step::Send(units, to, label) => {
@@ -91,8 +99,13 @@ pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
             Step::Receive(from, label) => {
                 writeln!(output, "{}", json!({"type": "receive", "from": from}))?;
                 output.flush()?;
-                let Some(line) = input.next() else { return Ok(ExitCode::FAILURE) };
-                let heard: Heard = serde_json::from_str(&line?)?;
+                let heard = loop {
+                    let Some(line) = input.next() else { return Ok(ExitCode::FAILURE) };
+                    let heard: Heard = serde_json::from_str(&line?)?;
+                    if heard.kind != "stored" {
+                        break heard;
+                    }
+                };
                 // It is told to stop if there is none.
                 let Some(payload) = heard.payload else { return Ok(ExitCode::FAILURE) };
                 marks.write_all(if payload == stamped(page(), label) { b"r" } else { b"w" })?;

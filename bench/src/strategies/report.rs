@@ -132,7 +132,9 @@ impl Report {
             text.push_str(&table("WORKLOAD|UNIT|WORK ALONE|PLAIN PIPES|SESSION|OF IT UNTIL ALL RAN", rows));
         }
         if !self.gains.is_empty() {
-            text.push_str("\nLess time than restarting all from the last common checkpoint, with the same workers\n\n");
+            text.push_str(
+                "\nLess time than restarting all from the last common checkpoint, saved after every event\n\n",
+            );
             let rows = self.gains.iter().map(|it| {
                 vec![name(it.workload), unit(it.unit_ms), it.crashes.to_string(), percent(it.protocol_over_restart_all)]
             });

@@ -30,4 +30,11 @@ fn recovery_by_the_protocol_always_ends_and_does_nothing_again_that_it_need_not(
             "whoever goes on from its state does nothing again: {report}"
         );
     }
+    let redone = |strategy| {
+        ["ring", "crawler"].map(|it| of(it, strategy)["redone"].as_f64().expect("a count")).iter().sum::<f64>()
+    };
+    assert!(
+        redone("restart-all from checkpoint") < redone("all-for-one"),
+        "the baseline uses its checkpoints: {report}"
+    );
 }
