@@ -73,7 +73,7 @@ pub(crate) struct Global {
     /// File with a token, which says who asks a cluster that has a secret; see `cluster token create`
     #[arg(long, global = true, env = variables::TOKEN_FILE, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// File with the secret of the cluster, the same for all its nodes and local supervisors; see `cluster secret`. Whoever has
+    /// File with the secret of the cluster, the same for all its nodes and agents; see `cluster secret`. Whoever has
     /// it needs no token
     #[arg(long, global = true, env = variables::SECRET_FILE, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
@@ -86,7 +86,7 @@ pub(crate) struct Global {
     /// errors only, unless its name, `openraft`, is in the filter
     #[arg(long, global = true, env = "REKINDLE_LOG", default_value = "warn", value_parser = log_filter::parse)]
     pub(crate) log: String,
-    /// Format of the log; with `json` every line on standard error is an object, the words of workers too
+    /// Format of the log; with `json` every line on standard error is an object, worker logs too
     #[arg(long, global = true, env = "REKINDLE_LOG_FORMAT", value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
 }
@@ -94,10 +94,10 @@ pub(crate) struct Global {
 /// Connections over TLS, with a certificate of our own.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct TlsFlags {
-    /// Speak TLS, with the certificates in this folder: `ca.pem`, `cert.pem` and `key.pem`; see `tls create`
-    #[arg(long, global = true, env = variables::TLS_DIR, value_name = "FOLDER")]
+    /// Speak TLS, with the certificates in this directory: `ca.pem`, `cert.pem` and `key.pem`; see `tls create`
+    #[arg(long, global = true, env = variables::TLS_DIR, value_name = "DIR")]
     pub(crate) tls_dir: Option<PathBuf>,
-    /// The certificates of the authorities that are believed, instead of `ca.pem` in --tls-dir
+    /// The trusted CA certificates, instead of `ca.pem` in --tls-dir
     #[arg(long, global = true, env = variables::TLS_CA, value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
     /// Our certificate, instead of `cert.pem` in --tls-dir
@@ -111,7 +111,7 @@ pub(crate) struct TlsFlags {
 /// The verbs.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Run a deployment on this machine: a cluster of three nodes, a local supervisor, the workers
+    /// Run a deployment on this machine: a cluster of three nodes, an agent, the workers
     Run(Run),
     /// Kill a worker after each of its events, and say whether it goes on as if nothing had happened
     ///
@@ -124,15 +124,15 @@ pub(crate) enum Command {
     /// Nodes of the cluster
     #[command(subcommand)]
     Node(Node),
-    /// Local supervisors, one per host
+    /// Agents, one per host
     #[command(subcommand)]
     Agent(Agent),
     /// The cluster as a whole
     #[command(subcommand)]
     Cluster(Cluster),
-    /// Say whether every node of --endpoints serves, or whether a local supervisor holds its lease: for health checks
+    /// Say whether every node of --endpoints serves, or whether an agent holds its lease: for health checks
     Health {
-        /// Name of a local supervisor to ask the cluster about, instead of the nodes
+        /// Name of an agent to ask the cluster about, instead of the nodes
         #[arg(long)]
         agent: Option<String>,
     },
@@ -160,7 +160,7 @@ pub(crate) enum Command {
         /// What it does
         part: String,
     },
-    /// The process beside a local supervisor that starts its workers
+    /// The process beside an agent that starts its workers
     #[command(hide = true)]
     Keeper,
     /// Print a completion script for a shell
@@ -198,7 +198,7 @@ pub(crate) struct Monitoring {
     pub(crate) metrics: Option<SocketAddr>,
 }
 
-/// Whom nodes and local supervisors believe.
+/// Whom nodes and agents believe.
 #[derive(Args, Debug)]
 pub(crate) struct Trust {
     /// Listen where other machines can reach it without TLS, or without a secret. A secret that is given is still asked for

@@ -12,42 +12,42 @@ use super::{ConfigFile, Monitoring, Trust};
 /// `agent`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Agent {
-    /// Run the local supervisor of this host
+    /// Run the agent of this host
     Start(AgentStart),
     /// Check what `agent start` with the same flags would run with, and print it, and where each value comes from
     Config(AgentStart),
-    /// List local supervisors
+    /// List agents
     List {
-        /// Take the answer of any node as it is
+        /// Accept a possibly stale answer from any node
         #[arg(long)]
         stale: bool,
     },
-    /// Show a local supervisor and the roles that it runs
+    /// Show an agent and the roles that it runs
     Show {
         /// Its name
         name: String,
-        /// Take the answer of any node as it is
+        /// Accept a possibly stale answer from any node
         #[arg(long)]
         stale: bool,
     },
-    /// Give a local supervisor no more roles; it keeps those that it has
+    /// Give an agent no more roles; it keeps those that it has
     Cordon {
         /// Its name
         name: String,
     },
-    /// Give a local supervisor roles again
+    /// Give an agent roles again
     Uncordon {
         /// Its name
         name: String,
     },
-    /// Let all roles leave a local supervisor, each as soon as nothing is lost by it, and give it no others
+    /// Let all roles leave an agent, each as soon as nothing is lost by it, and give it no others
     Drain {
         /// Its name
         name: String,
     },
-    /// Give up a local supervisor that does not come back, and what is on its disk
+    /// Give up an agent that does not come back, and what is on its disk
     ///
-    /// Roles of sessions with retention `durable` wait for the local supervisor that has their messages on its disk. This
+    /// Roles of sessions with retention `durable` wait for the agent that has their messages on its disk. This
     /// makes them go on elsewhere, from where they can without it.
     Lost {
         /// Its name
@@ -63,20 +63,20 @@ pub(crate) enum Agent {
 pub(crate) struct AgentStart {
     #[command(flatten)]
     pub(crate) file: ConfigFile,
-    /// Name of this supervisor, unique in the cluster
+    /// Name of this agent, unique in the cluster
     #[arg(long)]
     pub(crate) name: String,
-    /// Address on which other supervisors reach this one
+    /// Address on which other agents reach this one
     #[arg(long)]
     pub(crate) listen: SocketAddr,
-    /// host:port to tell other supervisors, if it is not the one listened on
+    /// host:port to tell other agents, if it is not the one listened on
     #[arg(long)]
     pub(crate) advertise: Option<String>,
-    /// Folder for what must outlive this process: without it workers left behind by a crash of it cannot be found, what they
+    /// Directory for what must outlive this process: without it workers left behind by a crash of it cannot be found, what they
     /// said is lost with it, and no session with retention `durable` runs here
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Where checkpoints go that are larger than 64 KiB: `file:///FOLDER`, which hosts may share, or `s3://BUCKET/PREFIX`, with
+    /// Where checkpoints go that are larger than 64 KiB: `file:///DIR`, which hosts may share, or `s3://BUCKET/PREFIX`, with
     /// credentials from the AWS_… variables; needs --data-dir
     #[arg(long, value_name = "URL", requires = "data_dir")]
     pub(crate) blobs: Option<String>,
@@ -89,7 +89,7 @@ pub(crate) struct AgentStart {
     /// How many roles it is given at most, but for those that can run nowhere else
     #[arg(long, value_name = "ROLES")]
     pub(crate) capacity: Option<NonZeroU32>,
-    /// How long roles may take to leave for other local supervisors when this one is to end (SIGTERM)
+    /// How long roles may take to leave for other agents when this one is to end (SIGTERM)
     #[arg(long, default_value = "5s", value_parser = rekindle_files::parse_duration)]
     pub(crate) drain: Duration,
     #[command(flatten)]

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 /// `cluster`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Cluster {
-    /// Show nodes, leader, log, and local supervisors
+    /// Show nodes, leader, log, and agents
     Status {
         /// Ask just one node, also one that does not know a leader
         #[arg(long)]
@@ -61,7 +61,7 @@ pub(crate) enum Cluster {
     /// The whole state of a cluster in a file, and a new cluster that begins with it
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Make a secret for a new cluster, by which its nodes and local supervisors know each other
+    /// Make a secret for a new cluster, by which its nodes and agents know each other
     Secret {
         /// The file to write it to, readable by its owner only; it must not exist
         file: PathBuf,
@@ -92,13 +92,13 @@ pub(crate) enum SnapshotCommand {
         /// The file
         file: PathBuf,
     },
-    /// Make the data folder of a node that begins a new cluster with what is in a file
+    /// Make the data directory of a node that begins a new cluster with what is in a file
     ///
-    /// Nodes and local supervisors of the old cluster have no part in the new one, which gets an identity of its own.
+    /// Nodes and agents of the old cluster have no part in the new one, which gets an identity of its own.
     Restore {
         /// The file
         file: PathBuf,
-        /// Folder of the new node
+        /// Directory of the new node
         #[arg(long)]
         data_dir: PathBuf,
         /// Where others will reach the new node, host:port
@@ -122,16 +122,16 @@ pub(crate) enum TokenCommand {
         name: String,
         /// The file to write it to, readable by its owner only; it must not exist
         file: PathBuf,
-        /// What its bearer may do
+        /// The permission that the token grants
         #[arg(long = "permission", alias = "right", value_name = "PERMISSION", default_value = "read", value_enum)]
         right: Right,
-        /// Only for sessions whose names begin so
+        /// Limit it to sessions whose names have this prefix
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         sessions: String,
     },
     /// List tokens, and what they are for
     List,
-    /// Make a token worthless, at once, also where somebody is watching with it
+    /// Revoke a token at once; open watches that use it end too
     Revoke {
         /// Its name
         name: String,
@@ -141,11 +141,11 @@ pub(crate) enum TokenCommand {
 /// What the bearer of a token may do. Each includes those before it.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Right {
-    /// See sessions, protocols, nodes, local supervisors, and what workers say.
+    /// See sessions, protocols, nodes, agents, and what workers say.
     Read,
     /// Register protocols and command sessions: have any program run.
     Operate,
-    /// Command nodes and local supervisors, and make tokens.
+    /// Command nodes and agents, and make tokens.
     Admin,
 }
 

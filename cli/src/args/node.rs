@@ -54,7 +54,7 @@ pub(crate) struct NodeStart {
     /// Address to listen on; without it the one that --peers gives this node
     #[arg(long, required_unless_present = "peers")]
     pub(crate) listen: Option<SocketAddr>,
-    /// Folder of this node's log and snapshots
+    /// Directory of this node's log and snapshots
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
     /// All nodes that the cluster begins with, this one too, as ID=HOST:PORT separated by commas; the same on every node
@@ -73,7 +73,7 @@ pub(crate) struct NodeStart {
     /// How long a node that was added must have kept up with the log before it gets a vote
     #[arg(long, default_value = "10s", value_parser = rekindle_files::parse_duration)]
     pub(crate) vote_after: Duration,
-    /// How long all nodes and local supervisors must have spoken a higher feature level before it is raised. Until then the release
+    /// How long all nodes and agents must have spoken a higher feature level before it is raised. Until then the release
     /// before can be run again
     #[arg(long, default_value = "10m", value_parser = rekindle_files::parse_duration)]
     pub(crate) raise_after: Duration,
@@ -83,7 +83,7 @@ pub(crate) struct NodeStart {
     /// Take no new work with less than this free on the disk, for example 1GiB; without it, a sixteenth of the disk, at most 128MiB
     #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size)]
     pub(crate) keep_free: Option<u64>,
-    /// How long a local supervisor may be silent before its roles count as failed
+    /// How long an agent may be silent before its roles count as failed
     #[arg(long, default_value = "3s", value_parser = rekindle_files::parse_duration)]
     pub(crate) lease_ttl: Duration,
     /// Time between heartbeats of the leader
@@ -104,7 +104,7 @@ pub(crate) struct NodeStart {
     /// Reject new sessions while the history of finished ones takes more than this on each node's disk
     #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size, default_value = "16GiB")]
     pub(crate) history_budget: u64,
-    /// Address for a page that shows the cluster and its sessions in a browser
+    /// Address for the web UI, which shows the cluster and its sessions in a browser
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) web: Option<SocketAddr>,
     #[command(flatten)]

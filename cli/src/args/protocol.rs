@@ -35,7 +35,7 @@ pub(crate) enum Protocol {
     Register(ProtocolFile),
     /// List the protocols that the cluster knows
     List {
-        /// Take the answer of any node as it is
+        /// Accept a possibly stale answer from any node
         #[arg(long)]
         stale: bool,
     },
@@ -54,7 +54,7 @@ pub(crate) struct ProtocolFile {
     /// Which global protocol of the module
     #[arg(long)]
     pub(crate) protocol: Option<String>,
-    /// Folder in which imported modules are looked up; may be given several times
+    /// Directory in which imported modules are looked up; may be given several times
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
 }
@@ -72,7 +72,7 @@ pub(crate) struct ProtocolCheck {
     /// Scribble modules
     #[arg(required_unless_present = "corpus")]
     pub(crate) files: Vec<PathBuf>,
-    /// Folder in which imported modules are looked up; may be given several times
+    /// Directory in which imported modules are looked up; may be given several times
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
     /// Take choices to be fair: skip the check against one that always goes the same way
@@ -115,7 +115,7 @@ pub(crate) struct ProtocolTable {
     /// Which global protocol of the module
     #[arg(long)]
     pub(crate) protocol: Option<String>,
-    /// Folder in which imported modules are looked up; may be given several times
+    /// Directory in which imported modules are looked up; may be given several times
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
     /// Recovery mode of all roles
@@ -124,7 +124,7 @@ pub(crate) struct ProtocolTable {
     /// Recovery mode of one role, ROLE=MODE; may be given several times
     #[arg(long, value_parser = role_mode, value_name = "ROLE=MODE")]
     pub(crate) role: Vec<(String, Mode)>,
-    /// What local supervisors keep of messages
+    /// What agents keep of messages
     #[arg(long, value_parser = retention)]
     pub(crate) retention: Option<Retention>,
 }
@@ -150,8 +150,8 @@ pub(crate) struct ProtocolCodegen {
     /// Python for mypy, or Rust
     #[arg(long)]
     pub(crate) lang: CodeLanguage,
-    /// Write a file named after protocol and role into this folder, not to standard output
-    #[arg(short, long, value_name = "FOLDER")]
+    /// Write a file named after protocol and role into this directory, not to standard output
+    #[arg(short, long, value_name = "DIR")]
     pub(crate) directory: Option<PathBuf>,
     /// How the role recovers, which says where its processes may begin; a deployment file says it itself [default: checkpoint]
     #[arg(long, value_parser = mode)]
@@ -159,7 +159,7 @@ pub(crate) struct ProtocolCodegen {
     /// Which global protocol of the module
     #[arg(long)]
     pub(crate) protocol: Option<String>,
-    /// Folder in which imported modules are looked up; may be given several times
+    /// Directory in which imported modules are looked up; may be given several times
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
 }

@@ -21,10 +21,10 @@ pub(crate) struct Run {
     /// Kill the leader of the cluster (SIGKILL) in the moment of the first crash
     #[arg(long, requires = "crash")]
     pub(crate) kill_leader: bool,
-    /// Keep the data of nodes and supervisor in this folder; without it they go to a temporary one
+    /// Keep the data of nodes and the agent in this directory; without it they go to a temporary one
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Where checkpoints go that are larger than 64 KiB, as for `agent start`; without it they go to the folder of the data
+    /// Where checkpoints go that are larger than 64 KiB, as for `agent start`; without it they go to the directory of the data
     #[arg(long, value_name = "URL")]
     pub(crate) blobs: Option<String>,
     /// Id of the session; random without it

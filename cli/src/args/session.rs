@@ -42,13 +42,13 @@ pub(crate) enum Session {
         /// Begin where another session of the protocol stood: a file that `session snapshot` wrote
         #[arg(long, value_name = "SNAPSHOT")]
         from: Option<PathBuf>,
-        /// The blob store of the local supervisors, as for `agent start`: large states of the snapshot are copied there
+        /// The blob store of the agents, as for `agent start`: large states of the snapshot are copied there
         #[arg(long, value_name = "URL", requires = "from")]
         blobs: Option<String>,
     },
     /// List sessions
     List {
-        /// Take the answer of any node as it is
+        /// Accept a possibly stale answer from any node
         #[arg(long)]
         stale: bool,
     },
@@ -56,7 +56,7 @@ pub(crate) enum Session {
     Show {
         /// Id of the session
         session: String,
-        /// Take the answer of any node as it is
+        /// Accept a possibly stale answer from any node
         #[arg(long)]
         stale: bool,
     },
@@ -76,7 +76,7 @@ pub(crate) enum Session {
     },
     /// Show what the workers of a session wrote to their standard error, and their lines for the log
     ///
-    /// Of each role the newest process, all of them by time. The local supervisors keep it until the session is forgotten.
+    /// Of each role the newest process, all of them by time. The agents keep it until the session is forgotten.
     Logs(SessionLogs),
     /// Have all roles save their state at the same border, and wait until the session can go on from there whatever fails
     Checkpoint {
@@ -96,11 +96,11 @@ pub(crate) enum Session {
         session: String,
         /// Where to write it
         file: PathBuf,
-        /// The blob store of the local supervisors, as for `agent start`: states that are there are copied to the folder `FILE.states`
+        /// The blob store of the agents, as for `agent start`: states that are there are copied to the directory `FILE.states`
         #[arg(long, value_name = "URL")]
         blobs: Option<String>,
     },
-    /// Print what roles have given out, once no failure can undo it
+    /// Print what roles have emitted, once no failure can undo it
     ///
     /// Each output once and in its order, also if this command is started again with `--after`.
     Output(SessionOutput),
@@ -138,7 +138,7 @@ pub(crate) enum Session {
         #[arg(default_value = "null")]
         payload: String,
     },
-    /// Let a paused session go on
+    /// Resume a paused session
     Resume {
         /// Id of the session
         session: String,
@@ -152,7 +152,7 @@ pub(crate) enum Session {
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
-    /// Start a role anew, with time to end: after a change of its program, or when it misbehaves
+    /// Restart a role, with time to end: after a change of its program, or when it misbehaves
     ///
     /// It goes on to the next place from which nothing is done twice. Who says it again does not want to wait for that.
     Restart {
@@ -165,7 +165,7 @@ pub(crate) enum Session {
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
-    /// Have a role go to another local supervisor, at the next border from which it can go on: nothing is done twice
+    /// Have a role go to another agent, at the next border from which it can go on: nothing is done twice
     Move {
         /// Id of the session
         session: String,
@@ -187,7 +187,7 @@ pub(crate) enum Session {
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
-    /// Forget a session that has ended, so that its name can be used again
+    /// Delete a session that has ended, so that its name can be used again
     Delete {
         /// Id of the session
         session: String,
@@ -200,7 +200,7 @@ pub(crate) enum Session {
 /// Which of many sessions are watched, and from when.
 #[derive(Args, Debug)]
 pub(crate) struct Many {
-    /// The sessions whose names begin so
+    /// The sessions whose names have this prefix
     #[arg(long)]
     pub(crate) prefix: Option<String>,
     /// Begin after this revision, which stands in front of each line and in `session list -o json`
@@ -219,7 +219,7 @@ pub(crate) struct SessionLogs {
     /// Of the process before the newest one: what it said before it failed
     #[arg(long, conflicts_with = "follow")]
     pub(crate) previous: bool,
-    /// Go on until the session ends, wherever its roles are started anew
+    /// Continue until the session ends, wherever its roles are started anew
     #[arg(short, long)]
     pub(crate) follow: bool,
     /// Begin with the last N lines of each process
@@ -232,13 +232,13 @@ pub(crate) struct SessionLogs {
 pub(crate) struct SessionOutput {
     /// Id of the session
     pub(crate) session: String,
-    /// Only what this role has given out
+    /// Only what this role has emitted
     #[arg(long)]
     pub(crate) role: Option<String>,
     /// Begin after this one of the role: the `number` of the last output that is known, as `-o json` says it
     #[arg(long, value_name = "NUMBER", default_value_t = 0, requires = "role")]
     pub(crate) after: u64,
-    /// Go on until the session has ended
+    /// Continue until the session has ended
     #[arg(short, long)]
     pub(crate) follow: bool,
 }

@@ -31,7 +31,7 @@ pub(crate) struct Test {
 pub(crate) enum StandIn {
     /// Run a worker, and write down what it says and hears
     Record {
-        /// The folder to write it to
+        /// The directory to write it to
         folder: PathBuf,
         /// The worker
         #[arg(last = true, required = true)]
@@ -39,7 +39,7 @@ pub(crate) enum StandIn {
     },
     /// Say again what was written down
     Play {
-        /// The folder in which that is, and to which goes what is said and heard this time
+        /// The directory in which that is, and to which goes what is said and heard this time
         folder: PathBuf,
         /// The session had come to its end
         #[arg(long)]

@@ -7,15 +7,15 @@ use clap::{Args, Subcommand};
 /// `tls`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Tls {
-    /// Make an authority with certificates for nodes, local supervisors and clients, and say how to start them. Again on the
-    /// same folder, it makes certificates that last longer, which are taken up by who runs
+    /// Create a CA with certificates for nodes, agents and clients, and say how to start them. Again on the
+    /// same directory, it makes certificates that last longer, which are taken up by who runs
     Create(TlsCreate),
 }
 
 /// `tls create`
 #[derive(Args, Debug)]
 pub(crate) struct TlsCreate {
-    /// The folder to write to
+    /// The directory to write to
     pub(crate) folder: PathBuf,
     /// Names or addresses of all hosts of the cluster, as others reach them, separated by commas. Without it, those of the
     /// existing certificates; in a new directory `localhost,127.0.0.1,::1`
