@@ -170,6 +170,7 @@ async def main(options: argparse.Namespace) -> bool:
     await check.rest(f"{check.finished:,} finished", memory)
 
     await check.purge_log(stopped_at)
+    check.clients.close()
     log = Path(f"node-{follower}.log")
     logged = log.stat().st_size
     await check.rejoin("catch-up of the follower", follower, "--log", "warn,openraft=info")

@@ -105,6 +105,7 @@ async def main(options: argparse.Namespace) -> bool:
 
     stored = await clients.run("audit", look_up, range(len(seen)), options.concurrency)
     repeated = await clients.run("repeated starts", repeat_start, range(min(len(seen), 1000)), options.concurrency)
+    clients.close()
     accounts = audit.read_ledger(ledger)
     violations = {}
     for number, outcome in sorted(seen.items()):

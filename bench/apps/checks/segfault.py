@@ -27,6 +27,7 @@ async def main(options: argparse.Namespace) -> bool:
     await processes.until(lambda: work.mark_count(progress) >= options.sessions, "all sessions to run")
     pids = {mark.pid for mark in work.marks(progress)}
     print(f"{options.sessions:,} sessions are inside a step in {len(pids)} process")
+    processes.cpu_seconds()
     gate.touch()
     opened = time.monotonic()
 
@@ -37,7 +38,12 @@ async def main(options: argparse.Namespace) -> bool:
             result = error
         return result, time.monotonic() - opened
 
-    outcomes = dict(enumerate(await asyncio.gather(*map(outcome, range(options.sessions)))))
+    pending = asyncio.gather(*map(outcome, range(options.sessions)))
+    while not pending.done():
+        # A worker's CPU time can be read only while it lives.
+        processes.cpu_seconds()
+        await asyncio.sleep(0.25)
+    outcomes = dict(enumerate(pending.result()))
     verdict, seconds = outcomes.pop(culprit)
     print(f"the culprit after {seconds:.1f} s: {verdict}")
     wrong = {number: result for number, (result, _) in outcomes.items() if result != number**2}

@@ -35,6 +35,11 @@ class Clients:
         """The lowest number whose job has not begun."""
         return self._next_number.value
 
+    def close(self) -> None:
+        """Ends the processes and releases their semaphores."""
+        self._pool.shutdown()
+        del self._pool, self._next_number
+
     async def run(self, name: str, job: Job[T], numbers: range, concurrency: int, seconds: float = 1e9) -> dict[int, T]:
         """Runs a job for each number in order, but begins none after `seconds`. Returns the results by number."""
         self._next_number.value = numbers.start

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import ctypes
+import signal
 import subprocess
 import time
 from collections import defaultdict
@@ -33,7 +34,7 @@ def spawn(group: str, log: str, *command: str, **options: Any) -> subprocess.Pop
 
 
 def family() -> Iterator[tuple[str, psutil.Process]]:
-    """Yields this process and its descendants, each with its group."""
+    """Yields this process and its live descendants, each with its group."""
     own = psutil.Process()
     for process in [own, *own.children(recursive=True)]:
         with contextlib.suppress(psutil.Error):
@@ -41,7 +42,8 @@ def family() -> Iterator[tuple[str, psutil.Process]]:
                 _groups[process] = next((_groups[p] for p in process.parents() if p in _groups), "client")
             if _groups[process] == "agents" and process.cmdline()[1:4] == ["-m", "rekindle", "worker"]:
                 _groups[process] = "workers"
-            yield _groups[process], process
+            if process.status() != psutil.STATUS_ZOMBIE:
+                yield _groups[process], process
 
 
 def cpu_seconds() -> dict[str, float]:
@@ -88,15 +90,18 @@ def kill(pid: int) -> float:
 
 
 def stop_descendants() -> None:
-    """Stops all descendants. Agents get a moment to remove their cgroups."""
+    """Stops all descendants. Agents get a moment to remove their cgroups, and PostgreSQL its shared memory."""
     own = psutil.Process()
-    agents = []
+    stopping = []
     for process in own.children(recursive=True):
         with contextlib.suppress(psutil.Error):
             if process.cmdline()[1:3] == ["agent", "start"]:
                 process.terminate()
-                agents.append(process)
-    psutil.wait_procs(agents, timeout=8)
+                stopping.append(process)
+            elif process.cmdline()[1:3] == ["-D", "postgres"]:
+                process.send_signal(signal.SIGQUIT)
+                stopping.append(process)
+    psutil.wait_procs(stopping, timeout=8)
     for _ in range(50):
         if not (remaining := own.children(recursive=True)):
             return

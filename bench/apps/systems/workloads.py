@@ -94,6 +94,9 @@ async def _reached(progress: str, round: int) -> float:
 
 async def kills(system: System) -> Figure:
     """W4: ms from SIGKILL until the second round that the killed process never saw is answered."""
+    # A system that starts its workers on demand has no spare one before its first conversation.
+    async with _running(system, Conversation(progress_file())):
+        pass
     delays = []
     for _ in range(system.options.kills):
         # A new conversation for each kill keeps the history short for systems that replay all of it.
