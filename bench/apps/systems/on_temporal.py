@@ -2,12 +2,14 @@
 """Temporal's development server on SQLite with `synchronous=FULL`, and one worker process per task queue."""
 
 import asyncio
-import socket
 import sys
+import time
 from datetime import timedelta
 from pathlib import Path
 
+from temporalio.api.workflowservice.v1 import DescribeNamespaceRequest
 from temporalio.client import Client
+from temporalio.service import RPCError
 from temporalio.worker import Worker
 
 from harness import processes
@@ -15,7 +17,7 @@ from programs import work
 from systems import temporal_workflows as workflows
 from systems.base import Conversation, Stop, System, unique
 
-ADDRESS = ("127.0.0.1", 7233)
+ADDRESS = "127.0.0.1:7233"
 # The sticky-queue and task timeouts determine how soon another worker takes over. Both default to 10 s.
 TAKEOVER_TIMEOUT = timedelta(seconds=1)
 SERVER_OPTIONS = """
@@ -29,7 +31,6 @@ SERVER_OPTIONS = """
 class Temporal(System):
     async def start(self) -> None:
         processes.spawn("server", "temporal", self.options.temporal, "server", "start-dev", *SERVER_OPTIONS.split())
-        await processes.until(_is_listening, "Temporal's server")
         self.client = await _connect()
         self.has_answerer = False
         await _start_worker("workflows")
@@ -60,13 +61,18 @@ class Temporal(System):
         await _start_worker("answers")
 
 
-def _is_listening() -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(ADDRESS) == 0
-
-
 async def _connect() -> Client:
-    return await Client.connect(f"{ADDRESS[0]}:{ADDRESS[1]}")
+    """Waits until the server is healthy and has its namespace, which is later than its port opens."""
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            client = await Client.connect(ADDRESS)
+            await client.workflow_service.describe_namespace(DescribeNamespaceRequest(namespace=client.namespace))
+            return client
+        except (RuntimeError, RPCError):
+            if time.monotonic() > deadline:
+                raise
+        await asyncio.sleep(0.2)
 
 
 async def _start_worker(queue: str) -> None:
