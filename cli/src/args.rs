@@ -2,6 +2,7 @@
 //! test compares the two.
 
 mod agent;
+pub(crate) mod apps;
 mod cluster;
 mod debug;
 mod log_filter;
@@ -111,8 +112,21 @@ pub(crate) struct TlsFlags {
 /// The verbs.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Run a deployment on this machine: a cluster of three nodes, an agent, the workers
+    /// Run one session of an app or a deployment file on an embedded cluster of three nodes and an agent
     Run(Run),
+    /// Serve an app on an embedded cluster with the web UI and the HTTP API, and redeploy it on each save
+    ///
+    /// The nodes listen on --endpoints, so clients need no settings. Without --secret-file, every user of this machine can use the
+    /// cluster. `breakpoint()` in a role opens the debugger in this terminal.
+    Dev(apps::Dev),
+    /// Deploy an app as a new revision; running sessions stay on theirs
+    ///
+    /// The revision has a copy of the app's directory, without hidden files, virtual environments, keys, and the files that
+    /// .gitignore or .rekindleignore list.
+    Deploy(apps::Deploy),
+    /// Deployed apps
+    #[command(subcommand)]
+    App(apps::App),
     /// Kill a worker after each of its events, and say whether it goes on as if nothing had happened
     ///
     /// Its messages are compared, and its outputs if the session ends. It really runs, once for each event: give it a stand-in for
@@ -212,8 +226,10 @@ fn variable(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn session_name(text: &str) -> Result<String, String> {
-    session_id(text).map(|id| id.0).map_err(|error| error.to_string())
+/// Checks `--session` for a deployment file. The ids of app sessions allow more.
+pub(crate) fn check_session_name(name: Option<&str>) -> anyhow::Result<()> {
+    let checked = name.map(session_id).transpose();
+    checked.map(drop).map_err(|error| rekindle_client::exit::usage(format!("invalid value for --session: {error}")))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! One module per noun of the command line.
 
 pub(crate) mod agent;
+pub(crate) mod apps;
 mod changes;
 pub(crate) mod cluster;
 mod config;

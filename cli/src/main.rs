@@ -72,6 +72,9 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     refuse_other_formats(global.output, &command)?;
     match command {
         Command::Run(run) => commands::run::run(run, &global, output),
+        Command::Dev(dev) => commands::apps::dev::run(&dev, &global, output),
+        Command::Deploy(deploy) => commands::apps::deploy(&deploy, &global, output),
+        Command::App(app) => commands::apps::manage(&app, &global, output),
         Command::Test(test) => commands::test::run(&test, &global, output),
         Command::Outside { part } => commands::outside::run(&part),
         Command::StandIn(stand_in) => commands::test::stand_in::run(&stand_in),
@@ -81,7 +84,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Health { agent } => commands::health::run(agent.as_deref(), &global, output),
         Command::Tls(tls) => commands::tls::run(&tls, output),
         Command::Protocol(protocol) => commands::protocol::run(protocol, &global, output),
-        Command::Session(session) => commands::session::run(session, &global, output),
+        Command::Session(session) => commands::session::run(&session, &global, output),
         Command::Recovery(recovery) => commands::recovery::run(recovery, &global, output),
         Command::Debug(debug) => commands::debug::run(&debug, &global, output),
         Command::Bench(bench) => {

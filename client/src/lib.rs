@@ -1,11 +1,13 @@
 //! The client side of Rekindle, shared by the CLI, the web server and the benchmarks.
 //!
 //! * [`deployment`], [`protocols`], [`parse`]: reading deployment files, protocol files and the values in them.
+//! * [`apps`]: app files, code bundles, and app sessions as JSON.
 //! * [`start`], [`snapshot`], [`external_role`]: starting a session, from the beginning or from a snapshot.
 //! * [`watch`], [`logs`], [`outputs`]: following a session's events, worker logs and outputs.
 //! * [`views`]: the JSON representations of the cluster and its sessions.
 //! * [`terminal`], [`exit`], [`runtime`]: output, error reports and signal handling for command-line programs.
 
+pub mod apps;
 pub mod deployment;
 pub mod exit;
 pub mod external_role;

@@ -37,12 +37,18 @@ pub struct SiteConfig {
     pub crashes: Vec<CrashAt>,
     /// Kill the leader in the moment of the first crash.
     pub kill_leader: bool,
+    /// Where the nodes listen, one for each. A data directory keeps the addresses of its first use.
+    pub addresses: Vec<String>,
+    /// The cluster secret, which is created if the file does not exist. `None`: requests need no credentials.
+    pub secret_file: Option<PathBuf>,
 }
 
 impl SiteConfig {
     /// Data below `folder`, a log filter for the nodes, and no faults.
     pub fn new(folder: PathBuf, log: &str) -> Self {
         SiteConfig {
+            addresses: nodes::any_ports(),
+            secret_file: Some(folder.join("secret")),
             folder,
             blobs: None,
             log: log.to_owned(),
@@ -56,7 +62,7 @@ impl SiteConfig {
 /// The running installation.
 pub struct LocalSite {
     endpoints: Vec<String>,
-    secret: ClusterSecret,
+    secret: Option<ClusterSecret>,
     agent: RunningAgent,
     blobs: String,
     faults: FaultInjector,
@@ -93,14 +99,14 @@ impl LocalSite {
         std::fs::create_dir_all(&config.folder)
             .with_context(|| format!("cannot make the folder {}", config.folder.display()))?;
         let lock = lock(&config.folder)?;
-        let secret_file = config.folder.join("secret");
-        let secret = secret::of_folder(&secret_file)?;
-        let nodes = LocalNodes::start(&config.folder, &secret_file, &config.log)?;
+        let secret_file = config.secret_file.as_deref();
+        let secret = secret_file.map(secret::of_folder).transpose()?;
+        let nodes = LocalNodes::start_at(&config.addresses, &config.folder, secret_file, &config.log)?;
         let endpoints = nodes.endpoints().to_vec();
         let listener = TcpListener::bind("127.0.0.1:0").context("cannot bind a port on 127.0.0.1")?;
         let address = listener.local_addr()?.to_string();
         let mut agent = AgentConfig::new(AgentId("local".to_owned()), endpoints.clone(), workers::keeper());
-        agent.secret = Some(secret.clone());
+        agent.secret.clone_from(&secret);
         let data = config.folder.canonicalize().context("cannot find the data folder")?.join("agent");
         let blobs = config.blobs.unwrap_or_else(|| format!("file://{}", data.join("blobs").display()));
         agent.blobs = Some(blobs.clone());
@@ -145,7 +151,7 @@ impl LocalSite {
 
     /// Speaks to the nodes, and may do everything.
     pub fn client(&self) -> Result<Client, ClientError> {
-        Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)))
+        Ok(Client::connect(&self.endpoints)?.with_secret(self.secret.as_ref()))
     }
 
     /// Kills workers and nodes, and waits until they are gone.

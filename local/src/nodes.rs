@@ -58,7 +58,7 @@ struct Plan {
     address: SocketAddr,
     peers: String,
     folder: PathBuf,
-    secret_file: PathBuf,
+    secret_file: Option<PathBuf>,
     log: PathBuf,
     filter: String,
 }
@@ -66,7 +66,12 @@ struct Plan {
 impl LocalNodes {
     /// Starts the nodes, their data below `folder`, which is there. They elect a leader by themselves.
     pub fn start(folder: &Path, secret_file: &Path, filter: &str) -> Result<Self> {
-        let listeners = listeners(&folder.join("addresses"))?;
+        Self::start_at(&any_ports(), folder, Some(secret_file), filter)
+    }
+
+    /// Starts one node for each address, unless the directory has the addresses of an earlier run.
+    pub(crate) fn start_at(wanted: &[String], folder: &Path, secret_file: Option<&Path>, filter: &str) -> Result<Self> {
+        let listeners = listeners(&folder.join("addresses"), wanted)?;
         let addresses: BTreeMap<NodeId, SocketAddr> =
             listeners.iter().map(|(id, listener)| Ok((*id, listener.local_addr()?))).collect::<std::io::Result<_>>()?;
         let peers: Vec<_> = addresses.iter().map(|(id, address)| format!("{id}={address}")).collect();
@@ -77,7 +82,7 @@ impl LocalNodes {
                 address: listener.local_addr()?,
                 peers: peers.join(","),
                 folder: folder.join(format!("node-{id}")),
-                secret_file: secret_file.to_owned(),
+                secret_file: secret_file.map(Path::to_owned),
                 log: folder.join(format!("node-{id}.log")),
                 filter: filter.to_owned(),
             };
@@ -113,19 +118,28 @@ impl LocalNodes {
     }
 }
 
+pub(crate) fn any_ports() -> Vec<String> {
+    vec!["127.0.0.1:0".to_owned(); NODES]
+}
+
 /// A bound socket for each node.
 ///
 /// The nodes of a data folder know each other by address, so the folder remembers the addresses for the next run.
-fn listeners(file: &Path) -> Result<BTreeMap<NodeId, TcpListener>> {
+fn listeners(file: &Path, wanted: &[String]) -> Result<BTreeMap<NodeId, TcpListener>> {
     let remembered = match rekindle_files::read_text(file, ADDRESSES_BYTES, Links::Refused) {
         Ok(text) => text.lines().map(str::to_owned).collect(),
-        Err(error) if error.kind() == ErrorKind::NotFound => vec!["127.0.0.1:0".to_owned(); NODES],
+        Err(error) if error.kind() == ErrorKind::NotFound => wanted.to_vec(),
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
     };
-    ensure!(remembered.len() == NODES, "{} must have {NODES} lines: it is damaged", file.display());
+    let (found, nodes) = (remembered.len(), wanted.len());
+    ensure!(
+        found == nodes,
+        "{} must have {nodes} lines: it is damaged, or of a cluster of another size",
+        file.display()
+    );
     let bind = |address: &String| {
         TcpListener::bind(address).with_context(|| {
-            format!("cannot listen on {address}\nhint: the nodes of this data folder live at that address; is another run using it?")
+            format!("cannot listen on {address}\nhint: is another run, `rekindle dev` or cluster using that address?")
         })
     };
     let listeners = remembered.iter().map(bind).collect::<Result<Vec<_>>>()?;
@@ -151,8 +165,7 @@ impl Plan {
             .args(["node", "start", "--embedded-in", &std::process::id().to_string(), "--id", &self.id.to_string()])
             .args(["--peers", &self.peers, "--data-dir"])
             .arg(&self.folder)
-            .arg("--secret-file")
-            .arg(&self.secret_file)
+            .args(self.secret_file.iter().flat_map(|file| [Path::new("--secret-file"), file.as_path()]))
             .args(["--log", &self.filter, "--color", "never"])
             .stdin(Stdio::from(OwnedFd::from(listener)))
             .stdout(Stdio::null())

@@ -5,6 +5,7 @@
 //! * `NoLeader` means that nothing was changed; as soon as one attempt may have been carried out, it is `OutcomeUnknown`;
 //! * a call that changes something keeps its request id through all attempts.
 
+mod apps;
 mod changes;
 mod dial;
 mod discovery;
@@ -32,6 +33,7 @@ use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+pub use self::apps::Feed;
 use self::dial::{Asked, Dial, Found, Relays, Unfound};
 pub use self::dial::{Leader, find_leader, normalise};
 pub use self::error::ClientError;
@@ -253,20 +255,38 @@ impl Client {
         F: Fn(Asked, Request<Q>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
+        let attempt = move |channel, request| attempt(self.approach.cluster(channel), request);
+        self.call_node(id, any, ATTEMPT, request, attempt).await
+    }
+
+    /// Retries a call of any service. `attempt_timeout` bounds each attempt.
+    async fn call_node<Q, R, F, A>(
+        &self,
+        id: Option<RequestId>,
+        any: bool,
+        attempt_timeout: Duration,
+        request: Q,
+        attempt: F,
+    ) -> Result<R, ClientError>
+    where
+        Q: Clone,
+        F: Fn(Channel, Request<Q>) -> A,
+        A: Future<Output = Result<Response<R>, Status>>,
+    {
         let deadline = Instant::now() + self.timeout;
         let mut backoff = retry::backoff();
         let mut doubt = Doubt::None;
         loop {
             let node = if any { self.anyone(deadline).await } else { self.leading(deadline).await };
             let node = node.map_err(|unfound| self.unreached(id, doubt, unfound))?;
-            let span = ATTEMPT.min(deadline.saturating_duration_since(Instant::now()));
+            let span = attempt_timeout.min(deadline.saturating_duration_since(Instant::now()));
             let mut wire = Request::new(request.clone());
             wire.set_timeout(span);
             if node.relays.is_none() {
                 // One that does not lead says who does.
                 ask_the_node_itself(&mut wire);
             }
-            let answer = timeout(span, attempt(self.approach.cluster(node.channel.clone()), wire)).await;
+            let answer = timeout(span, attempt(node.channel.clone(), wire)).await;
             if let (Ok(answer), Some(_), Doubt::None) = (&answer, id, doubt) {
                 self.note_revision(answer.as_ref().map_or_else(Status::metadata, Response::metadata));
             }

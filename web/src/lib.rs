@@ -8,6 +8,7 @@
 //! * nothing that others wrote becomes markup: the policy that goes with the page allows no script but its own, and none to
 //!   write markup.
 
+mod api;
 pub mod connection_limit;
 mod guard;
 mod recorder;
@@ -119,6 +120,7 @@ pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
     });
     let routes = page
         .nest("/api", routes::routes())
+        .nest("/api/v1", api::routes())
         .layer(DefaultBodyLimit::max(LONGEST_BODY))
         .layer(map_response(harden))
         .with_state(Arc::new(site));

@@ -144,12 +144,15 @@ pub(crate) struct ProtocolAnalyze {
 pub(crate) struct ProtocolCodegen {
     /// A deployment file (.toml), or a Scribble module
     pub(crate) file: PathBuf,
-    /// Which role
-    #[arg(long)]
-    pub(crate) role: String,
-    /// Python for mypy, or Rust
+    /// Which role; required except with `--lang python-app`
+    #[arg(long, required_if_eq_any = [("lang", "python"), ("lang", "rust")])]
+    pub(crate) role: Option<String>,
+    /// Python for mypy, Rust, or typed states for all roles of an app
     #[arg(long)]
     pub(crate) lang: CodeLanguage,
+    /// With `--lang python-app`: the module that defines the payload types
+    #[arg(long, value_name = "MODULE", conflicts_with = "role")]
+    pub(crate) types: Option<String>,
     /// Write a file named after protocol and role into this directory, not to standard output
     #[arg(short, long, value_name = "DIR")]
     pub(crate) directory: Option<PathBuf>,
@@ -171,6 +174,8 @@ pub(crate) enum CodeLanguage {
     Python,
     /// Rust
     Rust,
+    /// For the `rekindle` Python package
+    PythonApp,
 }
 
 fn mode(text: &str) -> Result<Mode, String> {

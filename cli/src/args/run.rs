@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{session_name, variable};
+use super::variable;
 
 /// Any free port of this machine.
 const ANY_PORT: &str = "127.0.0.1:0";
@@ -13,8 +13,11 @@ const ANY_PORT: &str = "127.0.0.1:0";
 /// `run`
 #[derive(Args, Debug)]
 pub(crate) struct Run {
-    /// The deployment file
+    /// The app file (.py) or deployment file
     pub(crate) file: PathBuf,
+    /// The input of an app's session, as JSON or @FILE (@- is standard input)
+    #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
+    pub(crate) input: Option<String>,
     /// Kill the worker of ROLE (SIGKILL) when it has done N events; may be given several times
     #[arg(long, value_name = "ROLE@N", value_parser = crash)]
     pub(crate) crash: Vec<Crash>,
@@ -28,7 +31,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "URL")]
     pub(crate) blobs: Option<String>,
     /// Id of the session; random without it
-    #[arg(long, value_parser = session_name)]
+    #[arg(long)]
     pub(crate) session: Option<String>,
     /// Environment variable for every worker, before those of the file; may be given several times. It is stored and
     /// shown: a secret goes into `secrets` of the file
@@ -47,7 +50,7 @@ pub(crate) struct Run {
 }
 
 /// Whose a connection is can be told within this machine only.
-fn own_address(text: &str) -> Result<SocketAddr, String> {
+pub(super) fn own_address(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text.parse().map_err(|_| format!("`{text}` is no address, such as 127.0.0.1:7180"))?;
     if address.ip().is_loopback() {
         return Ok(address);

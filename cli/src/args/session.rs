@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{session_name, variable};
+use super::apps::{AppSession, AppStart, SessionFilter};
+use super::variable;
 
 /// From where a paused session goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -17,14 +18,17 @@ pub(crate) enum ResumeFrom {
 }
 
 /// `session`
-#[derive(Subcommand, Debug)]
+#[derive(Subcommand, Clone, Debug)]
 pub(crate) enum Session {
     /// Start a session on the cluster
     Start {
         /// The deployment file
-        file: PathBuf,
+        #[arg(required_unless_present = "app")]
+        file: Option<PathBuf>,
+        #[command(flatten)]
+        app: Box<AppStart>,
         /// Id of the session; random without it
-        #[arg(long, value_parser = session_name)]
+        #[arg(long)]
         session: Option<String>,
         /// Stay, show what happens, and exit as the session ends or pauses
         #[arg(long)]
@@ -46,11 +50,13 @@ pub(crate) enum Session {
         #[arg(long, value_name = "URL", requires = "from")]
         blobs: Option<String>,
     },
-    /// List sessions
+    /// List the sessions of deployment files, and the most recent sessions of apps
     List {
-        /// Accept a possibly stale answer from any node
+        /// Accept a possibly stale answer from any node; this leaves out app sessions
         #[arg(long)]
         stale: bool,
+        #[command(flatten)]
+        filter: SessionFilter,
     },
     /// Show one session: its roles, and its recoveries in short
     Show {
@@ -132,6 +138,9 @@ pub(crate) enum Session {
         /// seen. Else it answers what is there now, or with --to waits for its turn
         #[arg(long, value_name = "NUMBER")]
         after: Option<u64>,
+        /// For an app session: only as the answer to this open question, which `session show` prints
+        #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
+        question: Option<u64>,
         /// Label of the message
         label: String,
         /// Its payload, as JSON
@@ -195,10 +204,12 @@ pub(crate) enum Session {
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
+    #[command(flatten)]
+    App(AppSession),
 }
 
 /// Which of many sessions are watched, and from when.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct Many {
     /// The sessions whose names have this prefix
     #[arg(long)]
@@ -209,7 +220,7 @@ pub(crate) struct Many {
 }
 
 /// `session logs`
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct SessionLogs {
     /// Id of the session
     pub(crate) session: String,
@@ -228,7 +239,7 @@ pub(crate) struct SessionLogs {
 }
 
 /// `session output`
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(crate) struct SessionOutput {
     /// Id of the session
     pub(crate) session: String,

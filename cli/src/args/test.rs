@@ -9,11 +9,17 @@ use super::variable;
 /// `test`
 #[derive(Args, Debug)]
 pub(crate) struct Test {
-    /// The deployment file
+    /// The app file (.py) or deployment file
     pub(crate) file: PathBuf,
-    /// Whose worker to test
+    /// The role to test; required for a deployment file
     #[arg(long)]
-    pub(crate) role: String,
+    pub(crate) role: Option<String>,
+    /// The input of an app's session, as JSON or @FILE (@- is standard input)
+    #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
+    pub(crate) input: Option<String>,
+    /// A message of an app's external role; may be repeated
+    #[arg(long, value_name = "ROLE:LABEL[:JSON]")]
+    pub(crate) signal: Vec<String>,
     /// Kill it after this many events only; may be given several times. Without it after each
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at: Vec<u64>,
@@ -24,6 +30,13 @@ pub(crate) struct Test {
     /// shown: a secret goes into `secrets` of the file
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) env: Vec<(String, String)>,
+}
+
+impl Test {
+    /// The role to test; empty for an app.
+    pub(crate) fn role(&self) -> &str {
+        self.role.as_deref().unwrap_or_default()
+    }
 }
 
 /// `stand-in`

@@ -17,6 +17,7 @@ use rekindle_proto::v1::{self, SessionPhase};
 use serde::Serialize;
 
 use super::{block_on, client, client_of, cluster, protocol, session};
+use crate::args::apps::SessionFilter;
 use crate::args::{Bundle, Cluster, DebugCommand, Global, Protocol, Session, SessionLogs};
 
 /// For each question: a cluster that is asked for this may well be silent.
@@ -68,7 +69,9 @@ fn gather(bundle: &Bundle, global: &Global) -> Result<Found> {
         }
     }
     found.command("protocols.json", |output| protocol::run(Protocol::List { stale }, global, output));
-    found.command("sessions.json", |output| session::run(Session::List { stale }, global, output));
+    found.command("sessions.json", |output| {
+        session::run(&Session::List { stale, filter: SessionFilter::default() }, global, output)
+    });
     match block_on(async { Ok(client(global)?.list_sessions(stale).await?) }) {
         Ok(sessions) => found.sessions(sessions, bundle, stale, global),
         Err(error) => drop(found.add("sessions/", Err(error))),
@@ -96,12 +99,12 @@ impl Found {
         sessions.sort_by_key(|session| (well.contains(&session.phase()), Reverse(session.generation)));
         for v1::SessionSummary { session, .. } in sessions.into_iter().take(bundle.sessions) {
             let show = Session::Show { session: session.clone(), stale };
-            self.command(&format!("sessions/{session}.json"), |output| session::run(show, global, output));
+            self.command(&format!("sessions/{session}.json"), |output| session::run(&show, global, output));
             // Only a leader can ask for them.
             if bundle.logs.is_some() && !stale {
                 let name = format!("logs/{session}.jsonl");
                 let logs = SessionLogs { session, role: Vec::new(), previous: false, follow: false, tail: bundle.logs };
-                self.command(&name, |output| session::run(Session::Logs(logs), global, output));
+                self.command(&name, |output| session::run(&Session::Logs(logs), global, output));
             }
         }
     }

@@ -6,7 +6,7 @@
 //! The job does not depend on who reads what it prints: a reader that hangs misses lines and is told how many, one that
 //! goes away ends nothing, and the exit status is that of the job.
 
-mod data_dir;
+pub(super) mod data_dir;
 
 use std::io;
 use std::net::TcpListener;
@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rekindle_agent::CrashAt;
+use rekindle_client::apps::app_file::is_app_file;
 use rekindle_client::exit;
 use rekindle_client::outputs::{GivenOut, PACE, Reader};
 use rekindle_client::runtime::signalled;
@@ -38,7 +39,7 @@ use tokio_stream::StreamExt;
 
 use self::data_dir::DataFolder;
 use super::{Interrupts, block_on_beside_workers};
-use crate::args::{Crash, Global, Run};
+use crate::args::{Crash, Global, Run, check_session_name};
 
 /// How long a run waits at least for its own cluster. A busy machine may need longer to elect a leader than `--timeout`,
 /// which is for clusters that others keep; whoever does not want to wait interrupts it.
@@ -48,6 +49,13 @@ const FAREWELL: Duration = Duration::from_secs(1);
 
 /// Runs a deployment to its end.
 pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCode> {
+    if is_app_file(&args.file) {
+        return super::apps::run::run(&args, global, output);
+    }
+    if args.input.is_some() {
+        return Err(exit::usage("--input applies to app files (.py), not to deployment files"));
+    }
+    check_session_name(args.session.as_deref())?;
     let mut prepared = prepare(&args.file, &args.env)?;
     if let Some(from) = &args.from {
         prepared.begin(Snapshot::read(from)?);

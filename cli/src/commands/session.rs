@@ -12,6 +12,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
+use rekindle_client::apps::app_file::is_app_file;
+use rekindle_client::exit;
 use rekindle_client::logs::{Reader, Until, Wanted};
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
@@ -20,7 +22,7 @@ use rekindle_client::start::{
 };
 use rekindle_client::terminal::output::{Output, Tone, columns, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::views::session::{Now, Row, Shown};
+use rekindle_client::views::session::{Now, Shown};
 use rekindle_client::watch::{self, Watched};
 use rekindle_net::backoff::Backoff;
 use rekindle_proto::client::{Client, ClientError};
@@ -30,8 +32,8 @@ use rekindle_statemachine::spec::WANTED_BY;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
-use super::{Interrupts, block_on, changes, client};
-use crate::args::{Global, ResumeFrom, Session};
+use super::{Interrupts, apps, block_on, changes, client};
+use crate::args::{Global, ResumeFrom, Session, check_session_name};
 
 /// How long the words of workers are waited for once their session is over.
 const LAST_WORDS: Duration = Duration::from_secs(2);
@@ -40,9 +42,21 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Whichever session has the name.
 const ANY_GENERATION: u64 = 0;
 
-pub(crate) fn run(session: Session, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(crate) fn run(session: &Session, global: &Global, output: &Output) -> Result<ExitCode> {
+    apps::session::with_fallback(session, global, output, || dispatch(session.clone(), global, output))
+}
+
+fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCode> {
     match session {
-        Session::Start { file, session, watch, plain, mut env, within, from, blobs } => {
+        Session::App(command) => apps::session::run(&command, global, output),
+        Session::Start { file: None, app, session, watch, .. } => {
+            apps::session::start(&app, session.as_deref(), watch, global, output)
+        }
+        Session::Start { file: Some(file), .. } if is_app_file(&file) => Err(exit::usage(
+            "`session start` takes no app file\nhint: run `rekindle deploy FILE`, then `rekindle session start --app NAME`",
+        )),
+        Session::Start { file: Some(file), session, watch, plain, mut env, within, from, blobs, .. } => {
+            check_session_name(session.as_deref())?;
             env.extend(within.map(wanted_by));
             let mut prepared = prepare(&file, &env)?;
             if let Some(from) = from {
@@ -51,7 +65,7 @@ pub(crate) fn run(session: Session, global: &Global, output: &Output) -> Result<
             }
             start(&prepared, session, watch.then_some(plain), global, output)
         }
-        Session::List { stale } => list(stale, global, output),
+        Session::List { stale, filter } => apps::list::run(stale, &filter, global, output),
         Session::Show { session, stale } => show(&session, stale, global, output),
         Session::Watch { session: None, many, .. } => changes::watch(&many, |_| true, global, output),
         Session::Watch { session: Some(session), plain, .. } => block_on(follow(&session, plain, global, output)),
@@ -64,7 +78,7 @@ pub(crate) fn run(session: Session, global: &Global, output: &Output) -> Result<
         Session::Snapshot { session, file, blobs } => {
             snapshot::snapshot(&session, &file, blobs.as_deref(), global, output)
         }
-        Session::Signal { session, role, to, after, label, payload } => {
+        Session::Signal { session, role, to, after, label, payload, .. } => {
             say::say(&session, &say::Words { role, to, label, payload }, after, global, output)
         }
         Session::Resume { session, from, role, generation } => {
@@ -272,35 +286,6 @@ fn delete(session: &str, generation: Option<u64>, global: &Global, output: &Outp
         output.value(&Deleted { session, deleted: true }, |_| format!("session {session} is deleted"))?;
         Ok(ExitCode::SUCCESS)
     })
-}
-
-fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
-    #[derive(Serialize)]
-    struct List {
-        sessions: Vec<Row>,
-        /// As of when, for `session watch --after`.
-        revision: u64,
-    }
-    let v1::ListSessionsReply { sessions, revision, .. } =
-        block_on(async { Ok(client(global)?.list_all_sessions(stale).await?) })?;
-    let list = List { revision, sessions: sessions.into_iter().map(Row::try_from).collect::<Result<_, _>>()? };
-    output.value(&list, |list| {
-        if list.sessions.is_empty() {
-            return "no sessions".to_owned();
-        }
-        let heading = ["SESSION", "PROTOCOL", "PHASE", "RECOVERIES", "REASON"].map(str::to_owned).to_vec();
-        let rows = list.sessions.iter().map(|row| {
-            vec![
-                row.session.clone(),
-                row.protocol.clone(),
-                row.phase.to_owned(),
-                row.recoveries.to_string(),
-                row.reason.clone(),
-            ]
-        });
-        columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
-    })?;
-    Ok(ExitCode::SUCCESS)
 }
 
 fn show(session: &str, stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {

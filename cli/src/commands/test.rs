@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use rekindle_agent::CrashAt;
+use rekindle_client::apps::app_file::is_app_file;
+use rekindle_client::exit;
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::Output;
 use rekindle_client::terminal::stderr_log::say;
@@ -30,7 +32,7 @@ use tokio::sync::mpsc;
 use self::compare::Places;
 use self::rehearsal::{Cast, End, Played};
 use super::run::known_role;
-use super::{Interrupts, block_on};
+use super::{Interrupts, apps, block_on};
 use crate::args::Global;
 use crate::args::test::Test;
 
@@ -41,6 +43,15 @@ const LISTED: usize = 8;
 
 /// Tests the worker of one role.
 pub(crate) fn run(args: &Test, global: &Global, output: &Output) -> Result<ExitCode> {
+    if is_app_file(&args.file) {
+        return apps::python::test(args, output);
+    }
+    if args.role.is_none() {
+        return Err(exit::usage("--role is required for a deployment file"));
+    }
+    if args.input.is_some() || !args.signal.is_empty() {
+        return Err(exit::usage("--input and --signal apply to app files (.py), not to deployment files"));
+    }
     block_on(async {
         let folder = tempfile::Builder::new().prefix("rekindle-test-").tempdir()?;
         let mut interrupts = Interrupts::new()?;
@@ -58,7 +69,7 @@ type Steps<T> = Result<ControlFlow<i32, T>>;
 
 async fn test(args: &Test, global: &Global, folder: &Path, interrupts: &mut Interrupts) -> Steps<Report> {
     let cast = Cast::new(args, folder)?;
-    known_role(cast.image(), "--role", &args.role)?;
+    known_role(cast.image(), "--role", args.role())?;
     let record = async |client: &Client| cast.record(client, args.events).await;
     let first = SiteConfig::new(folder.join("first"), &global.log);
     let script = match on_site(first, global, interrupts, record).await? {
@@ -68,16 +79,19 @@ async fn test(args: &Test, global: &Global, folder: &Path, interrupts: &mut Inte
     let last = script.events;
     let wanted: Vec<u64> = if args.at.is_empty() { (1..=last).collect() } else { args.at.clone() };
     if let Some(at) = wanted.iter().find(|at| **at > last) {
-        bail!("--at {at}: {} has done only {last} events when the session ends", args.role);
+        bail!("--at {at}: {} has done only {last} events when the session ends", args.role());
     }
-    let crash =
-        |events: &u64| CrashAt { session: Some(SessionId(session(*events))), role: args.role.clone(), events: *events };
+    let crash = |events: &u64| CrashAt {
+        session: Some(SessionId(session(*events))),
+        role: args.role().to_owned(),
+        events: *events,
+    };
     let crashes = wanted.iter().map(crash).collect();
     // They say the same each time.
     let then = SiteConfig { words: workers::silence(), crashes, ..SiteConfig::new(folder.join("then"), &global.log) };
     on_site(then, global, interrupts, async |client| {
         let unsteady = cast.repeat(client, &script).await?;
-        let mut report = Report::new(&args.role, last, &unsteady);
+        let mut report = Report::new(args.role(), last, &unsteady);
         let mut news = Instant::now();
         for (done, events) in wanted.iter().enumerate() {
             if news.elapsed() >= NEWS {

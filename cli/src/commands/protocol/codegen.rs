@@ -30,14 +30,16 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
         #[serde(skip_serializing_if = "Option::is_none")]
         code: Option<String>,
     }
-    let Source { image, types, modes } = if is_deployment(args) { from_deployment(args)? } else { from_module(args)? };
-    let Some(role) = image.role(&args.role) else {
-        let roles = image.roles.join(", ");
-        bail!("--role: protocol `{}` has no role `{}`\nhint: its roles are {roles}", image.name, args.role);
-    };
     let language = match args.lang {
         CodeLanguage::Python => Language::Python,
         CodeLanguage::Rust => Language::Rust,
+        CodeLanguage::PythonApp => return crate::commands::apps::python::codegen(args, output),
+    };
+    let name = args.role.as_deref().unwrap_or_default();
+    let Source { image, types, modes } = if is_deployment(args) { from_deployment(args)? } else { from_module(args)? };
+    let Some(role) = image.role(name) else {
+        let roles = image.roles.join(", ");
+        bail!("--role: protocol `{}` has no role `{name}`\nhint: its roles are {roles}", image.name);
     };
     let request = Request { role, language, mode: modes[role.index()], command: &command(args)? };
     let code = codegen::generate(&image, &types, &request).context("a role has a machine")?;
@@ -85,10 +87,11 @@ fn command(args: &ProtocolCodegen) -> Result<String> {
     };
     let mut words =
         vec!["rekindle".to_owned(), "protocol".to_owned(), "codegen".to_owned(), quoted(&from(&args.file)?)];
-    words.extend(["--role".to_owned(), quoted(Path::new(&args.role))]);
+    words.extend(["--role".to_owned(), quoted(Path::new(args.role.as_deref().unwrap_or_default()))]);
     let language = match args.lang {
         CodeLanguage::Python => "python",
         CodeLanguage::Rust => "rust",
+        CodeLanguage::PythonApp => "python-app",
     };
     words.extend(["--lang".to_owned(), language.to_owned()]);
     if let Some(mode) = args.mode {

@@ -27,14 +27,14 @@ const MARK: &str = "temporary";
 const YOUNG: Duration = Duration::from_secs(30);
 
 /// Where nodes and supervisor keep their data.
-pub(super) enum DataFolder {
+pub(in crate::commands) enum DataFolder {
     /// Removed at the end.
     Temporary(TempDir),
     Given(PathBuf),
 }
 
 impl DataFolder {
-    pub(super) fn new(given: Option<PathBuf>) -> Result<Self> {
+    pub(in crate::commands) fn new(given: Option<PathBuf>) -> Result<Self> {
         let Some(folder) = given else {
             remove_leftovers(&std::env::temp_dir());
             let folder = tempfile::Builder::new().prefix(TEMPORARY).tempdir();
@@ -50,7 +50,7 @@ impl DataFolder {
         Ok(DataFolder::Given(folder.canonicalize().with_context(|| format!("cannot find {}", folder.display()))?))
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(in crate::commands) fn path(&self) -> &Path {
         match self {
             DataFolder::Temporary(folder) => folder.path(),
             DataFolder::Given(folder) => folder,

@@ -84,19 +84,22 @@ impl Cast {
         crate::preflight::check_scripts(&own)?;
         let external = own.roles().filter(|(_, role)| role.is_outside());
         let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
-        if external.contains(&args.role) {
-            bail!("role `{}` is external, so it has no worker to test\nhint: name another role with --role", args.role);
+        if external.iter().any(|name| name == args.role()) {
+            bail!(
+                "role `{}` is external, so it has no worker to test\nhint: name another role with --role",
+                args.role()
+            );
         }
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
         let notes = folder.to_str().context("the path of the temporary folder is not UTF-8")?.to_owned();
         own.change_roles(|name, role| {
-            if name != args.role {
+            if name != args.role() {
                 let recorder = [&program, "stand-in", "record", &notes, "--"].map(str::to_owned);
                 role.command.splice(0..0, recorder);
             }
         });
         let deployment = (args.file.clone(), args.env.clone());
-        Ok(Cast { tested: args.role.clone(), folder: folder.to_owned(), own, external, deployment })
+        Ok(Cast { tested: args.role().to_owned(), folder: folder.to_owned(), own, external, deployment })
     }
 
     pub(super) fn image(&self) -> &Image {

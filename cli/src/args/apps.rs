@@ -1,0 +1,144 @@
+//! `rekindle dev`, `deploy` and `app …`, and the parts of `session …` for apps.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use clap::{Args, Subcommand};
+use rekindle_client::apps::millis;
+use rekindle_client::apps::views::parse_status;
+use rekindle_files::parse_duration;
+use rekindle_proto::v1::AppStatus;
+
+use super::run::own_address;
+use super::variable;
+
+/// `deploy`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Deploy {
+    /// The app file (.py)
+    pub(crate) file: PathBuf,
+    /// Environment variable for the workers; may be repeated. The cluster stores it, so keep secrets in the agent's environment
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
+    pub(crate) env: Vec<(String, String)>,
+}
+
+/// `dev`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Dev {
+    #[command(flatten)]
+    pub(crate) app: Deploy,
+    /// Keep the cluster's data in this directory, so that sessions survive a restart
+    #[arg(long)]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Loopback address of the web UI and the HTTP API
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7180", value_parser = own_address)]
+    pub(crate) web: SocketAddr,
+}
+
+/// `app`
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum App {
+    /// List the deployed apps with their revisions and schedules
+    List,
+    /// Stop an app's schedules and reject new sessions; its running sessions continue
+    Delete {
+        /// Name of the app
+        app: String,
+    },
+}
+
+/// `session start --app`
+#[derive(Args, Clone, Debug)]
+pub(crate) struct AppStart {
+    /// Start a session of this deployed app instead of a deployment file
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "env", "within", "from", "blobs"])]
+    pub(crate) app: Option<String>,
+    /// With --app: the input, as JSON or @FILE (@- is standard input)
+    #[arg(long, value_name = "JSON", conflicts_with = "file", allow_negative_numbers = true)]
+    pub(crate) input: Option<String>,
+    /// With --app: wait until the session finishes or pauses, and print its result
+    #[arg(long, conflicts_with_all = ["file", "watch"])]
+    pub(crate) wait: bool,
+    /// With --app: a label by which `session list` finds the session; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, conflicts_with = "file")]
+    pub(crate) label: Vec<(String, String)>,
+    /// With --app: start after this time
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "file")]
+    pub(crate) delay: Option<Duration>,
+    /// With --app: cancel the session if it has not finished in this time, counted from the end of --delay
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "file")]
+    pub(crate) session_timeout: Option<Duration>,
+}
+
+/// `session list`
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct SessionFilter {
+    /// Only sessions of this app
+    #[arg(long, value_name = "NAME", conflicts_with = "stale")]
+    pub(crate) app: Option<String>,
+    /// Only sessions with one of these statuses, separated by commas
+    #[arg(long, value_delimiter = ',', value_parser = parse_status)]
+    pub(crate) status: Vec<AppStatus>,
+    /// Only app sessions with this label; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, conflicts_with = "stale")]
+    pub(crate) label: Vec<(String, String)>,
+    /// Only sessions that started within this time, such as 2h, or since this UTC time, such as 2030-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = since_ms)]
+    pub(crate) since: Option<u64>,
+    /// The most app sessions to list, newest first [default: 100]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) limit: Option<u32>,
+    /// Continue a listing from its `next_page_token`
+    #[arg(long, value_name = "TOKEN", conflicts_with = "stale")]
+    pub(crate) page_token: Option<String>,
+}
+
+/// The `session` commands that exist only for apps.
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum AppSession {
+    /// Wait until an app session finishes or pauses, and print its result
+    Result {
+        /// Id of the session
+        session: String,
+    },
+    /// Print the provisional output of an app session until it finishes
+    Stream {
+        /// Id of the session
+        session: String,
+        /// Only of this role
+        #[arg(long)]
+        role: Option<String>,
+        /// Start after this `cursor`, which `-o json` prints
+        #[arg(long, value_name = "CURSOR", default_value_t = 0)]
+        after: u64,
+    },
+    /// Pause an app session until `session resume`
+    Pause(Stop),
+    /// Stop an app session at once, without cleanup or compensations
+    Terminate(Stop),
+    /// Move a paused, waiting or queued app session to the latest revision
+    Upgrade {
+        /// Id of the session
+        session: String,
+    },
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Stop {
+    /// Id of the session
+    pub(crate) session: String,
+    /// The reason that `session show` prints
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) reason: Option<String>,
+}
+
+fn since_ms(text: &str) -> Result<u64, String> {
+    let time = match parse_duration(text) {
+        Ok(age) => SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH),
+        Err(_) => humantime::parse_rfc3339_weak(text)
+            .or_else(|_| humantime::parse_rfc3339(&format!("{text}T00:00:00Z")))
+            .map_err(|_| "use a duration such as 2h, or a UTC time such as 2030-01-31T12:00:00Z".to_owned())?,
+    };
+    Ok(millis(time.duration_since(UNIX_EPOCH).unwrap_or_default()))
+}

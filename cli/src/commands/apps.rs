@@ -1,0 +1,112 @@
+//! The commands for apps and their sessions.
+
+pub(crate) mod dev;
+mod embedded;
+mod feeds;
+pub(super) mod list;
+pub(super) mod python;
+pub(super) mod run;
+pub(super) mod session;
+mod text;
+mod watch;
+
+use std::io::Read;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use rekindle_client::apps::app_file::{self, AppFile};
+use rekindle_client::apps::{payload, views};
+use rekindle_client::exit;
+use rekindle_client::terminal::output::{Output, columns, shown};
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::limits::VALUE_BYTES;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::{block_on, client};
+use crate::args::Global;
+use crate::args::apps::{App, Deploy};
+
+/// `rekindle deploy`
+pub(crate) fn deploy(args: &Deploy, global: &Global, output: &Output) -> Result<ExitCode> {
+    let deployed = block_on(async {
+        let mut app = AppFile::read(&args.file).await?;
+        app.add_environment(&args.env)?;
+        app_file::deploy(&client(global)?, app.bundled()?, global.timeout).await
+    })?;
+    let value = json!({"app": deployed.app, "revision": deployed.revision, "created": deployed.created});
+    output.value(&value, |_| text::deployed(&deployed))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// `rekindle app …`
+pub(crate) fn manage(command: &App, global: &Global, output: &Output) -> Result<ExitCode> {
+    match command {
+        App::List => {
+            let apps = block_on(async { Ok(client(global)?.list_apps().await?) })?;
+            output.value(&json!({"apps": apps.iter().map(views::app).collect::<Vec<_>>()}), |_| table(&apps))?;
+        }
+        App::Delete { app } => {
+            block_on(async { Ok(client(global)?.delete_app(app).await?) })?;
+            output.value(&json!({"app": app, "deleted": true}), |_| format!("app {} is deleted", shown(app)))?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn table(apps: &[v1::AppInfo]) -> String {
+    if apps.is_empty() {
+        return "no apps".to_owned();
+    }
+    let heading = ["APP", "REVISION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES"].map(str::to_owned).to_vec();
+    let rows = apps.iter().map(|app| {
+        let latest = app.revisions.last().filter(|_| !app.deleted);
+        let schedules = app.schedules.iter().map(|it| format!("{} (next {})", it.cron, text::time(it.next_ms)));
+        vec![
+            app.name.clone(),
+            latest.map_or_else(|| "deleted".to_owned(), |latest| latest.number.to_string()),
+            latest.map(|latest| text::time(latest.deployed_ms)).unwrap_or_default(),
+            app.revisions.iter().map(|revision| revision.sessions).sum::<u64>().to_string(),
+            app.queued.to_string(),
+            schedules.collect::<Vec<_>>().join(", "),
+        ]
+    });
+    columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
+}
+
+/// Reads `JSON`, `@FILE` or `@-`. `what` names the argument in errors.
+fn read_payload(what: &str, argument: Option<&str>) -> Result<Option<v1::Payload>> {
+    let Some(argument) = argument else { return Ok(None) };
+    let text = match argument.strip_prefix('@') {
+        None => argument.to_owned(),
+        Some(path) => read_file(Path::new(path)).with_context(|| format!("{what}: cannot read {path}"))?,
+    };
+    let json: &RawValue = serde_json::from_str(&text).map_err(|error| {
+        exit::usage(format!(
+            "{what} is not JSON: {error}\nhint: a string needs quotes, as in '\"yes\"'; a file is @FILE"
+        ))
+    })?;
+    payload::from_json(Some(json), None)
+}
+
+/// Also reads pipes, such as that of a shell's `<(…)`.
+fn read_file(path: &Path) -> Result<String> {
+    let source: Box<dyn Read> =
+        if path == Path::new("-") { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
+    let mut bytes = Vec::new();
+    source.take(VALUE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    anyhow::ensure!(
+        bytes.len() <= VALUE_BYTES,
+        "it exceeds the limit of 4 MiB; store the data elsewhere and pass a reference"
+    );
+    Ok(rekindle_files::decode_text(bytes)?)
+}
+
+/// Refuses the first of these flags that is set.
+fn refuse_flags(flags: &[(&str, bool)], hint: &str) -> Result<()> {
+    match flags.iter().find(|(_, is_set)| *is_set) {
+        Some((flag, _)) => Err(exit::usage(format!("{flag} applies to deployment files, not to apps\nhint: {hint}"))),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,56 @@
+//! The embedded cluster of `run` and `dev`.
+
+use std::io::ErrorKind;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use rekindle_client::apps::app_file::{self, AppFile};
+use rekindle_local::{LocalSite, SiteConfig};
+use rekindle_proto::client::Client;
+use rekindle_proto::v1;
+use tokio::sync::mpsc;
+
+use crate::args::Global;
+use crate::commands::run::OWN_CLUSTER;
+
+/// A worker that stands at a breakpoint confirms no abort.
+const DEBUG_ABORT_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
+/// The variable that tells workers where a debugger's stream is, the link that it names, and our descriptor behind that.
+const DEBUG_STREAMS: [(&str, &str, u8); 2] =
+    [("REKINDLE_DEBUG_STDIN", "debug-stdin", 0), ("REKINDLE_DEBUG_STDOUT", "debug-stdout", 2)];
+
+pub(super) async fn start(config: SiteConfig) -> Result<LocalSite> {
+    let directory = config.folder.clone();
+    let site = LocalSite::start(config, mpsc::unbounded_channel().0).await?;
+    // Revisions name these links and not our process id, because they outlive this process in a data directory.
+    for (_, name, descriptor) in DEBUG_STREAMS {
+        let link = directory.join(name);
+        let removed =
+            std::fs::remove_file(&link).or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(()) } else { Err(it) });
+        let target = format!("/proc/{}/fd/{descriptor}", std::process::id());
+        if let Err(error) = removed.and_then(|()| std::os::unix::fs::symlink(target, &link)) {
+            tracing::warn!(%error, "breakpoint() will not work: cannot create {}", link.display());
+        }
+    }
+    Ok(site)
+}
+
+pub(super) fn client(site: &LocalSite, global: &Global) -> Result<Client> {
+    Ok(site.client()?.with_timeout(global.timeout.max(OWN_CLUSTER)))
+}
+
+/// Connects `breakpoint()` to this process's standard input and error.
+pub(super) fn allow_debugging(app: &mut AppFile, data_dir: &Path) -> Result<()> {
+    let data_dir = std::path::absolute(data_dir)?;
+    let data_dir = data_dir.to_str().context("the path of the data directory is not UTF-8")?;
+    app.add_environment(&DEBUG_STREAMS.map(|(variable, name, _)| (variable.to_owned(), format!("{data_dir}/{name}"))))?;
+    app.set("abort_timeout_ms", &DEBUG_ABORT_TIMEOUT_MS)
+}
+
+/// Deploys once the agent is attached and the cluster has the feature level for it.
+pub(super) async fn deploy(site: &LocalSite, global: &Global, request: v1::DeployRequest) -> Result<v1::DeployReply> {
+    let deployed = app_file::deploy(&client(site, global)?, request, OWN_CLUSTER).await?;
+    // If the agent takes longer, sessions are queued with that reason.
+    let _ = tokio::time::timeout(global.timeout, site.attached()).await;
+    Ok(deployed)
+}

@@ -1,0 +1,76 @@
+//! `test` and `protocol codegen` for apps, which the Python package implements.
+
+use std::ffi::OsStr;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use rekindle_client::apps::python::Python;
+use rekindle_client::terminal::output::Output;
+use rekindle_client::{exit, protocols};
+use serde::Serialize;
+use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::{read_payload, refuse_flags};
+use crate::args::ProtocolCodegen;
+use crate::args::test::Test;
+use crate::commands::block_on;
+
+pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode> {
+    #[derive(Serialize)]
+    struct Passed {
+        passed: bool,
+        result: Box<RawValue>,
+    }
+    let flags = [("--role", args.role.is_some()), ("--at", !args.at.is_empty())];
+    refuse_flags(&flags, "each role of an app is crashed at each event; `rekindle.testing.run` can narrow that")?;
+    // A file has no length limit, unlike an argument.
+    let input = tempfile::NamedTempFile::new()?;
+    std::fs::write(input.path(), read_payload("--input", args.input.as_deref())?.unwrap_or_default().data)?;
+    block_on(async {
+        let python = Python::for_file(&args.file)?;
+        let mut command = python.command(&[OsStr::new("test"), args.file.as_os_str()])?;
+        command.arg(format!("--input=@{}", input.path().display())).envs(args.env.iter().cloned());
+        command.args(args.signal.iter().map(|signal| format!("--signal={signal}")));
+        if output.is_text() {
+            // The test keeps the terminal, so that a debugger works.
+            if command.status().await.is_ok_and(|status| status.success()) {
+                return Ok(ExitCode::SUCCESS);
+            }
+            // A missing interpreter or package deserves a hint.
+            python.output(python.command(&[OsStr::new("--help")])?).await?;
+            return Ok(ExitCode::FAILURE);
+        }
+        let printed = String::from_utf8_lossy(&python.output(command).await?).into_owned();
+        let last = printed.lines().last().unwrap_or("null");
+        let result = RawValue::from_string(last.to_owned()).or_else(|_| to_raw_value(last))?;
+        output.value(&Passed { passed: true, result }, |_| String::new())?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> Result<()> {
+    let flags =
+        [("--role", args.role.is_some()), ("--mode", args.mode.is_some()), ("--include", !args.include.is_empty())];
+    refuse_flags(&flags, "`--lang python-app` generates the states of all roles")?;
+    if !rekindle_files::has_extension(&args.file, "scr") {
+        return Err(exit::usage("`--lang python-app` takes the app's Scribble file (.scr)"));
+    }
+    let program = protocols::read(&args.file, &[])?.map_err(protocols::invalid)?;
+    program.compile(args.protocol.as_deref()).map_err(protocols::invalid)?;
+    let code = block_on(async {
+        let python = Python::for_file(&args.file)?;
+        let mut command = python.command(&[OsStr::new("codegen"), args.file.as_os_str()])?;
+        command.args(args.protocol.iter().map(|name| format!("--protocol={name}")));
+        command.args(args.types.iter().map(|module| format!("--types={module}")));
+        Ok(String::from_utf8(python.output(command).await?)?)
+    })?;
+    let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();
+    let name = format!("{}_states.py", stem.replace(|char: char| !char.is_alphanumeric(), "_"));
+    let Some(directory) = &args.directory else {
+        return output.value(&json!({"file": name, "code": code}), |_| code.clone());
+    };
+    let file = directory.join(name);
+    std::fs::write(&file, code).with_context(|| format!("cannot write {}", file.display()))?;
+    output.value(&json!({"file": file.to_string_lossy()}), |_| file.display().to_string())
+}

@@ -1,0 +1,108 @@
+//! `rekindle run app.py`: one session on an embedded cluster. Standard output has only the result.
+
+use std::io::IsTerminal;
+use std::net::TcpListener;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use rekindle_client::apps::app_file::AppFile;
+use rekindle_client::apps::random_id;
+use rekindle_client::runtime::signalled;
+use rekindle_client::terminal::output::{Output, shell_word, shown};
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_local::{LocalSite, SiteConfig};
+use rekindle_proto::client::Client;
+use rekindle_proto::v1::{self, AppAction};
+use rekindle_web::{Site, Visitors};
+
+use super::session::conclude;
+use super::watch::{self, Event};
+use super::{embedded, read_payload, refuse_flags};
+use crate::args::{Global, Run};
+use crate::commands::run::data_dir::DataFolder;
+use crate::commands::{Interrupts, block_on_beside_workers};
+
+pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCode> {
+    refuse_flags(&[("--crash", !args.crash.is_empty())], "`rekindle test` crashes each role of an app at each event")?;
+    refuse_flags(&[("--from", args.from.is_some())], "--data-dir and --session resume an earlier run")?;
+    let id = args.session.clone().unwrap_or_else(random_id);
+    let input = read_payload("--input", args.input.as_deref())?;
+    block_on_beside_workers(async {
+        let mut app = AppFile::read(&args.file).await?;
+        let mut interrupts = Interrupts::new()?;
+        let web = args.web.map(rekindle_web::listen).transpose()?;
+        let data = DataFolder::new(args.data_dir.clone())?;
+        app.add_environment(&args.env)?;
+        // Only the session that was asked for runs.
+        app.set("schedules", &[(); 0])?;
+        if std::io::stdin().is_terminal() {
+            embedded::allow_debugging(&mut app, data.path())?;
+        }
+        let revision = app.in_place()?;
+        let config = SiteConfig { blobs: args.blobs.clone(), ..SiteConfig::new(data.path().to_owned(), &global.log) };
+        let site = embedded::start(config).await?;
+        let start = v1::AppStartRequest { id: id.clone(), input, ..Default::default() };
+        let (outcome, is_unfinished) = tokio::select! {
+            signal = interrupts.next() => (Ok(signalled(signal)), true),
+            session = play(&site, global, revision, start, web) => {
+                let is_paused = session.as_ref().is_ok_and(|session| session.status() == v1::AppStatus::Paused);
+                let outcome = session.and_then(|session| conclude(&session, output));
+                if args.web.is_some() && outcome.is_ok() {
+                    say("the web server stays up until Ctrl-C");
+                    interrupts.next().await;
+                }
+                (outcome, is_paused)
+            }
+        };
+        site.stop_or_kill(async { _ = interrupts.next().await }).await;
+        if is_unfinished {
+            let id = shown(&shell_word(id.as_ref()));
+            say(&match args.data_dir {
+                Some(_) => format!("hint: the same command with --session {id} resumes the session"),
+                None => "hint: with --data-dir, a later run can resume the session".to_owned(),
+            });
+        }
+        outcome
+    })
+}
+
+async fn play(
+    site: &LocalSite,
+    global: &Global,
+    revision: v1::DeployRequest,
+    mut start: v1::AppStartRequest,
+    web: Option<TcpListener>,
+) -> Result<v1::AppSession> {
+    let (client, id, has_web) = (embedded::client(site, global)?, start.id.clone(), web.is_some());
+    start.app = embedded::deploy(site, global, revision).await?.app;
+    if !client.start_app_session(start).await? {
+        say(&format!("session {} exists already, and keeps its first input", shown(&id)));
+        resume(&client, &id).await?;
+    }
+    if let Some(web) = web {
+        say(&format!("HTTP API: http://{}/api/v1/sessions/{}", web.local_addr()?, shown(&id)));
+        let served = Site::new(&web, site.client()?, Visitors::OwnUser, None)?;
+        rekindle_web::serve(web, served)?;
+    }
+    let report = |event: Event| {
+        say(&event.text());
+        if matches!(&event, Event::Question(_, question) if !question.answers.is_empty()) && !has_web {
+            say("hint: to send signals, use `rekindle dev`, or --web and the HTTP API");
+        }
+        Ok(())
+    };
+    watch::follow(&client, &id, report).await
+}
+
+/// Resumes a session of an earlier run if it is paused, with the current settings if its protocol is the same.
+async fn resume(client: &Client, id: &str) -> Result<()> {
+    let request =
+        |action: AppAction| v1::AppControlRequest { id: id.to_owned(), action: action.into(), ..Default::default() };
+    if client.get_app_session(id).await?.status() == v1::AppStatus::Paused {
+        if let Err(error) = client.control_app_session(request(AppAction::Upgrade)).await {
+            say(&format!("it stays on its revision: {}", shown(&error.to_string())));
+        }
+        client.control_app_session(request(AppAction::Resume)).await?;
+    }
+    Ok(())
+}

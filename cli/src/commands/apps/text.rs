@@ -1,0 +1,102 @@
+//! App sessions as text. Everything that users wrote passes through `shown` or `printable`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use rekindle_client::apps::payload::Value;
+use rekindle_client::apps::views::status_name;
+use rekindle_client::terminal::output::{Output, Tone, columns, shown};
+use rekindle_proto::v1;
+use rekindle_statemachine::printable::{excerpt, printable};
+
+/// Characters of a value in `session show`; `-o json` prints all of it.
+const VALUE_CHARS: usize = 2_000;
+/// The end of the year 9999, the last time that RFC 3339 can express.
+const LAST_MS: u64 = 253_402_300_799_000;
+
+pub(super) fn time(ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MS))).to_string()
+}
+
+pub(super) fn deployed(reply: &v1::DeployReply) -> String {
+    let (app, revision) = (shown(&reply.app), reply.revision);
+    if reply.created {
+        format!("deployed {app}, revision {revision}")
+    } else {
+        format!("{app} is unchanged at revision {revision}")
+    }
+}
+
+pub(super) fn value(payload: Option<&v1::Payload>) -> String {
+    Value::of(payload).standalone()
+}
+
+/// Further lines are indented, so that they cannot pass for lines of ours.
+fn indented(text: &str) -> String {
+    text.trim_end().split('\n').map(printable).collect::<Vec<_>>().join("\n    ")
+}
+
+pub(super) fn status(session: &v1::AppSession) -> String {
+    let status = status_name(session.status());
+    if session.reason.is_empty() { status.to_owned() } else { format!("{status}: {}", indented(&session.reason)) }
+}
+
+pub(super) fn log_line(line: &v1::AppLogLine) -> String {
+    format!("{}: {}: {}", shown(&line.role), shown(&line.level), indented(&line.text))
+}
+
+pub(super) fn recovery(recovery: &v1::AppRecovery) -> String {
+    let names = |roles: &[String]| if roles.is_empty() { "none".to_owned() } else { shown(&roles.join(", ")) };
+    let (restarted, unaffected) = (names(&recovery.restarted), names(&recovery.unaffected));
+    format!("{} (restarted: {restarted}; unaffected: {unaffected})", indented(&recovery.cause))
+}
+
+pub(super) fn question(role: &str, question: &v1::AppQuestion) -> String {
+    let (sender, label, payload) =
+        (&question.sender, &question.label, excerpt(&value(question.payload.as_ref()), VALUE_CHARS));
+    let (number, answers) = (question.number, question.answers.join(", "));
+    shown(&format!("question {number} for {role}: {label} {payload} from {sender}; answers: {answers}"))
+}
+
+pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
+    let (id, app) = (output.paint(Tone::Strong, shown(&session.id)), shown(&session.app));
+    let mut lines = vec![format!("session {id} of {app}, revision {}: {}", session.revision, status(session))];
+    let mut labels: Vec<_> = session.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    labels.sort();
+    let is_completed = session.status() == v1::AppStatus::Completed;
+    let fields = [
+        ("started", time(session.started_ms)),
+        ("finished", if session.finished_ms > 0 { time(session.finished_ms) } else { String::new() }),
+        ("agent", session.agent.clone()),
+        ("labels", labels.join(", ")),
+        ("input", value(session.input.as_ref())),
+        ("result", if is_completed { value(session.result.as_ref()) } else { String::new() }),
+    ];
+    for (name, text) in fields.iter().filter(|(_, text)| !text.is_empty()) {
+        lines.push(format!("{name:9}{}", excerpt(text, VALUE_CHARS)));
+    }
+    lines.extend(session.roles.iter().filter_map(|role| Some(question(&role.name, role.question.as_ref()?))));
+    if !session.steps.is_empty() {
+        lines.push(format!("\n{}", steps(&session.steps).trim_end()));
+    }
+    if !session.recoveries.is_empty() {
+        lines.push("\nrecoveries".to_owned());
+        lines.extend(session.recoveries.iter().map(|it| format!("{}  {}", time(it.time_ms), recovery(it))));
+    }
+    lines.join("\n")
+}
+
+fn steps(steps: &[v1::AppStep]) -> String {
+    let mut rows = vec![["ROLE", "STEP", "ATTEMPTS", "OUTCOME", "ERRORS"].map(str::to_owned).to_vec()];
+    for step in steps {
+        let outcome = match (step.running, step.succeeded) {
+            (true, _) => "running",
+            (false, true) => "succeeded",
+            (false, false) => "failed",
+        };
+        let mut errors = step.errors.iter().cloned();
+        let first = errors.next().unwrap_or_default();
+        rows.push(vec![step.role.clone(), step.name.clone(), step.attempts.to_string(), outcome.to_owned(), first]);
+        rows.extend(errors.map(|error| vec![String::new(), String::new(), String::new(), String::new(), error]));
+    }
+    columns(&rows)
+}

@@ -1,0 +1,24 @@
+//! Applications, as the CLI and the HTTP API share them.
+//!
+//! * [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
+//! * [`payload`], [`views`]: values and sessions as JSON.
+
+pub mod app_file;
+mod base64;
+pub mod bundle;
+mod ignore;
+pub mod payload;
+pub mod python;
+pub mod views;
+
+use std::time::Duration;
+
+/// An id that no other session has, even among billions.
+pub fn random_id() -> String {
+    format!("s-{:032x}", rand::random::<u128>())
+}
+
+/// A duration for the wire. It is rounded up, because 0 means "not set".
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}

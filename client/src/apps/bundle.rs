@@ -1,0 +1,148 @@
+//! An app's directory as a tar.gz archive. The same content gives the same bytes, and so no new revision.
+
+use std::cmp::Reverse;
+use std::fs::{self, File, Metadata};
+use std::io::{self, Cursor, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use rekindle_files::format_size;
+use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
+
+use super::ignore::{self, Rule};
+
+/// The first rules, which an ignore file can override: hidden files, build products and credentials.
+const DEFAULT_RULES: &str = ".*\n__pycache__/\nnode_modules/\ntarget/\n*.pyc\n*.env\n*.pem\n*.key\n*.token";
+/// A directory with all files of one of these sets is a virtual environment, or holds the data or credentials of a cluster.
+const MARKERS: [&[&str]; 6] = [
+    &["pyvenv.cfg"],
+    &["conda-meta"],
+    &["addresses", "node-1"],
+    &["lock", "processes"],
+    &["ca.pem", "secret"],
+    &["IDENTITY", "db"],
+];
+const IGNORE_FILES: [&str; 2] = [".gitignore", ".rekindleignore"];
+const IGNORE_FILE_BYTES: u64 = 1 << 20;
+const MAX_FILES: usize = 50_000;
+/// Agents unpack no more.
+const UNPACKED_BYTES: u64 = 500 << 20;
+const HINT: &str = "hint: list what the workers do not need in .rekindleignore, or give the app a directory of its own";
+
+/// A file of a bundle.
+pub struct Entry {
+    /// From the app's directory.
+    pub path: PathBuf,
+    pub metadata: Metadata,
+}
+
+/// The files do not fit into a bundle.
+#[derive(Debug)]
+pub struct TooLarge(String);
+
+impl std::fmt::Display for TooLarge {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}\n{HINT}", self.0)
+    }
+}
+
+impl std::error::Error for TooLarge {}
+
+/// The files that belong into the bundle of a directory, sorted. Links are followed.
+pub fn files(directory: &Path) -> Result<Vec<Entry>> {
+    let mut walk = Walk { root: directory, rules: ignore::parse(DEFAULT_RULES, 0).collect(), files: Vec::new() };
+    walk.visit(Path::new(""), &[], &[])?;
+    Ok(walk.files)
+}
+
+struct Walk<'a> {
+    root: &'a Path,
+    rules: Vec<Rule>,
+    files: Vec<Entry>,
+}
+
+impl Walk<'_> {
+    /// `names` are the segments of `relative`. `ancestors` are the inodes above it, which a link must not lead back to.
+    fn visit(&mut self, relative: &Path, names: &[Vec<char>], ancestors: &[(u64, u64)]) -> Result<()> {
+        let directory = self.root.join(relative);
+        let unreadable = || format!("cannot read {}\n{HINT}", directory.display());
+        let inode = fs::metadata(&directory).map(|it| (it.dev(), it.ino())).with_context(unreadable)?;
+        if ancestors.contains(&inode) {
+            return Ok(());
+        }
+        let (ancestors, inherited) = ([ancestors, &[inode]].concat(), self.rules.len());
+        for file in IGNORE_FILES.map(|name| directory.join(name)).iter().filter(|file| file.is_file()) {
+            let text = rekindle_files::read_document(file, IGNORE_FILE_BYTES);
+            let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+            self.rules.extend(ignore::parse(&text, names.len()));
+        }
+        let entries = fs::read_dir(&directory).and_then(|it| it.map(|entry| Ok(entry?.file_name())).collect());
+        let mut entries: Vec<std::ffi::OsString> = entries.with_context(unreadable)?;
+        entries.sort();
+        for name in entries {
+            let (path, whole) = (relative.join(&name), directory.join(&name));
+            // A dangling link, or a file that an editor has just removed.
+            let Ok(metadata) = fs::metadata(&whole) else { continue };
+            let names = [names, &[name.to_string_lossy().chars().collect::<Vec<_>>()]].concat();
+            let is_marked = || MARKERS.iter().any(|markers| markers.iter().all(|marker| whole.join(marker).exists()));
+            if ignore::is_ignored(&self.rules, &names, metadata.is_dir()) {
+                continue;
+            }
+            if metadata.is_dir() && !is_marked() {
+                self.visit(&path, &names, &ancestors)?;
+            } else if metadata.is_file() {
+                self.files.push(Entry { path, metadata });
+                let root = self.root.display();
+                ensure!(self.files.len() <= MAX_FILES, "{root} has more than {MAX_FILES} files\n{HINT}");
+            }
+        }
+        self.rules.truncate(inherited);
+        Ok(())
+    }
+}
+
+/// Packs files of a directory. Fails with [`TooLarge`] as soon as they exceed the limit.
+pub fn pack(directory: &Path, files: &[Entry]) -> Result<Vec<u8>> {
+    if files.iter().map(|file| file.metadata.len() + 1024).sum::<u64>() > UNPACKED_BYTES {
+        return Err(too_large(files, UNPACKED_BYTES, "before compression"));
+    }
+    let mut buffer = vec![0; BUNDLE_BYTES];
+    match write(directory, files, &mut buffer) {
+        Ok(length) => {
+            buffer.truncate(usize::try_from(length)?);
+            Ok(buffer)
+        }
+        Err(error) if error.kind() == ErrorKind::WriteZero => Err(too_large(files, BUNDLE_BYTES as u64, "compressed")),
+        Err(error) => Err(error).context("cannot pack the app's code"),
+    }
+}
+
+/// Returns the length of the archive.
+fn write(directory: &Path, files: &[Entry], buffer: &mut [u8]) -> io::Result<u64> {
+    let mut archive = tar::Builder::new(GzEncoder::new(Cursor::new(buffer), Compression::default()));
+    for Entry { path, .. } in files {
+        let mut content = Vec::new();
+        let read =
+            File::open(directory.join(path)).and_then(|mut file| file.read_to_end(&mut content).and(file.metadata()));
+        let metadata = read.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 });
+        header.set_mtime(0);
+        header.set_uid(0);
+        header.set_gid(0);
+        archive.append_data(&mut header, path, content.as_slice())?;
+    }
+    Ok(archive.into_inner()?.finish()?.position())
+}
+
+fn too_large(files: &[Entry], limit: u64, how: &str) -> anyhow::Error {
+    let mut largest: Vec<&Entry> = files.iter().collect();
+    largest.sort_by_key(|file| Reverse(file.metadata.len()));
+    let name = |file: &&Entry| format!("{} ({})", file.path.display(), format_size(file.metadata.len()));
+    let (limit, largest) = (format_size(limit), largest.iter().take(5).map(name).collect::<Vec<_>>().join(", "));
+    TooLarge(format!("the app's code exceeds the limit of {limit} ({how}); its largest files are {largest}")).into()
+}

@@ -1,0 +1,161 @@
+//! The JSON representations of apps and their sessions. `web/src/api/openapi.json` documents them.
+
+use std::collections::BTreeMap;
+
+use rekindle_proto::v1::{self, AppStatus};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use serde_json::{Value as Json, json};
+
+use super::payload::Value;
+
+const STATUSES: [(AppStatus, &str); 10] = [
+    (AppStatus::Delayed, "delayed"),
+    (AppStatus::Queued, "queued"),
+    (AppStatus::Running, "running"),
+    (AppStatus::Waiting, "waiting"),
+    (AppStatus::Paused, "paused"),
+    (AppStatus::Completed, "completed"),
+    (AppStatus::Failed, "failed"),
+    (AppStatus::Cancelled, "cancelled"),
+    (AppStatus::TimedOut, "timed_out"),
+    (AppStatus::Terminated, "terminated"),
+];
+
+pub fn status_name(status: AppStatus) -> &'static str {
+    STATUSES.iter().find(|(known, _)| *known == status).map_or("unknown", |(_, name)| name)
+}
+
+pub fn parse_status(name: &str) -> Result<AppStatus, String> {
+    let found = STATUSES.iter().find(|(_, known)| *known == name.replace('-', "_")).map(|(status, _)| *status);
+    found.ok_or_else(|| format!("`{name}` is not a status: use {}", STATUSES.map(|(_, name)| name).join(", ")))
+}
+
+pub fn app(app: &v1::AppInfo) -> Json {
+    let revisions = app.revisions.iter().map(|it| {
+        json!({
+            "number": it.number, "deployed_ms": it.deployed_ms, "sessions": it.sessions, "protocol": it.protocol,
+            "roles": it.roles,
+        })
+    });
+    let schedules = app.schedules.iter();
+    let schedules =
+        schedules.map(|it| json!({"name": it.name, "cron": it.cron, "timezone": it.timezone, "next_ms": it.next_ms}));
+    json!({
+        "name": app.name, "active": app.active, "queued": app.queued, "deleted": app.deleted,
+        "revisions": revisions.collect::<Vec<_>>(), "schedules": schedules.collect::<Vec<_>>(),
+    })
+}
+
+/// A session in a list.
+#[derive(Serialize)]
+pub struct Summary<'a> {
+    id: &'a str,
+    app: &'a str,
+    revision: u64,
+    status: &'static str,
+    reason: &'a str,
+    started_ms: u64,
+    finished_ms: Option<u64>,
+    labels: BTreeMap<&'a String, &'a String>,
+    agent: Option<&'a str>,
+}
+
+impl<'a> Summary<'a> {
+    pub fn of(session: &'a v1::AppSession) -> Self {
+        Summary {
+            id: &session.id,
+            app: &session.app,
+            revision: session.revision,
+            status: status_name(session.status()),
+            reason: &session.reason,
+            started_ms: session.started_ms,
+            finished_ms: Some(session.finished_ms).filter(|ms| *ms > 0),
+            labels: session.labels.iter().collect(),
+            agent: Some(session.agent.as_str()).filter(|agent| !agent.is_empty()),
+        }
+    }
+}
+
+/// A session with all its details.
+#[derive(Serialize)]
+pub struct Session<'a> {
+    #[serde(flatten)]
+    summary: Summary<'a>,
+    input: Box<RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    input_content_type: Option<String>,
+    result: Box<RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result_content_type: Option<String>,
+    roles: Vec<Json>,
+    questions: Vec<WithPayload>,
+    steps: Vec<Json>,
+    recoveries: Vec<Json>,
+}
+
+impl<'a> Session<'a> {
+    pub fn of(session: &'a v1::AppSession) -> Self {
+        let (input, result) = (Value::of(session.input.as_ref()), Value::of(session.result.as_ref()));
+        let role = |it: &v1::AppRole| json!({"name": it.name, "external": it.external, "outputs": it.outputs});
+        let step = |it: &v1::AppStep| {
+            json!({
+                "role": it.role, "name": it.name, "attempts": it.attempts, "succeeded": it.succeeded,
+                "running": it.running, "errors": it.errors, "time_ms": it.time_ms,
+            })
+        };
+        Session {
+            summary: Summary::of(session),
+            input: input.json,
+            input_content_type: input.content_type,
+            result: result.json,
+            result_content_type: result.content_type,
+            roles: session.roles.iter().map(role).collect(),
+            questions: session.roles.iter().filter_map(|it| Some(question(&it.name, it.question.as_ref()?))).collect(),
+            steps: session.steps.iter().map(step).collect(),
+            recoveries: session.recoveries.iter().map(recovery).collect(),
+        }
+    }
+}
+
+/// An object with a `payload`, which `serde_json::Value` could not hold without rounding its numbers.
+#[derive(Serialize)]
+pub struct WithPayload {
+    #[serde(flatten)]
+    fields: Json,
+    payload: Box<RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload_content_type: Option<String>,
+}
+
+fn with_payload(fields: Json, payload: Option<&v1::Payload>) -> WithPayload {
+    let Value { json, content_type } = Value::of(payload);
+    WithPayload { fields, payload: json, payload_content_type: content_type }
+}
+
+pub fn question(role: &str, it: &v1::AppQuestion) -> WithPayload {
+    let fields =
+        json!({"role": role, "number": it.number, "sender": it.sender, "label": it.label, "answers": it.answers});
+    with_payload(fields, it.payload.as_ref())
+}
+
+pub fn recovery(it: &v1::AppRecovery) -> Json {
+    json!({"time_ms": it.time_ms, "cause": it.cause, "restarted": it.restarted, "unaffected": it.unaffected})
+}
+
+/// `role` is left out if it is empty.
+pub fn output(role: &str, it: &v1::AppOutput) -> WithPayload {
+    let fields =
+        if role.is_empty() { json!({"number": it.number}) } else { json!({"role": role, "number": it.number}) };
+    with_payload(fields, it.payload.as_ref())
+}
+
+pub fn stream_event(it: &v1::AppStreamEvent) -> WithPayload {
+    let fields =
+        json!({"cursor": it.cursor, "role": it.role, "scope": it.scope, "index": it.index, "retracted": it.retracted});
+    with_payload(fields, it.payload.as_ref())
+}
+
+pub fn log_line(it: &v1::AppLogLine) -> Json {
+    json!({"number": it.number, "time_ms": it.time_ms, "role": it.role, "level": it.level, "text": it.text})
+}

@@ -1,0 +1,205 @@
+//! The `Applications` service. Waits and streams have no deadline of their own: they resume on the next leader, and fail only if no
+//! leader is reachable for the client's timeout.
+
+use std::future::Future;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
+use rekindle_net::relaying::ask_the_node_itself;
+use rekindle_net::secret::Credential;
+use rekindle_statemachine::ids::RequestId;
+use tokio::time::{Instant, sleep};
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::dial::MESSAGE_LIMIT;
+use super::{ATTEMPT, Client, ClientError, Doubt, Node, fill, new_request_id, retry};
+use crate::v1;
+use crate::v1::applications_client::ApplicationsClient;
+
+/// One attempt to deploy uploads the code and compiles the protocol.
+const DEPLOY_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Service = ApplicationsClient<InterceptedService<Channel, Credential>>;
+
+/// The items of a session, each once and in order. An error ends it.
+pub type Feed<T> = BoxStream<'static, Result<T, ClientError>>;
+
+/// The request of a call that may take arbitrarily long.
+trait LongCall: Clone + Send + Sync + 'static {
+    type Reply: Send + 'static;
+
+    fn send(service: Service, request: Request<Self>) -> BoxFuture<'static, Result<Response<Self::Reply>, Status>>;
+}
+
+macro_rules! long_calls {
+    ($($method:ident($request:ty) -> $reply:ty;)*) => {$(
+        impl LongCall for $request {
+            type Reply = $reply;
+
+            fn send(mut service: Service, request: Request<Self>) -> BoxFuture<'static, Result<Response<$reply>, Status>> {
+                async move { service.$method(request).await }.boxed()
+            }
+        }
+    )*};
+}
+
+long_calls! {
+    wait(v1::AppWaitRequest) -> v1::AppSession;
+    outputs(v1::AppOutputsRequest) -> Streaming<v1::AppOutput>;
+    stream(v1::AppStreamRequest) -> Streaming<v1::AppStreamEvent>;
+    logs(v1::AppLogsRequest) -> Streaming<v1::AppLogLine>;
+}
+
+impl Client {
+    /// Registers a revision, unless the latest one has the same content.
+    pub async fn deploy(&self, request: v1::DeployRequest) -> Result<v1::DeployReply, ClientError> {
+        self.call_node(Some(new_request_id()), false, DEPLOY_ATTEMPT_TIMEOUT, request, |channel, request| {
+            let mut service = self.applications(channel);
+            async move { service.deploy(request).await }
+        })
+        .await
+    }
+
+    pub async fn list_apps(&self) -> Result<Vec<v1::AppInfo>, ClientError> {
+        let call =
+            self.call_apps(None, v1::ListAppsRequest {}, |mut it, request| async move { it.list_apps(request).await });
+        Ok(call.await?.apps)
+    }
+
+    /// Stops an app's schedules and rejects new sessions. Its running sessions continue.
+    pub async fn delete_app(&self, app: &str) -> Result<(), ClientError> {
+        let (id, request) = (Some(new_request_id()), v1::DeleteAppRequest { app: app.to_owned() });
+        self.call_apps(id, request, |mut it, request| async move { it.delete_app(request).await }).await.map(drop)
+    }
+
+    /// Starts a session. Returns false if one with this id existed, which an earlier attempt of this call may have started.
+    pub async fn start_app_session(&self, request: v1::AppStartRequest) -> Result<bool, ClientError> {
+        let id = Some(new_request_id());
+        Ok(self.call_apps(id, request, |mut it, request| async move { it.start(request).await }).await?.created)
+    }
+
+    pub async fn get_app_session(&self, id: &str) -> Result<v1::AppSession, ClientError> {
+        let request = v1::AppGetRequest { id: id.to_owned() };
+        self.call_apps(None, request, |mut it, request| async move { it.get(request).await }).await
+    }
+
+    /// Returns one page, newest first.
+    pub async fn list_app_sessions(&self, request: v1::AppListRequest) -> Result<v1::AppListReply, ClientError> {
+        self.call_apps(None, request, |mut it, request| async move { it.list(request).await }).await
+    }
+
+    /// Sends a message as an external role, once however often the call is retried.
+    pub async fn signal_app_session(&self, mut request: v1::AppSignalRequest) -> Result<(), ClientError> {
+        let id = Some(fill(&mut request.request_id));
+        self.call_apps(id, request, |mut it, request| async move { it.signal(request).await }).await.map(drop)
+    }
+
+    pub async fn control_app_session(&self, mut request: v1::AppControlRequest) -> Result<(), ClientError> {
+        let id = Some(fill(&mut request.request_id));
+        self.call_apps(id, request, |mut it, request| async move { it.control(request).await }).await.map(drop)
+    }
+
+    /// Returns the session when it has finished.
+    pub async fn wait_app_session(&self, request: v1::AppWaitRequest) -> Result<v1::AppSession, ClientError> {
+        Ok(self.persist(request).await?.1)
+    }
+
+    /// The exactly-once outputs of one role.
+    pub async fn app_outputs(&self, request: v1::AppOutputsRequest) -> Result<Feed<v1::AppOutput>, ClientError> {
+        self.feed(request, |request, output: &v1::AppOutput| request.after = output.number).await
+    }
+
+    /// Provisional output. Events that an earlier leader buffered are lost with it.
+    pub async fn app_stream(&self, request: v1::AppStreamRequest) -> Result<Feed<v1::AppStreamEvent>, ClientError> {
+        self.feed(request, |request, event: &v1::AppStreamEvent| request.after = event.cursor).await
+    }
+
+    pub async fn app_logs(&self, request: v1::AppLogsRequest) -> Result<Feed<v1::AppLogLine>, ClientError> {
+        self.feed(request, |request, line: &v1::AppLogLine| request.after = line.number).await
+    }
+
+    fn applications(&self, channel: Channel) -> Service {
+        ApplicationsClient::with_interceptor(channel, self.approach.credential.clone())
+            .max_decoding_message_size(MESSAGE_LIMIT)
+            .max_encoding_message_size(MESSAGE_LIMIT)
+    }
+
+    async fn call_apps<Q, R, F, A>(&self, id: Option<RequestId>, request: Q, attempt: F) -> Result<R, ClientError>
+    where
+        Q: Clone,
+        F: Fn(Service, Request<Q>) -> A,
+        A: Future<Output = Result<Response<R>, Status>>,
+    {
+        let attempt = move |channel, request| attempt(self.applications(channel), request);
+        self.call_node(id, false, ATTEMPT, request, attempt).await
+    }
+
+    /// Retries until a leader replies. The connection's keep-alive detects a leader that hangs.
+    async fn persist<Q: LongCall>(&self, request: Q) -> Result<(Node, Q::Reply), ClientError> {
+        let (mut deadline, mut backoff) = (Instant::now() + self.timeout, retry::backoff());
+        loop {
+            let node = self.leading(deadline).await.map_err(|unfound| self.unreached(None, Doubt::None, unfound))?;
+            let mut wire = Request::new(request.clone());
+            if node.relays.is_none() {
+                ask_the_node_itself(&mut wire);
+            }
+            let sent = Instant::now();
+            let status = match Q::send(self.applications(node.channel.clone()), wire).await {
+                Ok(reply) => return Ok((node, reply.into_inner())),
+                Err(status) => status,
+            };
+            // The time that a leader held the call does not count against the timeout.
+            if sent.elapsed() >= ATTEMPT {
+                deadline = Instant::now() + self.timeout;
+            }
+            let delay = self.learn(&node, &status, &mut Doubt::None, &mut backoff).await?;
+            if Instant::now() + delay >= deadline {
+                return Err(self.no_leader(format!("{}: {}", node.endpoint, status.message())));
+            }
+            sleep(delay).await;
+        }
+    }
+
+    /// Opens a stream, so that a refusal is the error of the call. `advance` moves the request past an item.
+    async fn feed<Q, T>(&self, request: Q, advance: fn(&mut Q, &T)) -> Result<Feed<T>, ClientError>
+    where
+        Q: LongCall<Reply = Streaming<T>>,
+        T: Send + 'static,
+    {
+        let (node, items) = self.persist(request.clone()).await?;
+        let reader = Reader { client: self.clone(), request, advance, node, items };
+        Ok(stream::try_unfold(reader, Reader::read).boxed())
+    }
+}
+
+struct Reader<Q, T> {
+    client: Client,
+    /// Asks for the items after the last one that was read.
+    request: Q,
+    advance: fn(&mut Q, &T),
+    node: Node,
+    items: Streaming<T>,
+}
+
+impl<Q: LongCall<Reply = Streaming<T>>, T: Send + 'static> Reader<Q, T> {
+    async fn read(mut self) -> Result<Option<(T, Self)>, ClientError> {
+        let mut backoff = retry::backoff();
+        loop {
+            let status = match self.items.message().await {
+                Ok(None) => return Ok(None),
+                Ok(Some(item)) => {
+                    (self.advance)(&mut self.request, &item);
+                    return Ok(Some((item, self)));
+                }
+                Err(status) => status,
+            };
+            let delay = self.client.learn(&self.node, &status, &mut Doubt::None, &mut backoff).await?;
+            sleep(delay).await;
+            (self.node, self.items) = self.client.persist(self.request.clone()).await?;
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The HTTP API for applications, under `/api/v1`. `api/openapi.json` describes it.
+
+mod error;
+mod events;
+mod extract;
+mod sessions;
+
+use std::sync::Arc;
+
+use axum::extract::DefaultBodyLimit;
+use axum::http::StatusCode;
+use axum::response::IntoResponse;
+use axum::routing::{delete, get, post};
+use axum::{Json, Router};
+use rekindle_client::apps::views;
+use serde_json::json;
+
+use self::error::{ApiError, Reply};
+use self::extract::{Caller, Segments};
+use crate::Site;
+use crate::responses::text;
+
+const OPENAPI: &str = include_str!("api/openapi.json");
+/// A payload of 4 MiB in base64, and the rest of its request.
+const BODY_BYTES: usize = 6 << 20;
+
+pub(super) fn routes() -> Router<Arc<Site>> {
+    Router::new()
+        .route("/openapi.json", get(|| async { text(OPENAPI.to_owned()) }))
+        .route("/apps", get(list_apps))
+        .route("/apps/{app}", delete(delete_app))
+        .route("/apps/{app}/sessions", post(sessions::start))
+        .route("/sessions", get(sessions::list))
+        .route("/sessions/{id}", get(sessions::show).delete(sessions::delete))
+        .route("/sessions/{id}/result", get(sessions::result))
+        .route("/sessions/{id}/signal", post(sessions::signal))
+        .route("/sessions/{id}/outputs", get(events::outputs))
+        .route("/sessions/{id}/stream", get(events::stream))
+        .route("/sessions/{id}/logs", get(events::logs))
+        .route("/sessions/{id}/{action}", post(sessions::control))
+        .method_not_allowed_fallback(|| async {
+            ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", "this route has no such method")
+        })
+        .fallback(|| async { ApiError::unknown_route() })
+        .layer(DefaultBodyLimit::max(BODY_BYTES))
+}
+
+async fn list_apps(Caller(client): Caller) -> Reply {
+    let apps: Vec<_> = client.list_apps().await?.iter().map(views::app).collect();
+    Ok(Json(json!({ "apps": apps })).into_response())
+}
+
+async fn delete_app(Caller(client): Caller, Segments(app): Segments<String>) -> Reply {
+    client.delete_app(&app).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}

@@ -1,0 +1,82 @@
+//! Extractors that reject a request with an [`ApiError`].
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use rekindle_proto::client::Client;
+use rekindle_proto::status::{FORBIDDEN, UNAUTHENTICATED};
+use serde::de::DeserializeOwned;
+
+use super::error::ApiError;
+use crate::{Site, Visitor};
+
+/// A client with the request's own token. Cross-site requests are rejected as they are for the web UI.
+pub(super) struct Caller(pub(super) Client);
+
+impl FromRequestParts<Arc<Site>> for Caller {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, ApiError> {
+        let status = match Visitor::from_request_parts(parts, site).await {
+            Ok(Visitor(client)) => return Ok(Caller(client)),
+            Err(refusal) => refusal.status(),
+        };
+        Err(if status == StatusCode::UNAUTHORIZED {
+            ApiError::new(status, UNAUTHENTICATED, "the Authorization header must be `Bearer TOKEN`")
+        } else {
+            let message =
+                "the request comes from another site or user, or uses a host name on a cluster without a secret";
+            ApiError::new(status, FORBIDDEN, message)
+        })
+    }
+}
+
+/// The variable segments of the path.
+pub(super) struct Segments<T>(pub(super) T);
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Segments<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let path = Path::<T>::from_request_parts(parts, state).await;
+        path.map(|Path(segments)| Segments(segments)).map_err(|error| ApiError::invalid(&error.body_text()))
+    }
+}
+
+/// The query string.
+pub(super) struct Parameters<T>(pub(super) T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Parameters<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let query = Query::<T>::from_request_parts(parts, state).await;
+        query.map(|Query(values)| Parameters(values)).map_err(|error| ApiError::invalid(&error.body_text()))
+    }
+}
+
+/// A JSON object, whatever the request's content type is. No body counts as `{}`.
+pub(super) struct Body<T>(pub(super) T);
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        let bytes = Bytes::from_request(request, state).await.map_err(|error| {
+            if error.status() == StatusCode::PAYLOAD_TOO_LARGE {
+                ApiError::new(error.status(), "LIMIT", "the body exceeds 6 MiB; a payload has at most 4 MiB")
+            } else {
+                ApiError::invalid(&error.body_text())
+            }
+        })?;
+        let json: &[u8] = if bytes.is_empty() { b"{}" } else { bytes.trim_ascii_start() };
+        // serde would also read a struct from an array.
+        if !json.starts_with(b"{") {
+            return Err(ApiError::invalid("the body must be a JSON object"));
+        }
+        serde_json::from_slice(json).map(Body).map_err(|error| ApiError::invalid(&format!("invalid body: {error}")))
+    }
+}

@@ -1,0 +1,215 @@
+//! Starting, reading and controlling sessions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use axum::Json;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use rekindle_client::apps::{payload, random_id, views};
+use rekindle_proto::client::Client;
+use rekindle_proto::v1::{self, AppAction};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::error::{ApiError, Reply};
+use super::events;
+use super::extract::{Body, Caller, Parameters, Segments};
+
+const DEFAULT_WAIT_MS: u64 = 30_000;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Start {
+    id: Option<String>,
+    input: Option<Box<RawValue>>,
+    input_content_type: Option<String>,
+    timeout_ms: Option<u64>,
+    delay_ms: Option<u64>,
+    labels: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Wait {
+    #[serde(default)]
+    wait: bool,
+    wait_ms: Option<u64>,
+    #[serde(default)]
+    or_paused: bool,
+}
+
+impl Wait {
+    fn request(&self, id: &str) -> v1::AppWaitRequest {
+        v1::AppWaitRequest { id: id.to_owned(), or_paused: self.or_paused, details: true }
+    }
+
+    /// The session when it has finished, or as it is when the time has passed.
+    async fn session(&self, client: &Client, id: &str) -> Result<v1::AppSession, ApiError> {
+        let limit = Duration::from_millis(self.wait_ms.unwrap_or(DEFAULT_WAIT_MS));
+        Ok(match tokio::time::timeout(limit, client.wait_app_session(self.request(id))).await {
+            Ok(session) => session?,
+            Err(_) => client.get_app_session(id).await?,
+        })
+    }
+}
+
+fn wait_status(session: &v1::AppSession) -> StatusCode {
+    if session.finished_ms > 0 { StatusCode::OK } else { StatusCode::ACCEPTED }
+}
+
+fn decode(json: Option<&RawValue>, content_type: Option<String>) -> Result<Option<v1::Payload>, ApiError> {
+    payload::from_json(json, content_type).map_err(|error| ApiError::invalid(&error.to_string()))
+}
+
+pub(super) async fn start(
+    Caller(client): Caller,
+    Segments(app): Segments<String>,
+    Parameters(wait): Parameters<Wait>,
+    Body(start): Body<Start>,
+) -> Reply {
+    #[derive(Serialize)]
+    struct Started<'a> {
+        created: bool,
+        #[serde(flatten)]
+        session: views::Session<'a>,
+    }
+    let id = start.id.unwrap_or_else(random_id);
+    let request = v1::AppStartRequest {
+        app: app.clone(),
+        id: id.clone(),
+        input: decode(start.input.as_deref(), start.input_content_type)?,
+        timeout_ms: start.timeout_ms.unwrap_or(0),
+        delay_ms: start.delay_ms.unwrap_or(0),
+        labels: start.labels.into_iter().flatten().collect(),
+    };
+    let created = client.start_app_session(request).await?;
+    if wait.wait || wait.wait_ms.is_some() {
+        let session = wait.session(&client, &id).await?;
+        let started = Started { created, session: views::Session::of(&session) };
+        return Ok((wait_status(&session), Json(started)).into_response());
+    }
+    let status = if created { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, Json(json!({"id": id, "app": app, "created": created}))).into_response())
+}
+
+pub(super) async fn show(Caller(client): Caller, Segments(id): Segments<String>) -> Reply {
+    let session = client.get_app_session(&id).await?;
+    Ok(Json(views::Session::of(&session)).into_response())
+}
+
+pub(super) async fn result(
+    Caller(client): Caller,
+    Segments(id): Segments<String>,
+    Parameters(wait): Parameters<Wait>,
+    headers: HeaderMap,
+) -> Reply {
+    let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    if accept.is_some_and(|accept| accept.contains("text/event-stream")) {
+        // An unknown session or a bad token is an HTTP status, and not an event.
+        client.get_app_session(&id).await?;
+        return Ok(events::result(client, wait.request(&id)));
+    }
+    let session = wait.session(&client, &id).await?;
+    Ok((wait_status(&session), Json(views::Session::of(&session))).into_response())
+}
+
+pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Parameters<Vec<(String, String)>>) -> Reply {
+    let mut request = v1::AppListRequest::default();
+    for (name, value) in parameters {
+        let invalid = |expected: &str| ApiError::invalid(&format!("`{name}` must be {expected}, but is `{value}`"));
+        match name.as_str() {
+            "app" => request.app = value,
+            "page_token" => request.page_token = value,
+            "since_ms" => request.since_ms = value.parse().map_err(|_| invalid("a number"))?,
+            "limit" => request.limit = value.parse().map_err(|_| invalid("a number"))?,
+            "status" => {
+                for status in value.split(',') {
+                    request.push_status(views::parse_status(status).map_err(|error| ApiError::invalid(&error))?);
+                }
+            }
+            "label" => {
+                let (key, text) = value.split_once('=').ok_or_else(|| invalid("NAME=VALUE"))?;
+                request.labels.insert(key.to_owned(), text.to_owned());
+            }
+            _ => {
+                let known = "app, status, label, since_ms, limit, page_token";
+                return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
+            }
+        }
+    }
+    let page = client.list_app_sessions(request).await?;
+    let sessions: Vec<_> = page.sessions.iter().map(views::Summary::of).collect();
+    let next = Some(&page.next_page_token).filter(|token| !token.is_empty());
+    Ok(Json(json!({"sessions": sessions, "next_page_token": next})).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Signal {
+    role: String,
+    label: String,
+    payload: Option<Box<RawValue>>,
+    payload_content_type: Option<String>,
+    question: Option<u64>,
+}
+
+pub(super) async fn signal(
+    Caller(client): Caller,
+    Segments(id): Segments<String>,
+    headers: HeaderMap,
+    Body(signal): Body<Signal>,
+) -> Reply {
+    let request = v1::AppSignalRequest {
+        request_id: request_id(&headers, "signal", &id),
+        id,
+        role: signal.role,
+        label: signal.label,
+        payload: decode(signal.payload.as_deref(), signal.payload_content_type)?,
+        question: signal.question.unwrap_or(0),
+    };
+    client.signal_app_session(request).await?;
+    Ok(no_content())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Control {
+    reason: Option<String>,
+}
+
+pub(super) async fn control(
+    Caller(client): Caller,
+    Segments((id, name)): Segments<(String, String)>,
+    headers: HeaderMap,
+    Body(control): Body<Control>,
+) -> Reply {
+    let action = match name.as_str() {
+        "cancel" => AppAction::Cancel,
+        "terminate" => AppAction::Terminate,
+        "pause" => AppAction::Pause,
+        "resume" => AppAction::Resume,
+        "upgrade" => AppAction::Upgrade,
+        _ => return Err(ApiError::unknown_route()),
+    };
+    let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
+    client.control_app_session(v1::AppControlRequest { request_id, id, action: action.into(), reason }).await?;
+    Ok(no_content())
+}
+
+pub(super) async fn delete(Caller(client): Caller, Segments(id): Segments<String>, headers: HeaderMap) -> Reply {
+    let (request_id, action) = (request_id(&headers, "delete", &id), AppAction::Delete.into());
+    client.control_app_session(v1::AppControlRequest { request_id, id, action, reason: String::new() }).await?;
+    Ok(no_content())
+}
+
+fn no_content() -> Response {
+    StatusCode::NO_CONTENT.into_response()
+}
+
+/// The same id for each request with the same `Idempotency-Key`, so that the cluster applies only one. Empty without that header.
+fn request_id(headers: &HeaderMap, operation: &str, session: &str) -> Vec<u8> {
+    let Some(key) = headers.get("idempotency-key") else { return Vec::new() };
+    blake3::hash(&[operation.as_bytes(), session.as_bytes(), key.as_bytes()].join(&0_u8)).as_bytes()[..16].to_vec()
+}
