@@ -1,4 +1,6 @@
-"""Runs the tutorials against the binary that $REKINDLE names. The example workers must be beside it."""
+"""Runs the tutorials against the binary that $REKINDLE names. The example workers must be beside it, and the
+`rekindle` package must be installed in this Python, as `make test-docs` arranges.
+"""
 
 import os
 import shutil
@@ -10,7 +12,13 @@ from pages import ROOT
 
 # Text that each page promises and its commands must print.
 EXPECTED = {
-    "README.md": ["customer: offered 42", "completed after 1 recovery"],
+    "README.md": ["bank: info: charging 42", "(restarted: shop; unaffected: bank)", '"paid 42"'],
+    "docs/tutorials/first-application.md": [
+        '"receipt for book"',
+        "the provider is busy",
+        "the manager rejected the order",
+        "refunded the receipt for lamp",
+    ],
     "docs/tutorials/quickstart.md": ["same index"],
     "docs/tutorials/python-workers.md": [
         "reader: 4 lines, {'one': 1, 'fish': 8, 'two': 1, 'red': 1, 'blue': 2, 'black': 1, 'old': 1, 'new': 1}"
