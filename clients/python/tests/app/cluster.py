@@ -1,7 +1,6 @@
 """Three nodes and an agent on loopback, for the end-to-end tests."""
 
 import contextlib
-import io
 import json
 import os
 import re
@@ -9,13 +8,10 @@ import shutil
 import socket
 import subprocess
 import sys
-import tarfile
 import time
 from pathlib import Path
 
 import rekindle
-from rekindle.client import apps_pb2, sync
-from rekindle.client.routing import Attempts
 
 TIMEOUT = 120
 
@@ -105,17 +101,7 @@ class Cluster:
         return process.stdout
 
     def deploy(self, file):
-        """Calls the service directly, as the CLI does."""
-        directory = Path(file).parent
-        manifest = subprocess.check_output([sys.executable, "-m", "rekindle", "describe", file], text=True)
-        bundle = io.BytesIO()
-        with tarfile.open(fileobj=bundle, mode="w:gz") as archive:
-            for source in directory.glob("*.py"):
-                archive.add(source, source.name)
-        sources = {source.name: source.read_text() for source in directory.glob("*.scr")}
-        request = apps_pb2.DeployRequest(manifest=manifest, sources=sources, bundle=bundle.getvalue())
-        with self.client(secret_file=self.environment.get("REKINDLE_SECRET_FILE")) as client:
-            sync._call(Attempts(client._router), "Deploy", request)
+        self.cli("deploy", file)
 
     def client(self, **options):
         return rekindle.Client(self.endpoints, timeout=TIMEOUT, **options)

@@ -3,6 +3,8 @@
 import asyncio
 import itertools
 import shutil
+import subprocess
+import sys
 from decimal import Decimal
 from pathlib import Path
 
@@ -333,6 +335,8 @@ def test_the_llm_example(cluster, client):
     handle = client.start("agent", "How warm is Oslo?")
     assert handle.result(TIMEOUT) == "Oslo has 12 °C."
     assert "".join(event.value for event in handle.stream("assistant")) == "Let me check. Oslo has 12 °C."
+    ask = [sys.executable, EXAMPLES / "llm-agent" / "ask.py", "How warm is Rome?"]
+    assert "answer: Rome has 12" in subprocess.check_output(ask, env=cluster.environment, text=True)
 
 
 def test_a_wait_survives_the_loss_of_the_leader(cluster, start):
