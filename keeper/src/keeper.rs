@@ -17,7 +17,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::{Pid, getppid};
-use rekindle_os::load::LoadMeter;
+use rekindle_os::load::Load;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
@@ -27,6 +27,7 @@ use crate::groups::Groups;
 use crate::launcher::Launcher;
 use crate::lineage;
 use crate::orders::{End, Event, Obstacle, Order, Program, since_boot};
+use crate::pacing::Pacer;
 use crate::starvation::Starvation;
 use crate::worker::{self, Born, Start};
 
@@ -43,8 +44,6 @@ const LINGERS: Duration = Duration::from_secs(2);
 /// Concurrent starts. Hundreds would leave the keeper no CPU time to process lease renewals. One more is allowed every [`LOOK`], because
 /// a start may hang.
 const STARTS: usize = 16;
-/// On an overloaded host, starts are this far apart per unit of slowdown, so that a burst of them does not add to the overload.
-const START_INTERVAL: Duration = Duration::from_millis(10);
 /// Launchers that wait for the next processes, while there are others: a crash may take several with it.
 const LAUNCHERS: usize = 2;
 /// They are started once nothing else has been for so long.
@@ -102,7 +101,7 @@ struct Keeper {
     /// The same for the guard, as long as anything runs.
     deadline: Deadline,
     starvation: Starvation,
-    load: LoadMeter,
+    pacer: Pacer,
     /// Outside of any group and stopped because the lease was over, each with when it started.
     stopped: Option<Stopped>,
     /// To be started when the lease stands, and it is their turn.
@@ -138,7 +137,7 @@ pub(crate) fn run(supervisor: OwnedFd, guard: i32, groups: Option<Groups>, deadl
         lease: None,
         deadline,
         starvation: Starvation::begin(),
-        load: LoadMeter::default(),
+        pacer: Pacer::new(),
         stopped: None,
         waiting: VecDeque::new(),
         last_round: Instant::now(),
@@ -243,10 +242,9 @@ impl Keeper {
     }
 
     fn start_waiting(&mut self) {
-        let load = self.load.measure();
-        let interval = if load.is_overload() { START_INTERVAL * load.slowdown() } else { Duration::ZERO };
         while self.stopped.is_none()
-            && self.last_start.elapsed() >= interval
+            && !self.waiting.is_empty()
+            && self.pacer.allows(Load::current(), self.under_way, self.last_start.elapsed())
             && (self.under_way < STARTS || self.last_start.elapsed() >= LOOK)
             && let Some((number, program, files)) = self.waiting.pop_front()
         {
@@ -283,6 +281,7 @@ impl Keeper {
         match born {
             Ok(mut born) => {
                 let (pid, unlimited) = (born.pid, std::mem::take(&mut born.unlimited));
+                self.pacer.started(pid);
                 self.tell(Event::Started { number, pid: u32::try_from(pid).unwrap_or_default(), unlimited });
                 let Some(unit) = self.units.get_mut(&number) else { return };
                 if unit.killed.is_some() {

@@ -32,6 +32,7 @@ mod limits;
 pub mod lineage;
 pub mod lookup;
 pub mod orders;
+mod pacing;
 mod requirements;
 pub mod script;
 mod sentinel;
