@@ -29,7 +29,9 @@ from typing import Any
 ROLES = "ABCDEF"
 NODES = 3
 AGENTS = 2
-ENDED = ("completed", "failed", "cancelled")
+# Each client is a process too, so many at once would measure the clients.
+CONCURRENT_STARTS = 3
+ENDED = ("completed", "failed", "cancelled", "paused")
 LIBRARY = Path(__file__).resolve().parent.parent / "clients" / "python"
 
 WORKER = f"""
@@ -71,9 +73,10 @@ class Cluster:
         """Return the command line of a client call."""
         return [str(self.binary), "--timeout", "120s", "-o", "json", *arguments]
 
-    def call(self, *arguments: str) -> Any:
+    def call(self, *arguments: str, timeout: float = 60) -> Any:
         """Run a client command and return its JSON output."""
-        output = subprocess.check_output(self.command(*arguments), env=self.environment, start_new_session=True)
+        command = self.command(*arguments)
+        output = subprocess.check_output(command, env=self.environment, start_new_session=True, timeout=timeout)
         return json.loads(output)
 
 
@@ -140,23 +143,33 @@ def keep_running(cluster: Cluster, job: Path, sessions: int, seconds: float) -> 
     """Keep this many sessions running. Return the time and phase of each one that ended."""
     begin = time.monotonic()
     names = (f"s{number}" for number in itertools.count())
+    starting: dict[str, subprocess.Popen[bytes]] = {}
     active: set[str] = set()
     ended: list[tuple[float, str]] = []
-    while time.monotonic() - begin < seconds:
-        new = list(itertools.islice(names, sessions - len(active)))
-        commands = [cluster.command("session", "start", str(job), "--session", name) for name in new]
-        clients = [
-            subprocess.Popen(command, env=cluster.environment, stdout=subprocess.DEVNULL, start_new_session=True)
-            for command in commands
-        ]
-        if any([client.wait() for client in clients]):  # noqa: C419 - every client must be waited for
-            raise RuntimeError("a session could not be started")
-        active.update(new)
-        time.sleep(1)
-        for session in cluster.call("session", "list")["sessions"]:
-            if session["session"] in active and session["phase"] in (*ENDED, "paused"):
-                active.remove(session["session"])
-                ended.append((time.monotonic() - begin, session["phase"]))
+    try:
+        while (left := begin + seconds - time.monotonic()) > 0:
+            for name, client in list(starting.items()):
+                if client.poll() is not None:
+                    del starting[name]
+                    if client.returncode == 0:
+                        active.add(name)
+                    else:
+                        ended.append((seconds - left, "not started"))
+            for name in itertools.islice(names, min(CONCURRENT_STARTS, sessions - len(active)) - len(starting)):
+                command = cluster.command("session", "start", str(job), "--session", name)
+                starting[name] = subprocess.Popen(
+                    command, env=cluster.environment, stdout=subprocess.DEVNULL, start_new_session=True
+                )
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                for session in cluster.call("session", "list", timeout=left)["sessions"]:
+                    if session["session"] in active and session["phase"] in ENDED:
+                        active.remove(session["session"])
+                        ended.append((time.monotonic() - begin, session["phase"]))
+            time.sleep(0.2)
+    finally:
+        for client in starting.values():
+            client.kill()
+            client.wait()
     return ended
 
 
