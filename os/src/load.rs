@@ -3,10 +3,11 @@
 //! On an overloaded host a healthy process can be silent for seconds, so timeouts that destroy work are stretched by [`Load::slowdown`].
 
 use std::fmt;
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// From this many runnable tasks per CPU on, a host is overloaded. A host that is only fully used has one or two.
-const OVERLOADED: u32 = 8;
+/// From this many runnable tasks per CPU on, a host is overloaded. A fully used host has one or two, and bursts of parallel work reach eight.
+const OVERLOADED: u32 = 12;
 /// Bounds how long a real failure of an overloaded host goes unnoticed.
 const MAX_SLOWDOWN: u32 = 10;
 /// Time constant of the average. The kernel's own averages take a minute to react, which is longer than any lease.
@@ -20,14 +21,20 @@ const MAX_WEIGHT: f64 = 0.4;
 pub struct Load(pub u32);
 
 impl Load {
+    /// This host's load, averaged over the last two seconds. It is zero where `/proc/loadavg` cannot be read.
+    pub fn current() -> Self {
+        static METER: LazyLock<Mutex<LoadMeter>> = LazyLock::new(Mutex::default);
+        METER.lock().unwrap_or_else(PoisonError::into_inner).measure()
+    }
+
     /// Whether processes wait much longer for a CPU than they run.
     pub fn is_overload(self) -> bool {
         self.0 >= OVERLOADED
     }
 
-    /// The factor by which to stretch a timeout: 1 without overload, and at most 10.
+    /// The factor by which to stretch a timeout: 1 without overload, 2 where that begins, and at most 10.
     pub fn slowdown(self) -> u32 {
-        if self.is_overload() { (self.0 / 2).min(MAX_SLOWDOWN) } else { 1 }
+        if self.is_overload() { (2 + (self.0 - OVERLOADED) / 2).min(MAX_SLOWDOWN) } else { 1 }
     }
 }
 
@@ -39,7 +46,7 @@ impl fmt::Display for Load {
 
 /// A moving average of this host's load.
 #[derive(Debug)]
-pub struct LoadMeter {
+struct LoadMeter {
     cpus: f64,
     average: f64,
     sampled: Option<Instant>,
@@ -55,8 +62,8 @@ impl Default for LoadMeter {
 }
 
 impl LoadMeter {
-    /// Takes a sample if one is due, and returns the average. It is zero where `/proc/loadavg` cannot be read.
-    pub fn measure(&mut self) -> Load {
+    /// Takes a sample if one is due, and returns the average.
+    fn measure(&mut self) -> Load {
         let elapsed = self.sampled.map_or(SMOOTHING, |sampled| sampled.elapsed());
         if elapsed >= SAMPLE_INTERVAL {
             self.sampled = Some(Instant::now());
@@ -94,7 +101,7 @@ mod tests {
             meter.average().slowdown()
         };
         assert_eq!(after(1, busy), 1);
-        assert!(after(5, busy) >= 4);
+        assert!(after(10, busy) >= 2);
         assert_eq!(after(100, 1_000), MAX_SLOWDOWN);
         assert_eq!(after(100, 4), 1);
     }

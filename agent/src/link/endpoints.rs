@@ -6,6 +6,7 @@ use std::time::Duration;
 use rekindle_net::backoff::Backoff;
 use rekindle_net::relaying::ask_the_node_itself;
 use rekindle_net::transport::Approach;
+use rekindle_os::load::Load;
 use rekindle_proto::status::{FOREIGN_REFUSAL, Verdict, verdict};
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind;
@@ -155,7 +156,7 @@ impl Endpoints {
 
     /// Attaches to the leader, however long it takes to find one.
     pub(crate) async fn attach(&mut self, hello: &v1::Hello) -> Attached {
-        let mut patience = MIN_ATTACH_TIMEOUT;
+        let mut patience = MIN_ATTACH_TIMEOUT * Load(hello.load).slowdown();
         let mut rounds = 0;
         let mut search = Search::begin();
         loop {

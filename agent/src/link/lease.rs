@@ -83,7 +83,10 @@ impl Lease {
 
     /// When to ask for it again. Who runs sessions asks sooner, to know that the leader is still there.
     pub(crate) fn renew_at(&self, runs_sessions: bool) -> Option<Instant> {
-        let probe_at = self.heard.filter(|_| runs_sessions && self.asked.is_empty()).map(|heard| heard + QUIET);
+        let probe_at = self
+            .heard
+            .filter(|_| runs_sessions && self.asked.is_empty())
+            .map(|heard| heard + QUIET * self.load.slowdown());
         self.renew_at.map(|at| probe_at.map_or(at, |probe_at| probe_at.min(at)))
     }
 
@@ -190,5 +193,18 @@ mod tests {
         lease.renew(moment(start, SECOND));
         lease.heard(start + 3 * SECOND);
         assert_eq!(lease.overdue_at(), Some(start + 3 * SECOND + RENEWAL_TIMEOUT));
+    }
+
+    #[test]
+    fn an_overloaded_agent_probes_less_often_and_waits_longer_but_stops_its_workers_on_time() {
+        let start = Instant::now();
+        let mut lease = Lease { load: Load(30), ..Lease::default() };
+        lease.attached(moment(start, Duration::ZERO));
+        lease.heard(start);
+        lease.granted(0, 3_000, start);
+        assert_eq!(lease.renew_at(true), Some(start + SECOND));
+        lease.renew(moment(start, SECOND));
+        assert_eq!(lease.overdue_at(), Some(start + SECOND + 10 * RENEWAL_TIMEOUT));
+        assert_eq!(lease.lapses_at(), Some(start + 12 * SECOND / 5));
     }
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Approach;
-use rekindle_os::load::LoadMeter;
+use rekindle_os::load::Load;
 use rekindle_proto::client::Client;
 use rekindle_proto::payload::{decode_order, decode_reply};
 use rekindle_proto::v1;
@@ -72,7 +72,6 @@ pub(crate) struct Link {
     leader: watch::Sender<Option<NodeId>>,
     hook: EventHook,
     lease: Lease,
-    load: LoadMeter,
     pending: Pending,
     roll_call: Option<RollCall>,
     /// Of an order that has not come whole.
@@ -160,7 +159,6 @@ impl Link {
             leader: setup.leader,
             hook: setup.hook,
             lease: Lease::default(),
-            load: LoadMeter::default(),
             pending: Pending::default(),
             roll_call: None,
             begun: Vec::new(),
@@ -217,7 +215,7 @@ impl Link {
     }
 
     fn measure_load(&mut self) -> u32 {
-        self.lease.load = self.load.measure();
+        self.lease.load = Load::current();
         self.lease.load.0
     }
 
@@ -228,7 +226,7 @@ impl Link {
 
     /// Nobody has renewed the lease: the keeper stops the workers, and the cluster will say what becomes of them.
     async fn suspend(&mut self) {
-        let load = self.load.measure();
+        let load = Load::current();
         let cause = if load.is_overload() { format!(" (this host is overloaded: {load})") } else { String::new() };
         tracing::warn!(agent = %self.agent, "no leader renewed the lease in time{cause}: the workers are stopped until it is renewed");
         self.keeper.wake();

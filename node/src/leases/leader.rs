@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::join;
 use rekindle_net::backoff::Backoff;
-use rekindle_os::load::{Load, LoadMeter};
+use rekindle_os::load::Load;
 use rekindle_statemachine::agents::Owed;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::effect::Effect;
@@ -24,7 +24,7 @@ use crate::leases::timer::Looks;
 use crate::leases::{Holder, Leases, millis};
 use crate::membership::feature_level::Levels;
 use crate::raft::consensus::{Consensus, Leadership};
-use crate::runtime::simulation::is_simulated;
+use crate::runtime;
 use crate::state::hub::Hub;
 use crate::state::replica::Replica;
 
@@ -118,7 +118,6 @@ impl Leader {
         let look = (self.leases.ttl() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         let (mut debts, mut looks, mut alone_since) = (Debts::new(), Looks::default(), None);
         let mut useless = Useless::default();
-        let mut meter = (!is_simulated()).then(LoadMeter::default);
         loop {
             let (agents, page) = {
                 let state = self.replica.state();
@@ -126,7 +125,7 @@ impl Leader {
             };
             let now = Instant::now();
             let holders = || agents.agents().map(|agent| (agent.id.clone(), agent.instance)).collect();
-            let load = meter.as_mut().map(LoadMeter::measure).unwrap_or_default();
+            let load = runtime::load();
             let mut silent: HashSet<Holder> = looks.silent(&self.leases, now, holders).into_iter().collect();
             silent.retain(|holder| !self.leases.is_slow(holder, load, now));
             // Entries would copy what it holds.
@@ -134,7 +133,7 @@ impl Leader {
             // Not since the look before, which a busy machine may have made long ago.
             if self.consensus.is_confirmed().await {
                 alone_since = None;
-            } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after {
+            } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after * load.slowdown() {
                 self.hub.refuse_all();
             }
             let late = debts.take(page, now, |debt| self.patience(debt, silent.contains(&debt.holder), load));

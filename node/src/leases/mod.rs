@@ -243,9 +243,9 @@ mod tests {
         let (calm, busy) = (holder("calm"), holder("busy"));
         assert!(leases.renew(calm.clone(), start) && leases.renew(busy.clone(), start));
         leases.note_load(&calm, Load(2));
-        leases.note_load(&busy, Load(20));
+        leases.note_load(&busy, Load(30));
         assert!(!leases.is_slow(&calm, Load(2), start + ttl));
-        assert!(leases.is_slow(&calm, Load(20), start + ttl * 9));
+        assert!(leases.is_slow(&calm, Load(30), start + ttl * 9));
         assert!(leases.is_slow(&busy, Load(0), start + ttl * 9));
         assert!(!leases.is_slow(&busy, Load(1_000), start + ttl * 10));
         leases.revoke(busy.clone(), start);

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use openraft::async_runtime::AsyncRuntime;
 use rand::RngExt;
+use rekindle_os::load::Load;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -26,6 +27,10 @@ use crate::config::Timings;
 const LOOKS: u32 = 12;
 /// Looks for which a node stands back: others have time for several elections.
 const STANDING_BACK: u32 = 16 * LOOKS;
+
+/// Under overload, election timeouts per unit of slowdown. Under heavy overload the product exceeds the second for which a leader avoids a follower that
+/// answered late.
+const OVERLOAD_TIMEOUTS: u32 = 3;
 
 /// Messages of leaders so far.
 #[derive(Clone, Default)]
@@ -102,6 +107,11 @@ impl Silence {
         // Until it hears one, a node knows of no leader to wait for.
         heard == 0 || self.looks >= LOOKS
     }
+
+    /// Whether this host's overload explains the silence. An election would add load, and its winner would be just as late.
+    fn is_explained_by(&self, load: Load) -> bool {
+        self.heard > 0 && load.is_overload() && self.looks < LOOKS * OVERLOAD_TIMEOUTS * load.slowdown()
+    }
 }
 
 /// Tells from the leader's messages whether it has a quorum.
@@ -140,7 +150,8 @@ pub(super) async fn listen(raft: Raft, heard: Heard, hangs: watch::Receiver<bool
     let mut contact = Contact::new(u16::try_from(timeout_polls).unwrap_or(u16::MAX).into());
     loop {
         let stands_back = heard.is_standing_back();
-        let may = silence.look(heard.count()) && !*hangs.borrow() && !stands_back;
+        let load = crate::runtime::load();
+        let may = silence.look(heard.count()) && !silence.is_explained_by(load) && !*hangs.borrow() && !stands_back;
         raft.runtime_config().elect(may);
         heard.in_contact.store(contact.poll(silence.looks, heard.committed()), Ordering::Relaxed);
         // By chance, so that not all stand at once.
@@ -179,5 +190,13 @@ mod tests {
         assert!(!silence.look(2), "it is back");
         assert!((1..LOOKS).all(|_| !silence.look(2)));
         assert!(silence.look(2));
+    }
+
+    #[test]
+    fn overload_delays_an_election_for_a_bounded_time() {
+        let after = |looks| Silence { heard: 1, looks };
+        assert!(!after(LOOKS).is_explained_by(Load(2)));
+        assert!(after(20 * LOOKS).is_explained_by(Load(30)));
+        assert!(!after(30 * LOOKS).is_explained_by(Load(1_000)));
     }
 }

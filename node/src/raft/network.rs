@@ -306,7 +306,7 @@ impl Peer {
             let _ = sending.send(witnesses.sending(request.vote.leader_id.term));
             message(&request)
         });
-        let patience = option.hard_ttl().max(self.timings.election_min);
+        let patience = option.hard_ttl().max(self.timings.election_min * crate::runtime::load().slowdown());
         let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
         // Only now: meanwhile the node may have moved, or be none of the cluster any more.
         let mut client = self.client()?;
@@ -358,7 +358,7 @@ struct Answers<'a> {
 impl Answers<'_> {
     /// The next answer; late only while a request waits for one.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, Error>> {
-        let patience = self.peer.timings.replication_timeout;
+        let patience = self.peer.timings.replication_timeout * crate::runtime::load().slowdown();
         loop {
             match timeout(patience, self.stream.message()).await {
                 Ok(Ok(Some(answer))) => {

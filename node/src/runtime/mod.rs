@@ -6,3 +6,10 @@ pub mod mutants;
 pub(crate) mod priority;
 pub(crate) mod simulation;
 pub(crate) mod threads;
+
+use rekindle_os::load::Load;
+
+/// The load of this host. A simulated node has none, so that runs are repeatable.
+pub(crate) fn load() -> Load {
+    if simulation::is_simulated() { Load::default() } else { Load::current() }
+}
