@@ -26,6 +26,7 @@ fn comparisons(work: impl FnOnce()) -> u64 {
 }
 
 #[test]
+#[allow(clippy::print_stdout, reason = "`--nocapture` shows the measurement")]
 fn a_round_costs_the_same_after_100_000_rounds_as_after_1_000() {
     let folder = tempfile::tempdir().expect("a folder");
     let (disk, mut batch) = (Disk::open(folder.path()).expect("a new store"), Batch::default());
@@ -40,14 +41,17 @@ fn a_round_costs_the_same_after_100_000_rounds_as_after_1_000() {
         }
         disk.write(&mut batch).expect("written");
         done = rounds;
-        comparisons(|| {
+        let start = std::time::Instant::now();
+        let count = comparisons(|| {
             for round in rounds - SAMPLE..rounds {
                 add_round(&mut batch, &long, round);
                 disk.write(&mut batch).expect("written");
                 // Every read pays for the range tombstones in the write buffer, such as this one at the start of a session.
                 disk.load(&other).expect("readable");
             }
-        })
+        });
+        println!("{SAMPLE} rounds at {rounds}: {count} key comparisons in {:?}", start.elapsed());
+        count
     });
     // Searching the write buffer is logarithmic in its bounded size.
     assert!(early > 0 && late < 2 * early, "{early} comparisons after 1,000 rounds, {late} after 100,000");
