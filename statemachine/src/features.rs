@@ -51,6 +51,8 @@ pub enum Feature {
     InheritedSteps,
     /// Applications, and the history of finished sessions.
     Applications,
+    /// A role does not move back and forth between agents that are all out of descriptors, processes or memory.
+    ExhaustedAgents,
 }
 
 impl Feature {
@@ -66,6 +68,7 @@ impl Feature {
             | Feature::Questions
             | Feature::OpenStepsExpire
             | Feature::Applications
+            | Feature::ExhaustedAgents
             | Feature::InheritedSteps => Level(5),
         }
     }

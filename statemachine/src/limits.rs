@@ -66,6 +66,8 @@ pub const LEAST_HISTORY: usize = 4_096;
 pub const UNFIT_AGENTS: usize = 16;
 /// For how long such an agent is not tried again if there is another one, in milliseconds of entry time.
 pub const UNFIT_MS: u64 = 30 * 1_000;
+/// The same for an agent that was out of descriptors, processes or memory, when the role's present agent is too and is no busier.
+pub const EXHAUSTED_MS: u64 = 5 * 60 * 1_000;
 /// Bytes of text that a failure or a violation carries; a longer one is cut.
 pub const MESSAGE_BYTES: usize = 4_096;
 /// Events that a violation lists as expected; the rest is cut.

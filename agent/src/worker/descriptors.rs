@@ -36,6 +36,6 @@ pub(crate) fn leave_enough(newest: &impl AsRawFd) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "too many open files: its local supervisor may have {limit}, and needs the last ones itself"
+        "too many open files: its agent may have {limit}, and needs the last ones itself; raise that limit or set --capacity"
     )))
 }

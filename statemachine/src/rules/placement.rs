@@ -30,9 +30,22 @@ pub(crate) fn would_wait(index: &Index, namespace: Option<&str>, spec: &SessionS
 
 /// Whether a role may go to another agent than its own, one that could run it as far as is known.
 pub(super) fn can_go_elsewhere(scene: &Scene<'_>, spec: &SessionSpec, roles: &[Role], id: RoleId) -> bool {
+    can_go_elsewhere_than(scene, spec, roles, id, &[])
+}
+
+/// The same, without the `avoided` agents.
+pub(super) fn can_go_elsewhere_than(
+    scene: &Scene<'_>,
+    spec: &SessionSpec,
+    roles: &[Role],
+    id: RoleId,
+    avoided: &[AgentId],
+) -> bool {
     let (Some(role), Some(role_spec)) = (roles.get(id.index()), spec.roles.get(id.index())) else { return false };
     let here = |agent: &AgentId| roles.iter().filter(|role| role.agent.as_ref() == Some(agent)).count() as u64;
-    let other = |agent: &&AgentId| role.agent.as_ref() != Some(*agent) && !role.is_unfit(agent, scene.moment.time);
+    let other = |agent: &&AgentId| {
+        role.agent.as_ref() != Some(*agent) && !role.is_unfit(agent, scene.moment.time) && !avoided.contains(agent)
+    };
     let has_room = |agent: &AgentId| scene.index.has_room(agent, if scene.counted { 0 } else { here(agent) });
     // Whoever leaves because it is better off elsewhere goes nowhere else.
     let better =

@@ -10,6 +10,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Retention};
 
 use crate::command::FailureCause;
+use crate::features::Feature;
 use crate::ids::{AgentId, EntryTime};
 use crate::limits;
 use crate::recovery::FailedRole;
@@ -63,15 +64,18 @@ pub(super) fn leave_host(scene: &Scene<'_>, session: &mut Session, failed: &mut 
     let why = failed.cause.told(session.spec.rules);
     let Some(role) = session.roles.get_mut(failed.role.index()) else { return false };
     let Some(agent) = role.agent.clone() else { return false };
+    let avoided = equally_exhausted(scene, role, &agent, &why);
     note_unfit(role, agent, why, now);
     // What is on a disk stays there, and what the log knows of the peers counts on it.
     let on_disk = retention == Retention::Durable && session.roles.iter().any(|role| role.known() > 0);
-    if on_disk || !placement::can_go_elsewhere(scene, &session.spec, &session.roles, failed.role) {
+    if on_disk || !placement::can_go_elsewhere_than(scene, &session.spec, &session.roles, failed.role, &avoided) {
         return false;
     }
     let Session { spec, revision, roles, .. } = session;
     let role = &mut roles[failed.role.index()];
     let Some(agent) = role.agent.take() else { return false };
+    // Placement avoids them too.
+    role.unfit.iter_mut().filter(|(other, _)| avoided.contains(other)).for_each(|(_, unfit)| unfit.since = now);
     if retention == Retention::Durable {
         (role.home, failed.kind) = (None, FailureKind::Host);
         // It goes on trying.
@@ -80,6 +84,27 @@ pub(super) fn leave_host(scene: &Scene<'_>, session: &mut Session, failed: &mut 
         role.former = Some(agent);
     }
     true
+}
+
+/// The agents to which a role should not return when `here` fails to start it because of `why`: they ran out of resources too, and
+/// the move would not even out the load.
+fn equally_exhausted(scene: &Scene<'_>, role: &Role, here: &AgentId, why: &str) -> Vec<AgentId> {
+    if !scene.moment.speaks(Feature::ExhaustedAgents) || !is_exhaustion(why) {
+        return Vec::new();
+    }
+    let is_recent = |unfit: &Unfit| scene.moment.time.0.saturating_sub(unfit.since.0) < limits::EXHAUSTED_MS;
+    let is_as_busy = |agent: &AgentId| scene.index.load(agent) + 1 >= scene.index.load(here);
+    let avoided =
+        role.unfit.iter().filter(|(agent, unfit)| is_exhaustion(&unfit.why) && is_recent(unfit) && is_as_busy(agent));
+    avoided.map(|(agent, _)| agent.clone()).collect()
+}
+
+/// Agents report only the text of the system's error: `EMFILE` and `ENFILE`, `EAGAIN`, `ENOMEM`.
+fn is_exhaustion(why: &str) -> bool {
+    let why = why.to_ascii_lowercase();
+    ["too many open files", "resource temporarily unavailable", "cannot allocate memory"]
+        .iter()
+        .any(|text| why.contains(text))
 }
 
 /// Roles that have lost a local supervisor a moment ago.

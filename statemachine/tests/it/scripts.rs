@@ -77,7 +77,7 @@ scripts! {
     done_role_rolled_back
     durable
     elsewhere
-    ended_badly
+    ended_badly exhausted_agents
     failure_during_launch
     finish_while_asked
     flapping_host

@@ -208,7 +208,8 @@ impl Script {
                 data: arguments.word("data").expect("data=").into_bytes(),
             },
             "cannot-start" => {
-                let hold = arguments.word("because").map(|message| Hold::CannotStart { message });
+                let hold =
+                    arguments.word("because").map(|words| Hold::CannotStart { message: words.replace('_', " ") });
                 Command::ReportHold { session, generation, role, incarnation, hold }
             }
             "wait" => {
