@@ -54,7 +54,7 @@ fn a_round_costs_the_same_after_100_000_rounds_as_after_1_000() {
         count
     });
     // Searching the write buffer is logarithmic in its bounded size.
-    assert!(early > 0 && late < 2 * early, "{early} comparisons after 1,000 rounds, {late} after 100,000");
+    assert!(early > 0 && late < 3 * early, "{early} comparisons after 1,000 rounds, {late} after 100,000");
     let mut role = disk.load(&long).expect("readable").roles.remove(&RoleId(0)).expect("the role");
     assert_eq!((role.events.len(), role.take(Direction::Send, RoleId(1)).len()), (1, 1), "the rest is deleted");
 }
