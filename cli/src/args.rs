@@ -5,6 +5,7 @@ mod agent;
 pub(crate) mod apps;
 mod cluster;
 mod debug;
+mod limits;
 mod log_filter;
 mod node;
 mod protocol;

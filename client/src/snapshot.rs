@@ -216,6 +216,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn steps_are_read_back_and_need_a_release_that_knows_them() {
+        let step = |(key, result): (&str, Option<&str>)| v1::SavedStep {
+            key: key.to_owned(),
+            result: result.map(str::to_owned),
+        };
+        let steps = [("charged", Some("7")), ("in doubt", None), ("sent", Some("null"))].map(step).into();
+        let role = v1::SavedRole { role: "A".to_owned(), steps, ..Default::default() };
+        let saved = v1::SavedSession { roles: vec![role], ..Default::default() };
+        let text = serde_json::to_string(&File::new(&saved).expect("JSON")).expect("text");
+        let file: File = serde_json::from_str(&text).expect("a file");
+        assert_eq!((file.rekindle_snapshot, file.beginning(0).expect("whole")), (WITH_STEPS, saved));
+    }
+
+    #[test]
     fn a_state_is_read_back_as_it_was_saved() {
         for checkpoint in [None, Some("null"), Some("{\"count\":1}")] {
             let checkpoint = checkpoint.map(str::to_owned);

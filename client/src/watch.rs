@@ -43,6 +43,9 @@ pub struct Summary {
     /// What roles gave out, where nobody can ask for it afterwards.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<GivenOut>,
+    /// Number of outputs that the cluster deleted before they were read.
+    #[serde(skip)]
+    pub missed_outputs: u64,
     /// What was known before it began, where nobody was told then.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
@@ -307,6 +310,7 @@ impl Watcher {
             recoveries: std::mem::take(&mut self.recoveries).into_values().collect(),
             go_on_with: None,
             outputs: Vec::new(),
+            missed_outputs: 0,
             warnings: Vec::new(),
         }
     }

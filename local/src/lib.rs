@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use rekindle_agent::{Agent, AgentConfig, CrashAt, LocalEvent, LogSink, RunningAgent};
+use rekindle_agent::{Agent, AgentConfig, CrashAt, Limits, LocalEvent, LogSink, RunningAgent};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_statemachine::ids::{AgentId, NodeId};
@@ -41,6 +41,8 @@ pub struct SiteConfig {
     pub addresses: Vec<String>,
     /// The cluster secret, which is created if the file does not exist. `None`: requests need no credentials.
     pub secret_file: Option<PathBuf>,
+    /// The agent's limits.
+    pub limits: Limits,
 }
 
 impl SiteConfig {
@@ -55,6 +57,7 @@ impl SiteConfig {
             words: workers::log(),
             crashes: Vec::new(),
             kill_leader: false,
+            limits: Limits::default(),
         }
     }
 }
@@ -112,6 +115,7 @@ impl LocalSite {
         agent.blobs = Some(blobs.clone());
         agent.data_dir = Some(data);
         agent.faults = config.crashes;
+        agent.limits = config.limits;
         agent.log = config.words;
         let (events, inbox) = mpsc::unbounded_channel();
         let (attach, attached) = watch::channel(false);

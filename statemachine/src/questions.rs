@@ -14,6 +14,8 @@ pub(crate) struct Questions {
     asked: VecDeque<Question>,
     /// Entries before this position were evicted to stay within the limit.
     evicted_before: u64,
+    /// How many unanswered questions were replaced by different ones. Each skips a number, so that a late answer is refused.
+    pub(crate) skipped: u64,
 }
 
 /// One received message.
@@ -39,10 +41,16 @@ impl Questions {
         {
             return None;
         }
+        // The role has been given no signal for the last question, so a person may still be deciding on it.
+        let is_open = self.asked.range(at..).next_back().is_some_and(|last| last.sent == question.queued);
         let answered = self.asked.drain(at..).find(|known| known.queued <= known.sent).map(|known| known.sent);
         // An evicted question cannot be compared, so it counts as changed.
         let valid = if question.position < self.evicted_before { Some(question.sent) } else { answered };
         let valid = valid.map(|valid| valid.max(question.sent));
+        if is_open {
+            // Past the number of the open question, even if earlier answers are withdrawn.
+            self.skipped += 1 + question.queued.saturating_sub(valid.unwrap_or(u64::MAX));
+        }
         question.queued = question.queued.min(valid.unwrap_or(u64::MAX));
         self.evicted_before = self.evicted_before.min(question.position);
         self.asked.push_back(question);
@@ -84,6 +92,18 @@ mod tests {
         questions.record(question(0, 0, 1, 0));
         questions.record(question(1, 0, 2, 0));
         assert_eq!(questions.record(question(0, 0, 9, 1)), Some(0));
+    }
+
+    #[test]
+    fn a_replaced_open_question_skips_a_number() {
+        let mut questions = Questions::default();
+        for text in [1, 1, 2] {
+            questions.record(question(0, 0, text, 0));
+        }
+        assert_eq!(questions.skipped, 1);
+        questions.record(question(2, 1, 3, 1));
+        assert_eq!(questions.record(question(0, 0, 4, 1)), Some(0));
+        assert_eq!(questions.skipped, 3, "the open question had number 2");
     }
 
     #[test]

@@ -517,6 +517,12 @@ impl Role {
         self.recorded.base.sent.sum() + self.sayings.len() as u64
     }
 
+    /// How far the numbers of an external role's questions are ahead of its sends: one for each unanswered question that a
+    /// recovery replaced. An answer names that number, so it cannot apply to a question that the person has not seen.
+    pub fn skipped_questions(&self) -> u64 {
+        self.extension.questions.skipped
+    }
+
     /// Where it stands on the stable line: all that it did before is forgotten.
     pub fn stable(&self) -> u64 {
         self.recorded.base.position

@@ -38,6 +38,17 @@ pub struct Question {
     pub after: u64,
 }
 
+/// The cluster's answer to a [`Question`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Answer {
+    /// The role's next message, if it has been given one. Flattened, because workers of earlier releases expect it bare.
+    #[serde(flatten)]
+    pub next: Option<Saying>,
+    /// How far the numbers of the role's questions are ahead of its sends.
+    #[serde(default)]
+    pub skipped_questions: u64,
+}
+
 /// What it is to say next.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Saying {
@@ -84,14 +95,14 @@ async fn answer_one(cluster: Client, mut worker: UnixStream) -> io::Result<()> {
     timeout(REQUEST_TIMEOUT, BufReader::new(read.take(QUESTION)).read_line(&mut line)).await??;
     let Question { session, generation, role, after } = serde_json::from_str(&line)?;
     let asked = v1::ListSayingsRequest { session, generation, role, after };
-    // A cluster that does not answer now is asked again by the worker.
-    let sayings = cluster.list_sayings(asked).await.unwrap_or_default();
-    let first = sayings.into_iter().next().map(|v1::Saying { to, label, payload }| Saying { to, label, payload });
-    write.write_all(&serde_json::to_vec(&first)?).await
+    // The worker retries if the connection closes without an answer.
+    let Ok(reply) = cluster.list_sayings(asked).await else { return Ok(()) };
+    let next = reply.sayings.into_iter().next().map(|v1::Saying { to, label, payload }| Saying { to, label, payload });
+    write.write_all(&serde_json::to_vec(&Answer { next, skipped_questions: reply.skipped_questions })?).await
 }
 
 /// What a role is to say next, if somebody has said it; for a worker, which has the name of the socket from its environment.
-pub async fn ask(socket: &str, question: &Question) -> io::Result<Option<Saying>> {
+pub async fn ask(socket: &str, question: &Question) -> io::Result<Answer> {
     let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
     stream.set_nonblocking(true)?;
     let mut stream = UnixStream::from_std(stream)?;

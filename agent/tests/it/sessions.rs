@@ -37,7 +37,7 @@ async fn workers_exchange_messages_and_finish() {
         start,
         concat!(
             r#"B: {"type":"start","session":"s1","role":"B","incarnation":1,"position":0,"base":0,"sent":0,"state":"1|3","#,
-            r#""next":["A?ping","A?done"],"roles":["A","B"],"mode":"restart","#,
+            r#""next":["A?ping","A?done"],"roles":["A","B"],"mode":"restart","accepts":["abandon"],"#,
             r#""limits":{"line":4194304,"checkpoint":65536,"checkpoint_file":0},"checkpoint":null}"#
         )
     );

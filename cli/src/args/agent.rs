@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use super::limits::AgentLimits;
 use super::{ConfigFile, Monitoring, Trust};
 
 /// `agent`
@@ -92,6 +93,8 @@ pub(crate) struct AgentStart {
     /// How long roles may take to leave for other agents when this one is to end (SIGTERM)
     #[arg(long, default_value = "5s", value_parser = rekindle_files::parse_duration)]
     pub(crate) drain: Duration,
+    #[command(flatten)]
+    pub(crate) limits: AgentLimits,
     #[command(flatten)]
     pub(crate) monitoring: Monitoring,
     #[command(flatten)]

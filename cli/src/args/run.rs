@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::limits::AgentLimits;
 use super::variable;
 
 /// Any free port of this machine.
@@ -30,6 +31,8 @@ pub(crate) struct Run {
     /// Where checkpoints go that are larger than 64 KiB, as for `agent start`; without it they go to the directory of the data
     #[arg(long, value_name = "URL")]
     pub(crate) blobs: Option<String>,
+    #[command(flatten)]
+    pub(crate) limits: AgentLimits,
     /// Id of the session; random without it
     #[arg(long)]
     pub(crate) session: Option<String>,

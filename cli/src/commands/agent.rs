@@ -182,6 +182,7 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
     config.connections = descriptors::connections();
     config.data_dir = start.data_dir;
     config.blobs = start.blobs;
+    config.limits = start.limits.resolve();
     (config.labels, config.capacity) = (start.labels, start.capacity);
     config.labels.extend(start.namespaces.iter().map(|namespace| namespace_label(namespace)));
     config.log = workers::log();

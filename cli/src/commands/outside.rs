@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rekindle_agent::signals::{self, Question, Saying};
+use rekindle_agent::signals::{self, Answer, Question, Saying};
 use rekindle_client::external_role::Part;
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::{Direction, Edge, StateId};
@@ -63,7 +63,7 @@ pub(crate) fn run(part: &str) -> Result<ExitCode> {
                 question.after += 1;
                 edge
             } else {
-                hear(&mut lines, edges, &part.roles, question.after)?
+                hear(&mut lines, edges, &part.roles, &socket, &question).await?
             };
             state = taken.to;
         }
@@ -76,7 +76,7 @@ async fn say<'a>(socket: &str, question: &Question, edges: &'a [Edge], roles: &[
     let mut complained = false;
     loop {
         // Whoever does not answer now is asked again.
-        if let Ok(Some(Saying { to, label, payload })) = signals::ask(socket, question).await {
+        if let Ok(Answer { next: Some(Saying { to, label, payload }), .. }) = signals::ask(socket, question).await {
             let meant = |edge: &&Edge| edge.action.label == label && roles.get(edge.action.peer.index()) == Some(&to);
             if let Some(edge) = edges.iter().find(meant) {
                 let payload = RawValue::from_string(payload)?;
@@ -92,13 +92,25 @@ async fn say<'a>(socket: &str, question: &Question, edges: &'a [Edge], roles: &[
     }
 }
 
-/// Waits for the next message to this role, and writes it down with how many the role has `said`: logs come late, and whoever
-/// answers what stands there must be able to say which question is meant.
-fn hear<'a>(
+/// The number of the role's current question, which `session say --after` takes.
+async fn number(socket: &str, question: &Question) -> u64 {
+    let mut backoff = Backoff::new(PAUSE, LONGEST_PAUSE);
+    loop {
+        if let Ok(answer) = signals::ask(socket, question).await {
+            return question.after + answer.skipped_questions;
+        }
+        tokio::time::sleep(backoff.next_wait()).await;
+    }
+}
+
+/// Waits for the next message to this role, and logs it with its number: logs arrive late, and an answer must be able to name the
+/// question that it is for.
+async fn hear<'a>(
     lines: &mut impl Iterator<Item = io::Result<String>>,
     edges: &'a [Edge],
     roles: &[String],
-    said: u64,
+    socket: &str,
+    question: &Question,
 ) -> Result<&'a Edge> {
     tell(&json!({"type": "receive"}))?;
     loop {
@@ -108,7 +120,8 @@ fn hear<'a>(
             continue;
         }
         let payload = payload.map_or_else(|| "null".to_owned(), |payload| payload.get().to_owned());
-        tell(&json!({"type": "log", "text": format!("[after {said}] {from}: {label} {payload}")}))?;
+        let number = number(socket, question).await;
+        tell(&json!({"type": "log", "text": format!("[after {number}] {from}: {label} {payload}")}))?;
         let meant = |edge: &&Edge| edge.action.label == label && roles.get(edge.action.peer.index()) == Some(&from);
         return edges.iter().find(meant).context("a message that the protocol does not have here");
     }

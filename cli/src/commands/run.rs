@@ -7,6 +7,7 @@
 //! goes away ends nothing, and the exit status is that of the job.
 
 pub(super) mod data_dir;
+mod outputs;
 
 use std::io;
 use std::net::TcpListener;
@@ -18,7 +19,6 @@ use anyhow::{Context, Result, bail};
 use rekindle_agent::CrashAt;
 use rekindle_client::apps::app_file::is_app_file;
 use rekindle_client::exit;
-use rekindle_client::outputs::{GivenOut, PACE, Reader};
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
 use rekindle_client::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare, report_existing};
@@ -38,6 +38,7 @@ use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 
 use self::data_dir::DataFolder;
+use self::outputs::Follower;
 use super::{Interrupts, block_on_beside_workers};
 use crate::args::{Crash, Global, Run, check_session_name};
 
@@ -97,6 +98,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         crashes: args.crash.iter().map(crash_at).collect(),
         kill_leader: args.kill_leader,
         blobs: args.blobs.clone(),
+        limits: args.limits.resolve(),
         ..SiteConfig::new(folder.path().to_owned(), &global.log)
     };
     let session = args.session.clone().unwrap_or_else(rekindle_client::start::random_session);
@@ -193,8 +195,8 @@ async fn play(
         live.show(client.clone(), &session, output);
     }
     let mut events = pin!(client.watch_session(&session, 0));
-    let mut reader = Reader::new(&session, None);
-    let mut following = Box::pin(follow(&mut reader, &client, lines));
+    let mut follower = Follower::new(&session, output.is_text().then_some(lines));
+    let mut following = Box::pin(follower.follow(&client));
     let mut summary = loop {
         tokio::select! {
             biased;
@@ -219,14 +221,12 @@ async fn play(
             }
             // Whoever looks at the page can let it go on.
             summary = watcher.pauses(), if !stays => break summary,
-            () = &mut following, if output.is_text() => {}
+            () = &mut following => {}
         }
     };
     drop(following);
-    (summary.outputs, summary.warnings) = (reader.rest(&client).await?, prepared.warnings());
-    if output.is_text() {
-        show_outputs(&summary.outputs, lines);
-    }
+    (summary.outputs, summary.missed_outputs) = follower.finish(&client).await?;
+    summary.warnings = prepared.warnings();
     Ok(summary)
 }
 
@@ -266,24 +266,6 @@ async fn begin(client: &Client, prepared: &Prepared, session: &str) -> Result<()
     Ok(())
 }
 
-/// Shows outputs as they are released, for ever. That the cluster does not answer is for the watch of the session to say.
-async fn follow(reader: &mut Reader, client: &Client, lines: &Queue) {
-    loop {
-        let more = reader.more(client).await.unwrap_or_default();
-        show_outputs(&more, lines);
-        if more.is_empty() {
-            tokio::time::sleep(PACE).await;
-        }
-    }
-}
-
-fn show_outputs(outputs: &[GivenOut], lines: &Queue) {
-    for given in outputs {
-        let gap = given.gap().map(|gap| format!("{GAP}… {gap}\n")).unwrap_or_default();
-        lines.offer(format!("{gap}{GAP}{} gives out {}\n", shown(&given.role), shown(given.data.get())).into_bytes());
-    }
-}
-
 fn text_of(summary: &Summary, output: &Output) -> Result<Vec<u8>> {
     let text = output.render(summary, |summary| watch::summary_text(summary, output))?;
     Ok(format!("{text}\n").into_bytes())
@@ -307,6 +289,11 @@ async fn finish(
             say(&format!("{warning} the reader of standard output went away; the job went on to its end"));
         }
         Some(error) => return Err(not_whole(&error).into()),
+    }
+    if let missed @ 1.. = summary.missed_outputs {
+        bail!(
+            "{missed} outputs were deleted before they were read\nhint: read standard output promptly, and without `-o json`"
+        );
     }
     Ok(if summary.is_completed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -114,3 +114,47 @@ fn what_is_done_outside_is_done_once_and_given_out_once() {
     let query = finish(&mut site.client(&["session", "query", "s", "--role", "B"]));
     assert!(String::from_utf8_lossy(&query.stderr).contains("has ended"), "{query:?}");
 }
+
+/// Waits until the session `name` has ended or is paused, and returns it.
+fn settled(site: &Site, name: &str) -> Value {
+    let mut session = Value::Null;
+    wait_for("the end or a pause", || {
+        session = last_json(&finish(&mut site.client(&["session", "show", name, "-o", "json"])));
+        session["ended_at_ms"].is_u64() || session["phase"] == "paused"
+    });
+    session
+}
+
+#[test]
+fn a_session_that_starts_from_a_snapshot_repeats_no_step() {
+    // B fails after its first step, until the file `mended` exists.
+    let b = B.replace("  echo '{\"type\":\"output\"", "  [ -e mended ] || exit 4\n  echo '{\"type\":\"output\"");
+    let deployment = DEPLOYMENT.replace("max_restarts = 1000", "max_restarts = 0");
+    let site = Site::with(&deployment, &(COMMON.to_owned() + &A.replace("ITEMS", "2")), &(COMMON.to_owned() + &b));
+    let _agents = [site.agent("east"), site.agent("west")];
+    site.run();
+    assert_eq!(settled(&site, "s")["phase"], "paused");
+    let file = site.path("saved.json");
+    let file = file.to_str().expect("UTF-8");
+    assert!(finish(&mut site.client(&["session", "snapshot", "s", file])).status.success());
+    fs::write(site.path("mended"), "").expect("written");
+    site.start_session(&["--session", "t", "--from", file]);
+    assert_eq!(settled(&site, "t")["phase"], "completed");
+    assert_eq!(fs::read_to_string(site.path("written")).expect("B has written"), "1\n2\n");
+}
+
+#[test]
+fn a_session_at_a_limit_checkpoints_early_or_is_paused_with_the_limit() {
+    let (a, b) = (COMMON.to_owned() + &A.replace("ITEMS", "60"), COMMON.to_owned() + B);
+    let site = Site::with(&format!("checkpoint_every = 1000\n{DEPLOYMENT}"), &a, &b);
+    // One agent, so that all roles hear of a request for checkpoints at once.
+    let _agent = site.agent_with("east", &["--limit", "kept_bytes=2000"]);
+    wait_for("the cluster", || finish(&mut site.client(&["agent", "show", "east"])).status.success());
+    site.start_session(&["--session", "s"]);
+    assert_eq!(settled(&site, "s")["phase"], "completed");
+
+    fs::write(site.path("stream.toml"), DEPLOYMENT.replace("checkpoint", "restart")).expect("written");
+    site.start_session(&["--session", "t"]);
+    let session = settled(&site, "t");
+    assert!(session["phase"] == "paused" && session.to_string().contains("--limit kept_bytes"), "{session}");
+}

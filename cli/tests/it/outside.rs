@@ -91,3 +91,52 @@ fn a_person_takes_part_and_is_heard_once_whatever_fails() {
     assert!(last.lines().last().is_some_and(|line| line.contains("approve")), "{last}");
     assert!(last_json(&finish(&mut site.client(&["session", "show", "s", "-o", "json"])))["phase"] == "completed");
 }
+
+/// Submits the draft in the file `draft`, and keeps running after the answer.
+const FICKLE_WRITER: &str = r#"
+read start
+echo '{"type":"send","to":"editor","label":"draft","payload":"'$(cat draft)'"}'
+echo '{"type":"receive"}'
+while read line; do case "$line" in *'"type":"message"'*) break;; esac; done
+echo "$line" >> heard
+read stop
+"#;
+
+#[test]
+fn an_answer_applies_only_to_the_question_that_was_seen() {
+    let deployment = DEPLOYMENT.replace(", recovery = \"checkpoint\", fresh_at_borders = true", ", grace = \"0s\"");
+    let site = Site::with(&deployment, FICKLE_WRITER, "");
+    fs::write(site.path("approval.scr"), PROTOCOL).expect("written");
+    fs::write(site.path("draft"), "first").expect("written");
+    let _agents = [site.agent("east"), site.agent("west")];
+    site.run();
+    let run = |arguments: &[&str]| finish(&mut site.client(arguments));
+    let asked = |question: &str| {
+        wait_for(question, || {
+            String::from_utf8_lossy(&run(&["session", "logs", "s", "--role", "editor"]).stdout).contains(question)
+        });
+    };
+    let restart_with = |draft: &str| {
+        fs::write(site.path("draft"), draft).expect("written");
+        assert!(run(&["session", "restart", "s", "--role", "writer"]).status.success());
+    };
+    let say = |after: &str, label: &str| {
+        run(&["session", "say", "s", "--role", "editor", "--after", after, label]).status.code()
+    };
+    let heard = || fs::read_to_string(site.path("heard")).unwrap_or_default();
+
+    asked("[after 0] writer: draft \"first\"");
+    restart_with("second");
+    asked("[after 1] writer: draft \"second\"");
+    assert_eq!((say("0", "revise"), say("1", "revise")), (Some(1), Some(0)));
+    wait_for("the answer", || heard().lines().count() == 1);
+
+    restart_with("second");
+    wait_for("the same answer to the same question", || heard().lines().count() == 2);
+
+    restart_with("third");
+    asked("writer: draft \"third\"");
+    assert_eq!(say("1", "approve"), Some(0), "the earlier answer is withdrawn");
+    wait_for("the new answer", || heard().contains("approve"));
+    assert_eq!(heard().lines().count(), 3);
+}

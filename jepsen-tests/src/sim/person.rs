@@ -25,9 +25,8 @@ impl World {
         let Some(saying) = role.sayings(sent).next().cloned() else {
             let payload = question.to_string().into_bytes();
             let saying = Saying { to: choice.action.peer, label: choice.action.label.clone(), payload };
-            let (session, generation) = (session_id(), Generation::UNNAMED);
-            return self.apply(None, Command::Answer { session, generation, role: id, saying, after: sent })
-                == Reply::Done;
+            let (session, generation, after) = (session_id(), Generation::UNNAMED, sent + role.skipped_questions());
+            return self.apply(None, Command::Answer { session, generation, role: id, saying, after }) == Reply::Done;
         };
         questions::check(id, serde_json::from_slice(&saying.payload).expect("a number"), question);
         let mut edges = protocol.image.machines[id.index()].states[program.state().index()].edges.iter();

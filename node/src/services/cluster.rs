@@ -237,13 +237,18 @@ impl v1::cluster_server::Cluster for ClusterService {
         let state = self.replica.view();
         let (session, image) = state.session_with_protocol(&SessionId(request.session)).map_err(RequestError::from)?;
         let role = image.role(&request.role).filter(|_| session.generation.0 == request.generation);
-        let sayings = role.and_then(|role| session.role(role)).into_iter().flat_map(|role| role.sayings(request.after));
+        let role = role.and_then(|role| session.role(role));
+        let skipped_questions = role.map_or(0, rekindle_statemachine::session::Role::skipped_questions);
+        let sayings = role.into_iter().flat_map(|role| role.sayings(request.after));
         let saying = |saying: &Saying| v1::Saying {
             to: image.role_name(saying.to).to_owned(),
             label: saying.label.clone(),
             payload: String::from_utf8_lossy(&saying.payload).into_owned(),
         };
-        Ok(Response::new(v1::ListSayingsReply { sayings: sayings.take(SAYINGS_AT_ONCE).map(saying).collect() }))
+        Ok(Response::new(v1::ListSayingsReply {
+            sayings: sayings.take(SAYINGS_AT_ONCE).map(saying).collect(),
+            skipped_questions,
+        }))
     }
 
     async fn list_protocols(

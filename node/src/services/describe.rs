@@ -43,6 +43,9 @@ fn take(roles: &mut [v1::Role], agent: &AgentId, said: Option<Vec<v1::RoleNow>>)
     let mut said: BTreeMap<u32, v1::RoleNow> = said.into_iter().flatten().map(|role| (role.role, role)).collect();
     for (number, role) in (0..).zip(roles).filter(|(_, role)| role.agent == agent.0) {
         role.now = said.remove(&number).filter(|now| now.incarnation == role.incarnation);
+        if let Some(now) = &mut role.now {
+            now.sent += role.skipped_questions;
+        }
         if role.now.as_ref().is_some_and(|now| now.position > role.trouble_at) {
             // It has got further since.
             (role.trouble, role.failures) = (String::new(), 0);

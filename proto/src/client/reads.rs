@@ -50,9 +50,9 @@ impl Client {
     }
 
     /// What a role is to say, as far as any node knows.
-    pub async fn list_sayings(&self, request: v1::ListSayingsRequest) -> Result<Vec<v1::Saying>, ClientError> {
+    pub async fn list_sayings(&self, request: v1::ListSayingsRequest) -> Result<v1::ListSayingsReply, ClientError> {
         let reply = self.read(false, request, |mut node, request| async move { node.list_sayings(request).await });
-        Ok(reply.await?.sayings)
+        reply.await
     }
 
     /// What roles have given out.

@@ -257,7 +257,8 @@ fn role_view(state: &View, session: &Session, image: &Image, (id, role): (RoleId
         trouble_at: trouble.map_or(0, |trouble| trouble.position),
         last_words: session.last_words(id, before).unwrap_or_default().to_owned(),
         outside: spec.is_some_and(RoleSpec::is_outside),
-        given: Some(role.given()),
+        given: Some(role.given() + role.skipped_questions()),
+        skipped_questions: role.skipped_questions(),
         warning: warning.unwrap_or_default(),
     }
 }

@@ -37,7 +37,7 @@ impl Session {
         let position = role.done();
         role.asked_at = Some(position);
         let saves = !stateless && role.mode != Mode::Restart && (can_cover || !role.outputs.come_after(position));
-        let rested = std::mem::take(&mut role.rested);
+        let rested = role.rested;
         // A round without events leaves the position as it is, and its outputs are released only by another checkpoint.
         let saves_outputs = role.outputs.are_unsaved(position) && (at_all || can_only_receive(role));
         // The second question of a halted worker is answered only if the role stays after all.
@@ -58,6 +58,7 @@ impl Session {
             again = halts;
         }
         (role.migration.halted_at, role.migration.has_saved) = (again.then_some(position), false);
+        role.rested = false;
         role.outputs.mark(position);
         let number = role.monitor.border();
         self.write(id, SupervisorLine::Border { number, save, again }.to_bytes());

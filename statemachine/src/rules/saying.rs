@@ -44,7 +44,13 @@ pub(crate) fn say(
     if role.done {
         return Err(Rejection::Invalid(format!("role `{}` is done", scene.image.role_name(id))));
     }
-    let given = role.given();
+    let given = role.given() + role.skipped_questions();
+    if after.is_some_and(|after| (role.given()..given).contains(&after)) {
+        return Err(Rejection::Invalid(format!(
+            "role `{}` was asked a different question after a recovery: read it in `session logs`, and answer with `--after {given}`",
+            scene.image.role_name(id)
+        )));
+    }
     if after.is_some_and(|after| after != given) {
         let name = scene.image.role_name(id);
         return Err(Rejection::Invalid(format!(

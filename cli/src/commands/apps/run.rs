@@ -39,7 +39,11 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
             embedded::allow_debugging(&mut app, data.path())?;
         }
         let revision = app.in_place()?;
-        let config = SiteConfig { blobs: args.blobs.clone(), ..SiteConfig::new(data.path().to_owned(), &global.log) };
+        let config = SiteConfig {
+            blobs: args.blobs.clone(),
+            limits: args.limits.resolve(),
+            ..SiteConfig::new(data.path().to_owned(), &global.log)
+        };
         let site = embedded::start(config).await?;
         let start = v1::AppStartRequest { id: id.clone(), input, ..Default::default() };
         let (outcome, is_unfinished) = tokio::select! {

@@ -74,6 +74,13 @@ pub(super) fn say(
             if let (Some(after), Some(given)) = (after, asked)
                 && after < given
             {
+                if after + found.skipped_questions >= given {
+                    bail!(
+                        "{} was asked a different question after a recovery\n\
+                         hint: read it with `rekindle session logs {session} --role {role}`, and answer with --after {given}",
+                        shown(role)
+                    );
+                }
                 bail!(
                     "{} has something else to say there: it was given {given} messages so far, and this one is meant to come after \
                      {after}",
@@ -115,7 +122,9 @@ fn is_behind(role: &v1::Role, recoveries: &[v1::Recovery]) -> bool {
     let Some(now) = &role.now else { return true };
     let lines = recoveries.iter().flat_map(|recovery| &recovery.line).filter(|line| line.role == role.name);
     let reached = lines.filter_map(|line| Some(line.position? + line.undone)).max();
-    given(role) > Some(now.sent) || reached > Some(now.position)
+    // If it is the role's turn and no signal is queued, its earlier answer was withdrawn: it will not catch up by itself.
+    let has_turn = now.next.iter().any(|event| event.contains('!'));
+    given(role) > Some(now.sent) || (reached > Some(now.position) && !has_turn)
 }
 
 #[cfg(test)]
@@ -134,6 +143,9 @@ mod tests {
         assert!(is_behind(&role(2, 1), &recoveries), "it has to receive the question again");
         assert!(!is_behind(&role(3, 1), &recoveries));
         assert!(!is_behind(&role(1, 1), &[]));
+        let mut asked_again = role(2, 1);
+        asked_again.now.get_or_insert_default().next = vec!["writer!approve".to_owned()];
+        assert!(!is_behind(&asked_again, &recoveries), "its answer was withdrawn");
         assert!(is_behind(&v1::Role { now: None, ..role(3, 1) }, &recoveries), "nobody knows where it is");
     }
 }

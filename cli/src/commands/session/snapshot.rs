@@ -39,7 +39,9 @@ pub(super) fn snapshot(
         format!("session {session} is in {}: {}", file.display(), places.collect::<Vec<_>>().join(", "))
     })?;
     if output.is_text() {
-        say("note: a session that begins there does again what this one does later, its steps too");
+        say(
+            "note: a session started from this file reuses the steps recorded so far; steps that this session runs later are run again",
+        );
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -47,7 +49,8 @@ pub(super) fn snapshot(
 /// Nobody is stopped, so a state may be removed from the store before it is copied: then the later ones are taken.
 async fn write(client: &Client, session: &str, file: &Path, blobs: Option<&str>) -> Result<v1::SavedSession> {
     let mut saved = client.get_saved_session(session).await?;
-    if saved.roles.iter().all(|role| role.position == 0) {
+    // Recorded steps are worth keeping even at the start: a new session does not run them again.
+    if saved.roles.iter().all(|role| role.position == 0 && role.steps.is_empty()) {
         bail!(
             "session {session} has no border yet at which all its roles saved their state: it would begin at its start\n\
              hint: `rekindle session checkpoint {session}` has them save it"

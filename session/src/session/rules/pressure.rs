@@ -114,3 +114,15 @@ fn unreceived_messages_of_one_peer_do_not_keep_out_the_one_that_is_needed() {
     write(&mut session, C, &[r#"{"type":"receive","from":"B"}"#, RECEIVE, RECEIVE, RECEIVE, RECEIVE], now);
     assert_eq!(session.describe(now)[2].position, 5);
 }
+
+/// A deadline that stays in the past would keep the agent busy, and keep it from reporting the wait.
+#[test]
+fn a_role_that_cannot_save_waits_quietly_at_a_border() {
+    let now = Instant::now();
+    let (_, mut session) = both(Mode::Restart, &Limits::default(), now);
+    play(&mut session, 1, now);
+    write(&mut session, B, &[r#"{"type":"border"}"#], now);
+    let later = now + Duration::from_secs(1);
+    session.on_time(later);
+    assert!(session.next_deadline() > Some(later));
+}
