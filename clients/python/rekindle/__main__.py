@@ -6,12 +6,12 @@ import contextlib
 import json
 import os
 import sys
-import traceback
 from collections.abc import Iterator
 
 from . import codecs
 from .errors import PayloadError, RekindleError
 from .loader import load
+from .tracebacks import user_traceback
 
 
 def main(arguments: list[str]) -> int:
@@ -24,7 +24,7 @@ def main(arguments: list[str]) -> int:
             _dispatch(arguments)
     except RekindleError as error:
         if error.__cause__ is not None:
-            traceback.print_exception(error.__cause__)
+            sys.stderr.write(user_traceback(error.__cause__))
         print(f"error: {error}", file=sys.stderr)
         return 1
     return 0
@@ -76,13 +76,14 @@ def _worker(file: str) -> None:
 
 
 def _test(file: str, input: str | None, signals: list[str], crash: str) -> None:
-    from . import testing
+    from .testing import Signal, runner
 
     scripted = []
     for signal in signals:
         role, label, payload = [*signal.split(":", 2), "", ""][:3]
-        scripted.append(testing.Signal(role, label, _json("--signal", payload)))
-    report = testing.simulate(load(file), _json("--input", input), crash=crash, signals=scripted)
+        scripted.append(Signal(role, label, _json("--signal", payload)))
+    plan = runner.prepare(load(file), _json("--input", input), signals=scripted, command_line=True)
+    report = runner.execute(plan, crash)
     content_type, body = codecs.join(codecs.encode(report.result))
     print(body.decode() if content_type == codecs.JSON else "null" if report.result is None else repr(report.result))
     print(f"ok: the same result and outputs after each of {report.crashes} crashes", file=sys.stderr)

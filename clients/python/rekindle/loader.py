@@ -8,14 +8,14 @@ from importlib.machinery import SourceFileLoader
 from importlib.util import module_from_spec, spec_from_file_location
 
 from .app import App
-from .errors import AppError
+from .errors import AppError, RekindleError, summary
 
 
 def load(file: str) -> App:
     """Imports `file` as a top-level module, with its directory first on `sys.path`.
 
     Raises:
-        AppError: The file does not exist, or does not have exactly one `App` at module level.
+        AppError: The file does not exist, fails to import, or does not have exactly one `App` at module level.
     """
     path = os.path.abspath(file)
     if not os.path.isfile(path):
@@ -30,7 +30,12 @@ def load(file: str) -> App:
     spec = spec_from_file_location(name, path, loader=loader)
     assert spec is not None
     module = sys.modules[name] = module_from_spec(spec)
-    loader.exec_module(module)
+    try:
+        loader.exec_module(module)
+    except RekindleError:
+        raise
+    except Exception as error:
+        raise AppError(f"cannot import {file}: {summary(error)}") from error
 
     apps = {value: variable for variable, value in vars(module).items() if isinstance(value, App)}
     if not apps:

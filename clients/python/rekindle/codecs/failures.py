@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import traceback
-
 from ..errors import StepError, TerminalError, printable, summary
+from ..tracebacks import user_traceback
 from . import exact
 from .envelope import Body, Encoded, join
 from .limits import check_size
@@ -18,7 +17,7 @@ class StepTraceback(Exception):
 
 def format_traceback(error: BaseException) -> str:
     """Formats the end of a traceback."""
-    return printable("".join(traceback.format_exception(error))[-_TRACEBACK_CHARACTERS:])
+    return printable(user_traceback(error)[-_TRACEBACK_CHARACTERS:])
 
 
 def encode(error: BaseException, retry: bool) -> Encoded:

@@ -21,7 +21,7 @@ from ..worker import introspection
 from ..worker.connection import Header
 from ..worker.host import Host
 from ..worker.instance import Instance
-from .errors import Deadlock, ProtocolViolation
+from .errors import Deadlock, ProtocolViolation, unknown_role
 from .journal import Answer, Emission, Journal, Request
 from .plan import Crash, Outcome, Payload, Plan
 
@@ -139,6 +139,9 @@ class Agent:
 
     def _on_frame(self, role: Journal, header: Header, payload: Payload) -> None:
         kind = header["type"]
+        peer = header.get("to" if kind == "send" else "from")
+        if peer is not None and peer not in self._journals:
+            raise ProtocolViolation(f"role `{role.name}` called `ctx.{kind}`, but {unknown_role(peer, self._journals)}")
         if kind in ("send", "output", "stream"):
             self._host.receive(role.instance, {"type": "credit", "bytes": len(payload[1]) + 64}, b"")
         if kind in ("receive", "step", "sleep"):
@@ -206,7 +209,8 @@ class Agent:
 
     def _stop(self, kind: type[SessionError], ending: str, reason: str, cause: BaseException | None = None) -> None:
         if self._outcome.error is None:
-            self._outcome.error = kind(f"the session {ending}: {reason}", reason)
+            waits = self._describe_waits() if kind is SessionTimedOut else ""
+            self._outcome.error = kind(f"the session {ending}: {reason}{waits}", reason)
             self._outcome.error.__cause__ = cause
 
     # Crashes
@@ -424,15 +428,27 @@ class Agent:
         return True
 
     def _deadlock(self) -> Exception:
-        lines = []
-        for role in self._journals.values():
+        for role in self._roles:
             if role.replaying:
                 return role.divergence()
+        return Deadlock(f"no role can continue:{self._describe_waits()}")
+
+    def _describe_waits(self) -> str:
+        """One indented line for each role that has yet to act."""
+        lines = []
+        for role in self._journals.values():
             expected = role.machine.expected(role.state)
             if role.name in self._plan.app.externals:
-                if any(edge.sends for edge in role.machine.edges.get(role.state, ())):
-                    lines.append(f"the external role `{role.name}` must {expected}: pass `signals=`")
+                if labels := [edge.label for edge in role.machine.edges.get(role.state, ()) if edge.sends]:
+                    lines.append(f"the external role `{role.name}` must {expected}: {self._hint(role.name, labels)}")
             elif not role.done:
                 waits = " and ".join(map(str, role.pending.values())) or "something outside the session"
                 lines.append(f"role `{role.name}` waits for {waits}; the protocol expects it to {expected}")
-        return Deadlock("no role can continue:\n  " + "\n  ".join(lines))
+        return "".join(f"\n  {line}" for line in lines)
+
+    def _hint(self, role: str, labels: list[str]) -> str:
+        if any(signal.role == role and signal.label in labels for signal in self._signals):
+            return "its signal is not due yet"
+        if self._plan.command_line:
+            return "pass " + " or ".join(f"`--signal {role}:{label}`" for label in labels)
+        return "pass `signals=`"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from ..errors import RekindleError
 
 
@@ -21,3 +23,8 @@ class Deadlock(RekindleError, AssertionError):
     """All roles wait, and no message, signal or timer can arrive."""
 
     code = "DEADLOCK"
+
+
+def unknown_role(name: str, roles: Iterable[str]) -> str:
+    """The message for a role that the protocol does not have."""
+    return f"the protocol has no role `{name}`; its roles are {', '.join(roles)}"

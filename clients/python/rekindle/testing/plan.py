@@ -47,6 +47,8 @@ class Plan:
     session: str
     seed: str
     start_ms: int
+    command_line: bool
+    """Hints name flags instead of keyword arguments."""
 
 
 @dataclass

@@ -18,12 +18,14 @@ from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
 from ..errors import AppError, RekindleError, UsageError
 from .agent import Agent
-from .errors import Nondeterminism
-from ..machines import project
+from .errors import Nondeterminism, unknown_role
+from ..machines import Machine, project
 from .plan import Crash, Outcome, Payload, Plan, Signal
 
 Signals = Iterable[Signal | tuple[Any, ...]] | Mapping[str, Any]
 CrashPoints = str | tuple[str, int] | None
+
+_MAX_CRASHES = 200
 
 
 @dataclass(frozen=True)
@@ -51,7 +53,7 @@ def run(
     signals: Signals = (),
     cancel_after: Duration | None = None,
     strict: bool = False,
-    max_crashes: int = 200,
+    max_crashes: int = _MAX_CRASHES,
     id: str = "test",
 ) -> Any:
     """Runs a session and returns its result, decoded by the first role's return annotation.
@@ -75,6 +77,7 @@ def run(
         ProtocolViolation: A role broke the protocol.
         Nondeterminism: A replay differed, or a crash changed the outcome.
         Deadlock: No role could continue.
+        UsageError: The protocol does not have the role or the label of a signal.
     """
     return simulate(
         app,
@@ -96,29 +99,49 @@ def simulate(
     signals: Signals = (),
     cancel_after: Duration | None = None,
     strict: bool = False,
-    max_crashes: int = 200,
+    max_crashes: int = _MAX_CRASHES,
     id: str = "test",
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
+    plan = prepare(app, input, signals=signals, cancel_after=cancel_after, strict=strict, id=id)
+    return execute(plan, crash, max_crashes)
+
+
+def prepare(
+    app: App,
+    input: Any,
+    *,
+    signals: Signals,
+    cancel_after: Duration | None = None,
+    strict: bool = False,
+    id: str = "test",
+    command_line: bool = False,
+) -> Plan:
+    """Checks the app and the signals against the protocol."""
     machines = project(app.protocol, app.settings.get("global_protocol"))
     declared = {*app.roles, *app.externals}
     if declared != set(machines):
         raise AppError(
             f"app `{app.name}` declares the roles {sorted(declared)}, but its protocol has {sorted(machines)}"
         )
-    plan = Plan(
+    return Plan(
         app=app,
         machines=machines,
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
-        signals=_signals(app, signals),
+        signals=_signals(app, machines, signals),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),
         strict=strict,
         session=id,
         seed=os.urandom(16).hex(),
         start_ms=int(time.time() * 1000),
+        command_line=command_line,
     )
+
+
+def execute(plan: Plan, crash: CrashPoints, max_crashes: int = _MAX_CRASHES) -> Report:
+    """Runs the session without a crash, and then once for each crash point."""
     context = contextvars.copy_context()
-    if "<locals>" in app.first_role.function.__qualname__:
+    if "<locals>" in plan.app.first_role.function.__qualname__:
         context.run(local_objects.set, {})
     try:
         asyncio.get_running_loop()
@@ -148,6 +171,10 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int) -> Report:
     finally:
         _close(loop)
     if baseline.error is not None:
+        if crashes:
+            ending = baseline.error.code.lower().replace("_", " ")
+            verdict = f"all {crashes} crash runs ended the same way ({ending}), with the same outputs"
+            baseline.error.args = (f"{baseline.error}\n{verdict}",)
         raise baseline.error
     return Report(
         result=codecs.decode(*baseline.result, plan.app.first_role.result_type if baseline.result[0] else None),
@@ -208,7 +235,7 @@ def _decoded(payloads: dict[str, list[Payload]]) -> dict[str, list[Any]]:
     return {role: [codecs.decode(*payload) for payload in values] for role, values in payloads.items()}
 
 
-def _signals(app: App, signals: Signals) -> list[Signal]:
+def _signals(app: App, machines: dict[str, Machine], signals: Signals) -> list[Signal]:
     if isinstance(signals, Mapping):
         entries = [
             (role, entry)
@@ -218,6 +245,12 @@ def _signals(app: App, signals: Signals) -> list[Signal]:
         signals = [(role, entry) if isinstance(entry, str) else (role, *entry) for role, entry in entries]
     scripted = [Signal(*signal) for signal in signals]
     for signal in scripted:
+        if signal.role not in machines:
+            raise UsageError(unknown_role(signal.role, machines))
         if signal.role not in app.externals:
-            raise UsageError(f"`{signal.role}` is not an external role of app `{app.name}`")
+            raise UsageError(f"role `{signal.role}` is not external, so it sends its own messages")
+        labels = sorted({edge.label for edges in machines[signal.role].edges.values() for edge in edges if edge.sends})
+        if signal.label not in labels:
+            allowed = ", ".join(labels) or "no message"
+            raise UsageError(f"role `{signal.role}` cannot send `{signal.label}`; the protocol allows: {allowed}")
     return scripted

@@ -1,6 +1,7 @@
 """The declaration of an app, and `python -m rekindle`."""
 
 import json
+import re
 import subprocess
 import sys
 from datetime import timedelta
@@ -88,6 +89,32 @@ def test_the_test_command_prints_the_result_or_the_fault(command):
     assert (process.returncode, process.stdout.splitlines()[-1]) == (0, "5")
     process = command("test", "app/demo.py", "--input", "2")
     assert process.returncode == 1 and "no role can continue" not in process.stderr and "timed out" in process.stderr
+
+
+@pytest.mark.parametrize("source", [APP, APP.replace('timeout="1h 30m", ', "")], ids=["timeout", "deadlock"])
+def test_a_missing_signal_names_the_flag(command, source):
+    stderr = command("test", "app/demo.py", "--input", "2", source=source).stderr
+    assert "pass `--signal b:go`" in stderr and "signals=" not in stderr
+
+
+def files_in(traceback):
+    return set(re.findall(r'File "(?:.*/)?(.*)", line', traceback))
+
+
+@pytest.mark.parametrize("subcommand", ["describe", "test"])
+@pytest.mark.parametrize(("source", "error"), [("def f(:", "SyntaxError"), ("import absent", "ModuleNotFoundError")])
+def test_an_import_error_shows_only_the_frames_of_the_app(command, subcommand, source, error):
+    process = command(subcommand, "app/demo.py", source=source)
+    assert process.returncode == 1 and f"error: cannot import app/demo.py: {error}" in process.stderr
+    assert files_in(process.stderr) == {"demo.py"}
+
+
+def test_a_deliberate_failure_shows_the_frames_of_the_app_and_a_verdict(command):
+    source = APP.replace("return number +", 'await ctx.step("s", decline) +')
+    source += "def decline():\n    raise rekindle.TerminalError('declined')\n"
+    process = command("test", "app/demo.py", "--input", "2", source=source)
+    assert process.returncode == 1 and "in decline" in process.stderr and files_in(process.stderr) == {"demo.py"}
+    assert re.search(r"failed: declined\nall \d+ crash runs ended the same way", process.stderr)
 
 
 def test_a_worker_imports_only_the_standard_library():

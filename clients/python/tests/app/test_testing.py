@@ -6,7 +6,7 @@ import itertools
 import pytest
 
 import rekindle
-from rekindle.testing import Deadlock, Nondeterminism, ProtocolViolation, run, simulate
+from rekindle.testing import Deadlock, Nondeterminism, ProtocolViolation, Signal, run, simulate
 
 
 def test_a_wrong_label_is_a_violation(solo):
@@ -39,6 +39,62 @@ def test_a_missing_signal_is_a_deadlock(make_app):
 
     with pytest.raises(Deadlock, match="`b` must send `go` to `a`: pass `signals=`"):
         run(app)
+
+
+@pytest.fixture
+def approval(make_app):
+    def make(sender="b", deadline=None, **settings):
+        app = make_app("choice at b { reject() from b to a; } or { approve() from b to a; }", **settings)
+        app.external("b")
+
+        @app.role()
+        async def a(ctx):
+            try:
+                return (await ctx.receive(sender, timeout=deadline)).label
+            except rekindle.Timeout:
+                raise rekindle.TerminalError("no decision") from None
+
+        return app
+
+    return make
+
+
+@pytest.mark.parametrize(
+    ("signal", "message"),
+    [
+        (("b", "aprove"), "role `b` cannot send `aprove`; the protocol allows: approve, reject"),
+        (("c", "approve"), "the protocol has no role `c`; its roles are a, b"),
+        (("a", "approve"), "role `a` is not external"),
+    ],
+)
+def test_a_signal_outside_the_protocol_is_rejected(approval, signal, message):
+    with pytest.raises(rekindle.UsageError, match=message):
+        run(approval(), signals=[("b", "approve"), signal])
+
+
+def test_an_unknown_peer_is_a_violation(approval, solo):
+    with pytest.raises(ProtocolViolation, match="`a` called `ctx.receive`.*no role `bnak`; its roles are a, b"):
+        run(approval("bnak", timeout="1h"), signals={"b": "approve"})
+    with pytest.raises(ProtocolViolation, match="`a` called `ctx.send`.*no role `bnak`; its roles are a, b"):
+        run(solo(lambda ctx: ctx.send("bnak", "go")))
+
+
+@pytest.mark.parametrize(
+    ("signals", "hint"), [([], "pass `signals=`"), ([Signal("b", "approve", after="2h")], "not due yet")]
+)
+def test_a_timeout_says_which_roles_waited(approval, signals, hint):
+    with pytest.raises(rekindle.SessionTimedOut, match=f"external role `b` must send .*{hint}") as caught:
+        run(approval(timeout="1h"), signals=signals)
+    assert "role `a` waits for a message from `b`" in str(caught.value)
+    assert caught.value.reason == "the app's timeout has passed"
+
+
+def test_a_missed_deadline_fails_the_session_in_all_crash_runs(approval):
+    assert run(approval(deadline="2d"), signals=[Signal("b", "approve", after="1d")]) == "approve"
+    with pytest.raises(rekindle.SessionFailed, match=r"no decision\nall \d+ crash runs ended the same way \(failed\)"):
+        run(approval(deadline="2d"), crash="everywhere")
+    with pytest.raises(rekindle.SessionFailed, match="no decision$"):
+        run(approval(deadline="2d"))
 
 
 def test_the_roles_must_be_those_of_the_protocol(make_app):
