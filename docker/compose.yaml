@@ -1,4 +1,4 @@
-# Three nodes and two local supervisors. `docker/README.md` says what to try on them.
+# Three nodes and two agents. `docker/README.md` says what to try on them.
 # Read by docker-compose 1.29 and by Compose v2.
 x-rekindle: &rekindle
   image: rekindle:local

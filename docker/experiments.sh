@@ -71,7 +71,7 @@ lasted three
 within 120 completed three
 echo "completed"
 
-say "a local supervisor is killed"
+say "an agent is killed"
 crawl four
 compose kill -s SIGKILL west > /dev/null 2>&1
 compose start west > /dev/null 2>&1
@@ -86,7 +86,7 @@ within 120 completed five
 recovered five worker
 echo "completed after a recovery"
 
-say "a local supervisor is cut off from everybody"
+say "an agent is cut off from everybody"
 crawl six
 docker network disconnect rekindle-experiments_default "$(compose ps -q west)"
 within 120 completed six

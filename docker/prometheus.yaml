@@ -1,4 +1,4 @@
-# Asks the nodes and local supervisors of compose.yaml.
+# Asks the nodes and agents of compose.yaml.
 global:
   scrape_interval: 5s
 scrape_configs:

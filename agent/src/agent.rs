@@ -140,7 +140,7 @@ impl fmt::Debug for AgentConfig {
     }
 }
 
-/// The local supervisor.
+/// The agent.
 #[derive(Clone, Copy, Debug)]
 pub struct Agent;
 
@@ -235,7 +235,7 @@ impl Agent {
                     here.clear().await;
                 }
                 // Somebody ends this agent.
-                None => here.dismiss("its local supervisor ends").await,
+                None => here.dismiss("its agent ends").await,
             }
             linked.cancel();
         });
@@ -396,7 +396,7 @@ async fn outlive_processes(folder: Option<&Path>) -> Result<Option<File>, StartE
         match error {
             TryLockError::Error(source) => return Err(unusable(source)),
             TryLockError::WouldBlock if Instant::now() > end => {
-                tracing::warn!("a process of an earlier local supervisor was killed and does not end");
+                tracing::warn!("a process of an earlier agent was killed and does not end");
                 break;
             }
             TryLockError::WouldBlock => tokio::time::sleep(Duration::from_millis(5)).await,

@@ -75,8 +75,8 @@ pub enum StartError {
 pub enum AgentError {
     /// Another process of the same name holds the lease; every worker here is killed.
     #[error(
-        "another local supervisor named `{agent}` took over from {address}; every worker of this one was stopped\n\
-         hint: each local supervisor of a cluster needs a name of its own"
+        "another agent named `{agent}` took over from {address}; every worker of this one was stopped\n\
+         hint: each agent of a cluster needs a name of its own"
     )]
     Superseded {
         /// The name.
@@ -85,11 +85,11 @@ pub enum AgentError {
         address: String,
     },
     /// Messages of other agents cannot be taken any more.
-    #[error("messages of other local supervisors cannot be taken any more: {0}")]
+    #[error("messages of other agents cannot be taken any more: {0}")]
     Serving(String),
     /// What has to be on disk cannot be put there, or not be read.
     #[error(
-        "the disk failed: {0}; every worker of this local supervisor was stopped\n\
+        "the disk failed: {0}; every worker of this agent was stopped\n\
          hint: nothing that it has acknowledged is lost: start it again once the disk works and has room"
     )]
     Disk(String),

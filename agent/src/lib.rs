@@ -1,7 +1,7 @@
-//! The local supervisor (agent): runs the workers of one host.
+//! The agent (agent): runs the workers of one host.
 //!
 //! It starts worker processes and sees them exit, checks every event against the role's machine, carries messages to
-//! other local supervisors, keeps and replays them, and carries out what the leader of the cluster orders. What it
+//! other agents, keeps and replays them, and carries out what the leader of the cluster orders. What it
 //! decides itself is only that its lease may be over; everything else is decided by the replicated state machine.
 //!
 //! * [`agent`]: configuration, start, shutdown; `error`: why not; [`LocalEvent`] is what happens meanwhile.

@@ -1,4 +1,4 @@
-//! `rekindle bench messages`: how fast messages go through a local supervisor, and what a long session costs.
+//! `rekindle bench messages`: how fast messages go through an agent, and what a long session costs.
 //!
 //! In the same run, what nobody can be faster than: an echo over a socket between two threads, and a synced write.
 
@@ -81,7 +81,7 @@ struct Row {
     /// Milliseconds from a crash that was seen to the session running again: medians of the first and of the last tenth.
     first_recoveries_ms: Option<u64>,
     last_recoveries_ms: Option<u64>,
-    /// Of this process, which is the local supervisor, in MiB: after a tenth of the time, at the end, and at most.
+    /// Of this process, which is the agent, in MiB: after a tenth of the time, at the end, and at most.
     memory_mib: [u64; 3],
     /// Of the nodes together, likewise.
     nodes_mib: [u64; 3],

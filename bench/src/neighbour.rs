@@ -1,4 +1,4 @@
-//! A second local supervisor beside that of a local site.
+//! A second agent beside that of a local site.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -34,11 +34,11 @@ impl Neighbour {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn();
-        let neighbour = Neighbour(agent.context("cannot start the second local supervisor")?);
+        let neighbour = Neighbour(agent.context("cannot start the second agent")?);
         let end = Instant::now() + Duration::from_secs(60);
         while client.get_status(v1::GetStatusRequest::default()).await?.agents.len() < 2 {
             if Instant::now() > end {
-                bail!("the second local supervisor does not come");
+                bail!("the second agent does not come");
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

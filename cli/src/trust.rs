@@ -1,4 +1,4 @@
-//! Whom nodes and local supervisors believe, and what this process shows to them.
+//! Whom nodes and agents believe, and what this process shows to them.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;

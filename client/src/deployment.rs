@@ -231,7 +231,7 @@ pub enum ExitStatus {
 pub enum SecretTable {
     /// In this file.
     File(String),
-    /// In this variable of the local supervisor.
+    /// In this variable of the agent.
     Env(String),
 }
 

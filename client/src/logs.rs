@@ -157,8 +157,7 @@ impl Reader {
             let names = roles.iter().map(|role| self.name(*role)).filter(|name| self.wants(name));
             let names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
             let names = names.join(", ");
-            (!names.is_empty())
-                .then(|| format!("words of {names} are missing: local supervisor `{agent}` does not answer"))
+            (!names.is_empty()).then(|| format!("words of {names} are missing: agent `{agent}` does not answer"))
         })
     }
 

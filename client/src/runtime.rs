@@ -16,7 +16,7 @@ pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     run_in(&mut Builder::new_multi_thread(), future)
 }
 
-/// The same for a local supervisor. It takes half of the cores: its workers need the others, and every thread more is one that each
+/// The same for an agent. It takes half of the cores: its workers need the others, and every thread more is one that each
 /// message wakes in vain.
 pub fn block_on_beside_workers<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));

@@ -66,7 +66,7 @@ fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Box<RawValue>>,
     Deserialize::deserialize(value).map(Some)
 }
 
-/// Writes a snapshot. `blobs` is the store of the session's local supervisors, for who has large states. One that was there stays whole
+/// Writes a snapshot. `blobs` is the store of the session's agents, for who has large states. One that was there stays whole
 /// until this one is.
 pub async fn write(saved: &v1::SavedSession, path: &Path, blobs: Option<&str>) -> Result<()> {
     let (file, states) = (File::new(saved)?, States::beside(path));
@@ -104,7 +104,7 @@ impl Snapshot {
         Ok(Snapshot { file, states })
     }
 
-    /// Starts a session there. `blobs` is the store of its local supervisors. Who was interrupted does the same again.
+    /// Starts a session there. `blobs` is the store of its agents. Who was interrupted does the same again.
     pub async fn start(
         &self,
         client: &Client,
@@ -174,7 +174,7 @@ impl File {
         let url = url.with_context(|| {
             format!(
                 "the state of role `{role}`, {} bytes, is one for a blob store\n\
-                 hint: --blobs names that of the local supervisors, as it is reached from here",
+                 hint: --blobs names that of the agents, as it is reached from here",
                 large.bytes
             )
         })?;

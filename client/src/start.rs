@@ -36,7 +36,7 @@ pub struct Prepared {
     spec: SessionSpec,
     /// Where it begins, if that is not the start.
     from: Option<Snapshot>,
-    /// The store of the local supervisors, for the large states of that.
+    /// The store of the agents, for the large states of that.
     pub blobs: Option<String>,
 }
 

@@ -17,9 +17,9 @@ pub enum Fault {
     OneWay,
     /// The leader reaches no other node.
     IsolatedLeader,
-    /// One local supervisor reaches no node.
+    /// One agent reaches no node.
     AgentCut,
-    /// Local supervisors do not reach each other.
+    /// Agents do not reach each other.
     AgentsApart,
     /// Three of ten packets between nodes are lost.
     Loss,
@@ -31,7 +31,7 @@ pub enum Fault {
     KillAll,
     /// Some nodes are killed and started again at once.
     KillRandom,
-    /// One local supervisor is killed and started again.
+    /// One agent is killed and started again.
     KillAgent,
     /// One worker is killed.
     KillWorker,
@@ -41,7 +41,7 @@ pub enum Fault {
     DiskFreeze,
     /// One node loses its power: what was not synced is gone.
     PowerLoss,
-    /// One local supervisor loses its power, with all that it had not synced.
+    /// One agent loses its power, with all that it had not synced.
     AgentPower,
     /// The wall clock of one node jumps by years.
     ClockJump,
@@ -49,7 +49,7 @@ pub enum Fault {
     Wipe,
     /// Packets between all hosts take up to 50 ms, overtake each other, and some come twice.
     Delay,
-    /// One local supervisor stands still.
+    /// One agent stands still.
     PauseAgent,
     /// A bit changes in the files of a node while it is down; later another node takes its place.
     BitFlip,
@@ -150,7 +150,7 @@ impl Fault {
         !matches!(self, Fault::Loss | Fault::KillAll | Fault::KillRandom | Fault::Wipe)
     }
 
-    /// What it does to the file system of local supervisors, if anything.
+    /// What it does to the file system of agents, if anything.
     pub fn agent_disk(self) -> Disk {
         if self == Fault::AgentPower { Disk::Loop } else { Disk::Any }
     }
@@ -165,7 +165,7 @@ impl Fault {
     }
 }
 
-/// On what a node or a local supervisor keeps its data.
+/// On what a node or an agent keeps its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Disk {
     /// Anything.

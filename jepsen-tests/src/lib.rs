@@ -7,7 +7,7 @@
 //! * [`timeline`]: the same for a reader, as one HTML page.
 //! * [`faults`], [`schedule`]: what can be broken, and when: the same seed gives the same schedule.
 //! * [`run`]: one run on real processes: in network namespaces of their own ([`netns`]), or in containers ([`compose`]).
-//! * [`sim`], [`search`]: the state machine and the cores of local supervisors in one simulated world, for many seeds.
+//! * [`sim`], [`search`]: the state machine and the cores of agents in one simulated world, for many seeds.
 //! * [`load`]: clients and sessions that run meanwhile.
 //!
 //! Invariants

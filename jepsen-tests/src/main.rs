@@ -35,13 +35,13 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Nodes and local supervisors in network namespaces of this machine; needs root
+    /// Nodes and agents in network namespaces of this machine; needs root
     Netns(Netns),
     /// The cluster of `docker/compose.yaml`; needs its image, and the ports 7101 to 7103
     Compose(Compose),
     /// Another build takes the place of the one that runs, process by process, and back, while clients and workers go on; needs root
     Upgrade(Upgrade),
-    /// The state machine and local supervisors in a simulated world, once for each seed
+    /// The state machine and agents in a simulated world, once for each seed
     Sim(Sim),
     /// One run of the simulation of real nodes, for the process that searches
     #[command(hide = true)]
@@ -164,7 +164,7 @@ struct Compose {
 /// What a cluster in namespaces has besides nodes.
 #[derive(Args)]
 struct Around {
-    /// How many local supervisors
+    /// How many agents
     #[arg(long, default_value_t = 2)]
     agents: usize,
     /// The binary under test; without it the one beside this program

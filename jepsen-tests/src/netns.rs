@@ -30,7 +30,7 @@ use crate::verdict::Verdict;
 pub struct Layout {
     /// How many nodes.
     pub nodes: usize,
-    /// How many local supervisors.
+    /// How many agents.
     pub agents: usize,
     /// The binary under test.
     pub rekindle: PathBuf,

@@ -25,7 +25,7 @@ pub struct Line {
     pub incarnation: u64,
     /// Its process id.
     pub pid: u32,
-    /// The local supervisor that runs it.
+    /// The agent that runs it.
     pub host: String,
     /// What it did.
     pub what: What,

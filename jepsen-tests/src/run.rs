@@ -89,7 +89,7 @@ pub type Struck = (String, Option<String>);
 pub struct Contact {
     /// Of its nodes, which keep their places whatever numbers they have.
     pub endpoints: Vec<String>,
-    /// Names of its local supervisors.
+    /// Names of its agents.
     pub agents: Vec<String>,
     /// What is shown to it.
     pub secret: ClusterSecret,
@@ -187,7 +187,7 @@ pub async fn on(bed: Arc<impl Testbed>, options: &Options, disk: &Path) -> Resul
     report(options, &evidence)
 }
 
-/// Waits until there is a leader and every local supervisor is known.
+/// Waits until there is a leader and every agent is known.
 async fn ready(bed: &impl Testbed) -> Result<()> {
     let (client, agents, begin) = (bed.contact().client()?, bed.contact().agents.len(), Instant::now());
     loop {

@@ -1,4 +1,4 @@
-//! One simulation of the real halves: the replicated state machine over an ideal log, and many cores of local supervisors.
+//! One simulation of the real halves: the replicated state machine over an ideal log, and many cores of agents.
 //!
 //! Only what is around them is simulated: networks, processes, disks, and time. A [`Case`] is a seed, less some of its faults;
 //! it decides the protocol, the session, what breaks when, and who comes first. The same case gives the same run.

@@ -115,8 +115,7 @@ impl Groups {
 
     /// Moves the supervisor and its children out of the way.
     fn make_room(&self) -> Result<(), String> {
-        let failed =
-            |error: io::Error| format!("the local supervisor cannot move to a control group of its own: {error}");
+        let failed = |error: io::Error| format!("the agent cannot move to a control group of its own: {error}");
         // The parent of the keeper is the guard, whose parent is the supervisor.
         let guard = getppid().as_raw();
         let supervisor = family::Process::find(guard).map_or(guard, |guard| guard.parent);
@@ -125,7 +124,7 @@ impl Groups {
         let strangers = self.above.own_members().into_iter().filter(|pid| !ours.contains(pid)).count();
         if strangers > 0 {
             return Err(format!(
-                "{strangers} other processes are in the control group of the local supervisor: start it in one of its own, such \
+                "{strangers} other processes are in the control group of the agent: start it in one of its own, such \
                  as a systemd unit with `Delegate=yes`"
             ));
         }

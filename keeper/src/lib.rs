@@ -1,4 +1,4 @@
-//! The keeper: a small process beside a local supervisor that starts its workers, is their parent, and ends them when the
+//! The keeper: a small process beside an agent that starts its workers, is their parent, and ends them when the
 //! supervisor is gone. When the supervisor cannot prove its lease, the keeper stops them before anybody else may run their roles,
 //! and lets them go on if the lease turns out to stand.
 //!

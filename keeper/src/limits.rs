@@ -33,7 +33,7 @@ pub(crate) fn set(limits: &Limits, place: Option<(&Groups, &Group)>) -> Vec<Stri
             Some((groups, group)) => groups.enable(controller).and_then(|()| {
                 group.write(file, &value).map_err(|error| format!("its control group does not take `{value}`: {error}"))
             }),
-            None => Err("the local supervisor may make no control groups (cgroup v2) here".to_owned()),
+            None => Err("the agent may make no control groups (cgroup v2) here".to_owned()),
         };
         if let Err(why) = outcome {
             unlimited.push(format!("`{key}`: {why}"));

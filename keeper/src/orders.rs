@@ -1,4 +1,4 @@
-//! What a local supervisor and its keeper tell each other.
+//! What an agent and its keeper tell each other.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A whole installation on this machine: nodes as child processes, the local supervisor in this process.
+//! A whole installation on this machine: nodes as child processes, the agent in this process.
 
 mod nodes;
 pub mod secret;
@@ -69,7 +69,7 @@ pub struct LocalSite {
     agent: RunningAgent,
     blobs: String,
     faults: FaultInjector,
-    /// Whether the local supervisor holds its lease.
+    /// Whether the agent holds its lease.
     attached: watch::Receiver<bool>,
     /// Held as long as this runs.
     _lock: File,
@@ -130,14 +130,14 @@ impl LocalSite {
             Ok(agent) => agent,
             Err(error) => {
                 nodes.stop().await;
-                return Err(error).context("cannot start the local supervisor");
+                return Err(error).context("cannot start the agent");
             }
         };
         let faults = FaultInjector::start(nodes, inbox, config.kill_leader, told);
         Ok(LocalSite { endpoints, secret, agent, blobs, faults, attached, _lock: lock })
     }
 
-    /// Completes when the local supervisor can be given roles. The one of an earlier run may be known still.
+    /// Completes when the agent can be given roles. The one of an earlier run may be known still.
     pub async fn attached(&self) {
         // An error means that it has ended, which whoever waits for the session hears.
         let _ = self.attached.clone().wait_for(|attached| *attached).await;
@@ -148,7 +148,7 @@ impl LocalSite {
         &self.endpoints
     }
 
-    /// The blob store of the local supervisor.
+    /// The blob store of the agent.
     pub fn blobs(&self) -> &str {
         &self.blobs
     }

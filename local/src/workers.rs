@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rekindle_agent::{LogSink, WorkerLog};
 use rekindle_client::terminal::stderr_log::{quote, say};
 
-/// The sink for a local supervisor of this process: standard error, each line with the role in front.
+/// The sink for an agent of this process: standard error, each line with the role in front.
 pub fn log() -> LogSink {
     Arc::new(quote)
 }

@@ -1,7 +1,7 @@
-//! The secret of a cluster, by which nodes and local supervisors know each other, and the tokens of clients.
+//! The secret of a cluster, by which nodes and agents know each other, and the tokens of clients.
 //!
 //! Invariants
-//! * every call between nodes, and between nodes and local supervisors, carries the secret; a client shows that, or a token;
+//! * every call between nodes, and between nodes and agents, carries the secret; a client shows that, or a token;
 //! * both are compared in constant time, and never shown: not in a log, not in an error, not by `Debug`.
 
 mod file;
@@ -153,7 +153,7 @@ pub fn check_exposure(address: SocketAddr, secret: Option<&ClusterSecret>, insec
     }
     Err(format!(
         "{address} can be reached from other machines, and whoever reaches it could command this cluster\n\
-         hint: give every node and local supervisor the same --secret-file (`rekindle cluster secret FILE` makes one), \
+         hint: give every node and agent the same --secret-file (`rekindle cluster secret FILE` makes one), \
          or listen on a loopback address; --insecure takes the risk"
     ))
 }
@@ -278,7 +278,7 @@ impl Guard {
         };
         self.complain(&origin(request), problem);
         Err(Status::unauthenticated(format!(
-            "the call carries {problem}, and this cluster has one: start every node and local supervisor of the cluster with \
+            "the call carries {problem}, and this cluster has one: start every node and agent of the cluster with \
              the same --secret-file"
         )))
     }

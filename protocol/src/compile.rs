@@ -1,4 +1,4 @@
-//! From a checked protocol to the image that nodes store and local supervisors execute.
+//! From a checked protocol to the image that nodes store and agents execute.
 
 use crate::check::Valid;
 use crate::code::Code;

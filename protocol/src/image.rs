@@ -1,4 +1,4 @@
-//! A compiled protocol: what a node stores and a local supervisor monitors.
+//! A compiled protocol: what a node stores and an agent monitors.
 //!
 //! Invariants
 //! * `machines` is parallel to `roles`; a [`RoleId`] indexes both;

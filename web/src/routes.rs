@@ -136,7 +136,7 @@ async fn command(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// What a local supervisor is to do.
+/// What an agent is to do.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Assignment {

@@ -15,7 +15,7 @@ use super::directory::Folder;
 use super::{Blobs, NotFetched, Place, Reader, describe};
 use crate::blocking::blocking;
 
-/// The store of local supervisors, used by somebody else.
+/// The store of agents, used by somebody else.
 #[derive(Debug)]
 pub struct BlobStore {
     blobs: Blobs,

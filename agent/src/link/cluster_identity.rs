@@ -87,7 +87,7 @@ impl Belonging {
         let text: String = cluster.iter().map(|byte| format!("{byte:02x}")).collect();
         let Some(file) = self.file.clone() else { return };
         if let Err(error) = blocking(move || rekindle_files::replace(&file, text.as_bytes())).await {
-            tracing::warn!(%error, "which cluster this local supervisor belongs to is not written down");
+            tracing::warn!(%error, "which cluster this agent belongs to is not written down");
         }
     }
 }

@@ -111,7 +111,7 @@ impl Search {
         self.told = true;
         let failures: Vec<String> = self.failures.iter().map(|(endpoint, why)| format!("{endpoint}: {why}")).collect();
         let failures = failures.join("; ");
-        tracing::warn!(failures, "no leader of the cluster is found; this local supervisor goes on looking");
+        tracing::warn!(failures, "no leader of the cluster is found; this agent goes on looking");
     }
 
     fn end(&self) {
@@ -215,7 +215,7 @@ impl Endpoints {
             }
             Verdict::Refused { reason, message, .. } => {
                 if self.told.as_ref() != Some(&message) {
-                    tracing::warn!(reason = message, "the cluster refuses this local supervisor, which goes on trying");
+                    tracing::warn!(reason = message, "the cluster refuses this agent, which goes on trying");
                     self.told = Some(message);
                 }
                 // Somebody else answers at that endpoint; that is no word of the cluster.

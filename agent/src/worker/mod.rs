@@ -244,7 +244,7 @@ impl Attendant {
     async fn beginning(&self) -> Result<Beginning, Setback> {
         let (mut start, mut file) = (self.launch.start.clone(), None);
         if let Some(blob) = &self.launch.saved {
-            let none = "its checkpoint is in a blob store, and this local supervisor has none: `agent start --blobs`";
+            let none = "its checkpoint is in a blob store, and this agent has none: `agent start --blobs`";
             let blobs = self.around.blobs.as_ref().ok_or_else(|| Setback::Obstacle(Obstacle::lasting(none)))?;
             let session = (self.around.session.clone(), self.around.generation);
             match blob.content {
@@ -322,7 +322,7 @@ impl Attendant {
                         .map_err(|error| format!("the file {}: {error}", file.display()))
                 }
                 Secret::Variable(from) => {
-                    std::env::var(from).map_err(|_| format!("`{from}`, which its local supervisor does not have"))
+                    std::env::var(from).map_err(|_| format!("`{from}`, which its agent does not have"))
                 }
             };
             let value =

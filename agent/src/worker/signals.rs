@@ -1,6 +1,6 @@
 //! What people have roles say, for the workers that say it.
 //!
-//! A worker has no right to ask the cluster anything; its local supervisor has, and asks for it. Workers come to a socket that
+//! A worker has no right to ask the cluster anything; its agent has, and asks for it. Workers come to a socket that
 //! has a name and no file, and that answers processes of the same user only.
 
 use std::io;

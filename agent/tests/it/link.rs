@@ -80,7 +80,7 @@ async fn an_agent_whose_name_another_took_over_ends() {
     let agent = AgentId("one".to_owned());
     let failed = host.agent.failed().expect("a reason");
     assert_eq!(failed, AgentError::Superseded { agent, address: "127.0.0.1:7299".to_owned() });
-    assert!(failed.to_string().starts_with("another local supervisor named `one` took over from 127.0.0.1:7299;"));
+    assert!(failed.to_string().starts_with("another agent named `one` took over from 127.0.0.1:7299;"));
     assert_eq!(leader.hellos("one"), 1, "it does not come back");
 }
 

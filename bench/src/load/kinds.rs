@@ -24,7 +24,7 @@ const CLIENTS: usize = 1_024;
 /// How often it is looked whether they hold them.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LEASES: usize = 2_000;
-/// So many local supervisors come at a time.
+/// So many agents come at a time.
 const AT_ONCE: usize = 32;
 /// 21,000 of these are 60 MB.
 const CHECKPOINT: usize = 60_000_000 / 21_000;
@@ -42,11 +42,11 @@ pub enum Kind {
     Sessions,
     /// 60 MB of checkpoints in 21,000 entries, again and again
     Checkpoints,
-    /// Local supervisors come and go beside 4,000 sessions that wait for them
+    /// Agents come and go beside 4,000 sessions that wait for them
     Agents,
     /// 1,024 clients, each with a change at a time
     Clients,
-    /// 2,000 local supervisors that do nothing but hold their leases
+    /// 2,000 agents that do nothing but hold their leases
     Leases,
 }
 
@@ -128,7 +128,7 @@ impl Ready {
 
     async fn sessions(self) -> Result<u64> {
         loop {
-            // Without a local supervisor they wait, and not many may.
+            // Without an agent they wait, and not many may.
             let session = self.start(&["A", "B", "C"], Mode::Checkpoint).await?;
             cancel(&self.site.client, &session).await?;
         }
@@ -176,7 +176,7 @@ impl Ready {
         loop {
             sleep(POLL_INTERVAL).await;
             let gone = self.others.iter().filter(|agent| !agent.is_attached()).count();
-            ensure!(gone == 0, "{gone} of {LEASES} local supervisors were sent away");
+            ensure!(gone == 0, "{gone} of {LEASES} agents were sent away");
         }
     }
 
@@ -189,7 +189,7 @@ impl Ready {
     }
 }
 
-/// As many local supervisors as hold a lease at a time.
+/// As many agents as hold a lease at a time.
 async fn many(site: &Site) -> Result<Vec<StandIn>> {
     let names: Vec<String> = (0..LEASES).map(|number| format!("idle-{number}")).collect();
     let coming = stream::iter(&names).map(|name| StandIn::attach(site, name)).buffer_unordered(AT_ONCE);

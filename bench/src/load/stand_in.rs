@@ -1,4 +1,4 @@
-//! What the cluster sees of a local supervisor, without workers: it holds a lease, and whatever it is ordered to restore it
+//! What the cluster sees of an agent, without workers: it holds a lease, and whatever it is ordered to restore it
 //! acknowledges at once.
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use tonic::Streaming;
 
 use super::{COMMIT_TIMEOUT, Site};
 
-/// As local supervisors do under the leases of default length.
+/// As agents do under the leases of default length.
 const RENEW: Duration = Duration::from_secs(1);
 const LARGEST_ORDER: usize = 16 << 20;
 /// What it has to say and has not said yet.
@@ -59,7 +59,7 @@ impl StandIn {
                 }
             }
         };
-        let (say, hear) = timeout(COMMIT_TIMEOUT * 6, attached).await.context("no leader takes a local supervisor")?;
+        let (say, hear) = timeout(COMMIT_TIMEOUT * 6, attached).await.context("no leader takes an agent")?;
         let (tell, running) = watch::channel(Running::new());
         let renewing = tokio::spawn(renew(say.clone()));
         let listening = tokio::spawn(listen(name.to_owned(), say.clone(), hear, tell));
@@ -76,7 +76,7 @@ impl StandIn {
         let session = SessionId(session.to_owned());
         let mut running = self.running.clone();
         let known = timeout(COMMIT_TIMEOUT, running.wait_for(|running| running.contains_key(&session))).await;
-        let known = known.context("the session is not given to the local supervisor")??;
+        let known = known.context("the session is not given to the agent")??;
         known.get(&session).copied().context("it was there a moment ago")
     }
 

@@ -24,7 +24,7 @@ pub struct BenchMessages {
     /// Questions that are asked before the answers are heard; may be given several times
     #[arg(long, default_values_t = [1], value_parser = clap::value_parser!(u64).range(1..=1_000))]
     pub(crate) under_way: Vec<u64>,
-    /// Let each of the two have a local supervisor of its own, and compare them with plain gRPC calls
+    /// Let each of the two have an agent of its own, and compare them with plain gRPC calls
     #[arg(long)]
     pub(crate) apart: bool,
     /// Folder for the memory, the disk and the recoveries of each row over time, as CSV and as a picture

@@ -22,7 +22,7 @@ pub(super) struct Look {
     seconds: f64,
     /// Events of the role that has done most, as far as the log knows.
     events: u64,
-    /// MiB of this process, which is the local supervisor; of the nodes together; of all their folders.
+    /// MiB of this process, which is the agent; of the nodes together; of all their folders.
     pub(super) agent_mib: u64,
     pub(super) nodes_mib: u64,
     pub(super) disk_mib: u64,

@@ -46,9 +46,7 @@ fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     let request = v1::GetStatusRequest { stale, ..Default::default() };
     let status = block_on(async { Ok(client(global)?.get_status(request).await?) })?;
     let list = List { agents: status.agents.into_iter().map(Row::try_from).collect::<Result<_, _>>()? };
-    output.value(&list, |list| {
-        if list.agents.is_empty() { "no local supervisors".to_owned() } else { table(&list.agents) }
-    })?;
+    output.value(&list, |list| if list.agents.is_empty() { "no agents".to_owned() } else { table(&list.agents) })?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -113,7 +111,7 @@ fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<E
         let client = client(global)?;
         let there = agents(&client).await?;
         if duty == Duty::Draining && !there.iter().any(|known| known.id == agent) {
-            bail!("there is no local supervisor `{}`{}", shown(agent), hint(&there));
+            bail!("there is no agent `{}`{}", shown(agent), hint(&there));
         }
         let request = v1::CordonAgentRequest { agent: agent.to_owned(), duty: duty.to_wire(), ..Default::default() };
         client.cordon_agent(request).await?;
@@ -121,9 +119,9 @@ fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<E
             say_who_stays(&client, agent).await?;
         }
         output.value(&Assigned { agent, duty: duty.word() }, |_| match duty {
-            Duty::Open => format!("local supervisor {agent} is given roles"),
-            Duty::Cordoned => format!("local supervisor {agent} is given no more roles"),
-            Duty::Draining => format!("roles leave local supervisor {agent}; `agent list` shows how many are left"),
+            Duty::Open => format!("agent {agent} is given roles"),
+            Duty::Cordoned => format!("agent {agent} is given no more roles"),
+            Duty::Draining => format!("roles leave agent {agent}; `agent list` shows how many are left"),
         })?;
         Ok(ExitCode::SUCCESS)
     })
@@ -162,14 +160,14 @@ fn give_up(agent: &str, force: bool, global: &Global, output: &Output) -> Result
         let client = client(global)?;
         if !force && agents(&client).await?.iter().any(|known| known.id == agent && known.live) {
             bail!(
-                "local supervisor `{}` is alive: to give it up kills its workers, and what is on its disk is lost\n\
+                "agent `{}` is alive: to give it up kills its workers, and what is on its disk is lost\n\
                  hint: `agent drain` lets its roles leave; with --force it is given up all the same",
                 shown(agent)
             );
         }
         let request = v1::LoseAgentRequest { agent: agent.to_owned(), ..Default::default() };
         client.lose_agent(request).await?;
-        output.value(&Lost { agent, lost: true }, |_| format!("local supervisor {agent} is given up"))?;
+        output.value(&Lost { agent, lost: true }, |_| format!("agent {agent} is given up"))?;
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -197,24 +195,24 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
     block_on_beside_workers(async {
         let mut interrupts = Interrupts::new()?;
         let agent = Supervisor::start(config, listener, address.clone()).await?;
-        tracing::info!(address, "local supervisor is up");
+        tracing::info!(address, "agent is up");
         monitoring::serve(monitor, counters.clone())?;
         tokio::select! {
             never = counters.follow(&agent), if start.monitoring.metrics.is_some() => match never {},
             signal = interrupts.next() => {
-                tracing::info!(signal, "local supervisor is to end: its roles leave if they can");
+                tracing::info!(signal, "agent is to end: its roles leave if they can");
                 tokio::select! {
                     () = agent.drain(start.drain) => {}
                     // Whoever asks twice does not want to wait.
                     _ = interrupts.next() => {}
                 }
                 agent.shutdown_or_kill(async { _ = interrupts.next().await }).await;
-                tracing::info!(signal, "local supervisor ends");
+                tracing::info!(signal, "agent ends");
                 Ok(ExitCode::SUCCESS)
             }
             () = agent.wait() => match agent.failed() {
                 Some(error) => Err(error.into()),
-                None => bail!("the local supervisor cannot go on; the log says why"),
+                None => bail!("the agent cannot go on; the log says why"),
             },
         }
     })

@@ -45,7 +45,9 @@ fn secret(file: &Path, output: &Output) -> Result<ExitCode> {
     ClusterSecret::generate().write(file)?;
     output.value(&Made { secret_file: file }, |made| {
         let file = made.secret_file.display();
-        format!("{file} holds the secret of a new cluster: give it to each of its nodes and local supervisors, with --secret-file\n")
+        format!(
+            "{file} holds the secret of a new cluster: give it to each of its nodes and agents, with --secret-file\n"
+        )
     })?;
     Ok(ExitCode::SUCCESS)
 }

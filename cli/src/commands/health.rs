@@ -22,7 +22,7 @@ struct Health {
 
 #[derive(Serialize)]
 struct Check {
-    /// An endpoint, or the name of a local supervisor.
+    /// An endpoint, or the name of an agent.
     of: String,
     healthy: bool,
     /// As a sentence.
@@ -60,7 +60,7 @@ async fn nodes(client: &Client) -> Vec<Check> {
     statuses.into_iter().map(check).collect()
 }
 
-/// A local supervisor is well while the cluster counts on it.
+/// An agent is well while the cluster counts on it.
 async fn local_supervisor(name: &str, client: &Client) -> Result<Check> {
     let status = client.get_status(v1::GetStatusRequest::default()).await?;
     let live = status.agents.iter().any(|agent| agent.id == name && agent.live);

@@ -45,7 +45,7 @@ struct Message {
 pub(crate) fn run(part: &str) -> Result<ExitCode> {
     let part: Part = serde_json::from_str(part).context("not what a deployment gives to `rekindle outside`")?;
     let own = |variable: &str| {
-        std::env::var(variable).with_context(|| format!("`{variable}` is not set: only local supervisors start this"))
+        std::env::var(variable).with_context(|| format!("`{variable}` is not set: only agents start this"))
     };
     let (session, generation, socket) =
         (own("REKINDLE_SESSION")?, own("REKINDLE_GENERATION")?.parse()?, own(signals::VARIABLE)?);

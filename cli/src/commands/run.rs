@@ -1,6 +1,6 @@
 //! `rekindle run`: the main job on this machine.
 //!
-//! A cluster of three nodes as child processes, the local supervisor in this process, the workers below it. All of it
+//! A cluster of three nodes as child processes, the agent in this process, the workers below it. All of it
 //! is gone when this ends, however it ends.
 //!
 //! The job does not depend on who reads what it prints: a reader that hangs misses lines and is told how many, one that

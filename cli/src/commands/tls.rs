@@ -32,7 +32,7 @@ const EARLIER: Duration = Duration::from_hours(1);
 /// Bytes of a key, many times what it takes.
 const KEY: u64 = 16 << 10;
 
-/// Who a certificate is for. Nodes and local supervisors listen, and call each other; clients only call.
+/// Who a certificate is for. Nodes and agents listen, and call each other; clients only call.
 const PARTS: [(&str, &[ExtendedKeyUsagePurpose]); 3] = [
     ("node", &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
     ("agent", &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
@@ -201,7 +201,7 @@ fn join_line(token: &Path, hosts: &[String]) -> String {
     format!("rekindle node join {} --listen {listen} --data-dir data/node", shell_word(token))
 }
 
-/// Commands that start a cluster: on loopback three nodes and a local supervisor, otherwise one of each on every host.
+/// Commands that start a cluster: on loopback three nodes and an agent, otherwise one of each on every host.
 fn lines(folder: &Path, hosts: &[String]) -> Vec<String> {
     let (at_home, nodes) = (is_at_home(hosts), nodes(hosts));
     let peers: Vec<String> = (1..).zip(&nodes).map(|(id, node)| format!("{id}={node}")).collect();

@@ -76,7 +76,7 @@ async fn forge(channel: &Channel, node: usize) -> Vec<(&'static str, Status)> {
             peer.transfer_leader(to(node, garbage.clone())).await.expect_err("garbage"),
         ),
         (
-            "a local supervisor",
+            "an agent",
             AgentsClient::new(channel.clone()).attach(tokio_stream::iter([hello])).await.expect_err("no name"),
         ),
     ];

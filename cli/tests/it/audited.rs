@@ -68,9 +68,9 @@ enum Fault {
     /// Nothing is stored for a while.
     FreezeAllNodes,
     KillAllNodes,
-    /// A local supervisor reaches no node.
+    /// An agent reaches no node.
     CutFromNodes,
-    /// Local supervisors do not reach each other.
+    /// Agents do not reach each other.
     CutFromEachOther,
 }
 
@@ -104,7 +104,7 @@ fn signal(pid: Pid, signal: Signal) {
     let _ = kill(pid, signal);
 }
 
-/// A process that a local supervisor started to keep its workers.
+/// A process that an agent started to keep its workers.
 fn keeper_of(agent: Pid) -> Option<Pid> {
     let processes = fs::read_dir("/proc").expect("/proc").filter_map(Result::ok);
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
@@ -118,7 +118,7 @@ fn keeper_of(agent: Pid) -> Option<Pid> {
 }
 
 fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng) {
-    // Every fourth local supervisor stands still until its lease is over, and another one has its roles.
+    // Every fourth agent stands still until its lease is over, and another one has its roles.
     let is_long = fault == Fault::FreezeAgent && random.random_ratio(1, 4);
     let freeze = Duration::from_millis(random.random_range(if is_long { 3_500..6_000 } else { 50..1_000 }));
     let (agent, node) = (random.random_range(0..cluster.agents.len()), random.random_range(0..cluster.nodes.len()));

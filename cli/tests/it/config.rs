@@ -15,7 +15,7 @@ fn blocks(language: &str) -> Vec<String> {
 fn the_files_of_the_page_are_good() {
     let folder = tempfile::tempdir().expect("a folder");
     let files = blocks("toml");
-    assert_eq!(files.len(), 2, "one for nodes, one for local supervisors");
+    assert_eq!(files.len(), 2, "one for nodes, one for agents");
     for (noun, text) in ["node", "agent"].into_iter().zip(&files) {
         let file = folder.path().join(format!("{noun}.toml"));
         fs::write(&file, text).expect("written");

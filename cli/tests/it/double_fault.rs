@@ -1,4 +1,4 @@
-//! Three nodes, two local supervisors, a session: one node and one worker die, at moments drawn by chance.
+//! Three nodes, two agents, a session: one node and one worker die, at moments drawn by chance.
 //!
 //! `REKINDLE_DOUBLE_FAULTS` sets how many runs (40 for the whole test; fewer by default), `REKINDLE_SEED` repeats a draw.
 

@@ -1,4 +1,4 @@
-//! Retention `durable` with real processes: local supervisors are killed under load and lose nothing, and one that an operator
+//! Retention `durable` with real processes: agents are killed under load and lose nothing, and one that an operator
 //! gives up costs no more than it has to.
 
 use crate::stream::{RECEIVES, Site, incarnations};

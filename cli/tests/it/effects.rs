@@ -1,4 +1,4 @@
-//! What workers do to the world outside, while their local supervisors are killed: each number is written down once, and given out
+//! What workers do to the world outside, while their agents are killed: each number is written down once, and given out
 //! once.
 
 use std::fs;

@@ -105,7 +105,7 @@ fn what_a_file_names_is_no_way_around() {
     assert_eq!(check.status.code(), Some(1), "{}", String::from_utf8_lossy(&check.stderr));
 }
 
-/// The files that a node or a local supervisor makes in its folder, and what is to be done with a link in their place.
+/// The files that a node or an agent makes in its folder, and what is to be done with a link in their place.
 fn with_link(make: impl Fn(&Path) -> Command, names: &[&str]) {
     for name in names {
         let folder = tempfile::tempdir().expect("a folder");

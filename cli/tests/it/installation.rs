@@ -1,4 +1,4 @@
-//! Three nodes and two local supervisors, to be hurt.
+//! Three nodes and two agents, to be hurt.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,7 +27,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// With an environment for its local supervisors, given the folder of the installation.
+    /// With an environment for its agents, given the folder of the installation.
     pub(crate) fn start(environment: impl FnOnce(&Path) -> Vec<(String, String)>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let (network, listening) = (Network::default(), vec![free_address(), free_address(), free_address()]);

@@ -1,4 +1,4 @@
-//! `rekindle session logs` with real processes: what workers said outlives them, their local supervisor and the leader.
+//! `rekindle session logs` with real processes: what workers said outlives them, their agent and the leader.
 
 use std::fs::{self, File};
 use std::process::{Command, Output, Stdio};
@@ -38,7 +38,7 @@ echo '{"type":"send","to":"A","label":"pong"}'
 secrets = { TOKEN = { file = "SECRET" } }
 "#;
 
-/// A cluster, its one local supervisor, and what the session `s` needs.
+/// A cluster, its one agent, and what the session `s` needs.
 struct Job {
     site: Site,
     agent: Running,
@@ -74,7 +74,7 @@ impl Job {
         fs::write(self.site.folder.path().join("go"), "").expect("writable");
     }
 
-    /// Sessions of which the local supervisor keeps words.
+    /// Sessions of which the agent keeps words.
     fn kept(&self) -> usize {
         fs::read_dir(self.site.folder.path().join("agent/logs")).expect("the folder").count()
     }
@@ -129,7 +129,7 @@ fn what_workers_said_outlives_them_their_supervisor_and_the_leader() {
     let status = runtime.block_on(async { job.site.client().get_status(v1::GetStatusRequest::default()).await });
     let leader = usize::try_from(status.expect("a leader").leader_id).expect("small") - 1;
     job.site.nodes[leader].as_mut().expect("it runs").kill();
-    wait_for("the local supervisor at the next leader", || job.logs(&["--role", "B"]).status.success());
+    wait_for("the agent at the next leader", || job.logs(&["--role", "B"]).status.success());
     job.agent.kill();
     job.agent = start_agent(&job.site);
     let third = next_of_b(&heard);
@@ -160,10 +160,10 @@ fn logs_are_kept_until_the_session_is_forgotten() {
     job.agent.kill();
     let silent = job.logs(&[]);
     let why = talk(&silent);
-    assert!(silent.status.code() == Some(1) && why.contains("local supervisor `east` does not answer"), "{why}");
+    assert!(silent.status.code() == Some(1) && why.contains("agent `east` does not answer"), "{why}");
 
     job.agent = start_agent(&job.site);
-    wait_for("the next local supervisor", || job.logs(&[]).status.success());
+    wait_for("the next agent", || job.logs(&[]).status.success());
     assert!(text(&job.logs(&[])).contains("A: one\n") && job.kept() == 1);
     text(&finish(&mut job.client(&["session", "delete", "s"])));
     wait_for("the logs to be deleted", || job.kept() == 0);

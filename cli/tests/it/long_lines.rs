@@ -1,4 +1,4 @@
-//! A message of 60 MiB on its way from a worker over two local supervisors to another worker.
+//! A message of 60 MiB on its way from a worker over two agents to another worker.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::support::wait_for;
 
 const MIB: u64 = 1 << 20;
 const LENGTH: u64 = 60 * MIB;
-/// Copies of it that a local supervisor may hold at the same time.
+/// Copies of it that an agent may hold at the same time.
 const COPIES: u64 = 3;
 
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_line = \"64MiB\"\n\

@@ -1,4 +1,4 @@
-//! Roles move from one local supervisor to another, with real processes.
+//! Roles move from one agent to another, with real processes.
 
 use std::process::Output;
 
@@ -120,7 +120,7 @@ fn only_an_agent_that_is_there_can_be_drained_or_given_up_alive() {
     let refused = drain(&site, "eats");
     assert_eq!(refused.status.code(), Some(1));
     let error = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(error.contains("no local supervisor `eats`") && error.contains("east, west"), "{error}");
+    assert!(error.contains("no agent `eats`") && error.contains("east, west"), "{error}");
     let refused = finish(&mut site.client(&["agent", "lost", "east"]));
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--force"));

@@ -21,7 +21,7 @@ roles.A.command = ["sh", "-c", """read start; echo '{"type":"send","to":"B","lab
 roles.B.command = ["sh", "-c", """read start; echo '{"type":"receive"}'; read ask; echo ouch >&2; [ $REKINDLE_INCARNATION = 1 ] && exit 3; read never"""]
 "#;
 
-/// One node, and a local supervisor for the namespace `ci`.
+/// One node, and an agent for the namespace `ci`.
 struct Site {
     _processes: [Running; 2],
     folder: TempDir,

@@ -1,4 +1,4 @@
-//! A network of relays in front of nodes and local supervisors, in which some do not reach each other for a while: what they say is
+//! A network of relays in front of nodes and agents, in which some do not reach each other for a while: what they say is
 //! held back, as a network does that loses packets until it is mended.
 
 use std::fs;
@@ -19,9 +19,9 @@ pub(crate) enum Behind {
 /// Who does not reach whom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
-    /// This local supervisor no node.
+    /// This agent no node.
     FromNodes(Pid),
-    /// No local supervisor another one.
+    /// No agent another one.
     FromEachOther,
 }
 

@@ -91,7 +91,7 @@ fn a_new_cluster_goes_on_with_the_sessions_of_a_saved_one() {
     assert_eq!(stranger.ended().code(), Some(10));
     let log = fs::read_to_string(site.path("node.log")).expect("a log");
     assert!(log.contains("is part of another cluster than node 2"), "{log}");
-    // So is a local supervisor. It loses nothing, for the old cluster may come back.
+    // So is an agent. It loses nothing, for the old cluster may come back.
     let stranger = site.agent("east");
     wait_for("it to hear why", || site.log("east").contains("belongs to cluster"));
     drop(stranger);

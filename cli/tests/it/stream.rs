@@ -1,4 +1,4 @@
-//! A job for tests with several local supervisors: A sends numbers to B, which writes them down.
+//! A job for tests with several agents: A sends numbers to B, which writes them down.
 
 use std::fs;
 use std::path::PathBuf;
@@ -90,7 +90,7 @@ impl Site {
         command
     }
 
-    /// A local supervisor.
+    /// An agent.
     pub(crate) fn agent(&self, name: &str) -> Running {
         self.agent_with(name, &[])
     }
@@ -103,7 +103,7 @@ impl Site {
         Running::start(command.arg(self.path(name)).args(flags).stderr(log.expect("writable")).stdout(Stdio::null()))
     }
 
-    /// What a local supervisor has said.
+    /// What an agent has said.
     pub(crate) fn log(&self, agent: &str) -> String {
         fs::read_to_string(self.path(&format!("{agent}.log"))).expect("UTF-8")
     }

@@ -193,7 +193,7 @@ fn the_commands_that_come_with_certificates_start_a_cluster() {
     };
     let lines: Vec<&str> = start.iter().map(|line| line.as_str().expect("text")).collect();
     let (status, others) = lines.split_last().expect("commands");
-    assert_eq!(others.len(), 4, "three nodes and a local supervisor");
+    assert_eq!(others.len(), 4, "three nodes and an agent");
     let _running: Vec<Running> = others
         .iter()
         .zip(1..)
@@ -202,7 +202,7 @@ fn the_commands_that_come_with_certificates_start_a_cluster() {
             Running::start(shell(line).stdout(Stdio::null()).stderr(log))
         })
         .collect();
-    wait_for("the local supervisor to be there", || {
+    wait_for("the agent to be there", || {
         let asked = finish(&mut shell(&format!("{status} -o json")));
         asked.status.success() && last_json(&asked)["agents"][0]["live"] == true
     });

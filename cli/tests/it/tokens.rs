@@ -15,7 +15,7 @@ const DEPLOYMENT: &str = "protocol = \"talk.scr\"\n\
      roles.A = { command = [\"sh\", \"-c\", \"env > environment; exec sleep 1000\"] }\n\
      roles.B = { command = [\"sleep\", \"1000\"] }\n";
 
-/// A node and a local supervisor that know a secret.
+/// A node and an agent that know a secret.
 pub(crate) struct Site {
     folder: TempDir,
     endpoint: String,
@@ -49,7 +49,7 @@ impl Site {
         let listen = format!("127.0.0.1:{}", free_port());
         let agent = start(&["agent", "start", "--name", "east", "--listen", &listen], "agent");
         let site = Site { folder, endpoint, _running: [node, agent] };
-        wait_for("the local supervisor to hold its lease", || {
+        wait_for("the agent to hold its lease", || {
             site.with("--secret-file", "secret", &["health", "--agent", "east"]).status.success()
         });
         site

@@ -1,4 +1,4 @@
-//! Whom nodes and local supervisors believe, and how many they listen to.
+//! Whom nodes and agents believe, and how many they listen to.
 
 use std::fs;
 use std::net::TcpStream;

@@ -5,7 +5,7 @@ use rekindle_proto::v1;
 use rekindle_statemachine::command::Duty;
 use serde::Serialize;
 
-/// A local supervisor in a list.
+/// An agent in a list.
 #[derive(Serialize)]
 pub struct Row {
     pub agent: String,

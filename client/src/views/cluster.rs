@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::agent;
 
-/// The cluster and its local supervisors.
+/// The cluster and its agents.
 #[derive(Serialize)]
 pub struct Status {
     pub node_id: u64,

@@ -64,7 +64,7 @@ pub struct ShownRole {
     /// What it waits for, if it does and that is known.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub waiting: String,
-    /// What its local supervisor says of it, if it answered.
+    /// What its agent says of it, if it answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub now: Option<Now>,
     /// Its last failure, as long as it has got no further since.

@@ -1,4 +1,4 @@
-//! Why a role waits for so long, where only local supervisors know it: whoever it waits for was stopped, or does not flush what it
+//! Why a role waits for so long, where only agents know it: whoever it waits for was stopped, or does not flush what it
 //! writes.
 
 use std::time::Duration;

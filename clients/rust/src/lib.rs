@@ -1,6 +1,6 @@
 //! A library for Rekindle workers.
 //!
-//! A worker plays one role of a session. The local supervisor starts it and talks to it in lines of JSON over standard
+//! A worker plays one role of a session. The agent starts it and talks to it in lines of JSON over standard
 //! input and output, as `docs/reference/worker-api.md` defines. This crate is a thin layer over those lines: no threads, no
 //! async runtime, no knowledge of the protocol (the supervisor checks every step).
 //!

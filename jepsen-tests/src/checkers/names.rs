@@ -1,6 +1,6 @@
 //! The names of sessions, as clients see them: a model for the checkers.
 //!
-//! A session that the harness starts for this runs nowhere (its roles ask for a local supervisor that does not exist),
+//! A session that the harness starts for this runs nowhere (its roles ask for an agent that does not exist),
 //! so its name changes by what clients ask and by nothing else.
 
 use super::Model;

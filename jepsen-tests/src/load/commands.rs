@@ -1,6 +1,6 @@
 //! Many clients that ask for sessions by name, each operation recorded.
 //!
-//! The sessions wait for a local supervisor that does not exist, so nothing but the clients changes them. A name is in
+//! The sessions wait for an agent that does not exist, so nothing but the clients changes them. A name is in
 //! use for a part of the run and then left, long before the cluster forgets that it has ended.
 
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) const LAST_NAME: &str = "k-last";
 const AT_A_TIME: usize = 8;
 /// Names of a short run.
 const NAMES: u32 = 120;
-/// What is still open after so many lives is cancelled: only so many sessions may wait for a local supervisor.
+/// What is still open after so many lives is cancelled: only so many sessions may wait for an agent.
 const LEFT_FOR: u128 = 24;
 /// How long one is in use at least, and at most.
 const LIFE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(8));

@@ -31,7 +31,7 @@ pub struct Sessions {
     pub endpoints: Vec<String>,
     /// Of the cluster.
     pub secret: ClusterSecret,
-    /// Names of the local supervisors.
+    /// Names of the agents.
     pub agents: Vec<String>,
     /// Folder of the outside logs.
     pub folder: PathBuf,

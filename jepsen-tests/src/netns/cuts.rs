@@ -1,6 +1,6 @@
 //! Who no longer hears whom: the shapes of partitions, as pure functions.
 //!
-//! Places 0.. are nodes; local supervisors come after them. A pair (at, from) means that what comes from `from` is
+//! Places 0.. are nodes; agents come after them. A pair (at, from) means that what comes from `from` is
 //! dropped at `at`.
 
 use crate::faults::Fault;
@@ -11,7 +11,7 @@ use crate::schedule::Dice;
 pub struct Hosts {
     /// How many nodes.
     pub nodes: usize,
-    /// How many local supervisors.
+    /// How many agents.
     pub agents: usize,
     /// The place of the leader.
     pub leader: usize,
@@ -81,7 +81,7 @@ pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut Dice) -> Option<(Vec<(usize,
             for one in &all {
                 cut.extend(all.iter().filter(|other| *other != one).map(|other| (*one, *other)));
             }
-            (cut, "all local supervisors".to_owned())
+            (cut, "all agents".to_owned())
         }
         Fault::Loss
         | Fault::Pause

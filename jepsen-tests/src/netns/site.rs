@@ -20,7 +20,7 @@ const AGENT_PORT: u16 = 7200;
 /// Where Debian puts it.
 pub const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 
-/// A node or a local supervisor with everything under it.
+/// A node or an agent with everything under it.
 #[derive(Debug)]
 pub struct Member {
     /// Where it runs.
@@ -43,7 +43,7 @@ pub struct Member {
 pub struct Site {
     /// Node `i + 1` is at place `i`, until another one takes it.
     pub nodes: Vec<Arc<Member>>,
-    /// Local supervisors.
+    /// Agents.
     pub agents: Vec<Arc<Member>>,
     /// How it is reached.
     pub contact: Contact,

@@ -93,7 +93,7 @@ async fn replace_node(site: &Site, node: &Member, build: &Build) -> Result<()> {
     follows(site, node).await
 }
 
-/// The same of a local supervisor, once all its roles have left.
+/// The same of an agent, once all its roles have left.
 async fn replace_agent(site: &Site, agent: &Member, build: &Build) -> Result<()> {
     let (client, name) = (site.contact.client()?, &agent.host.name);
     let is_to = async |duty: Duty| {

@@ -10,7 +10,7 @@
 //! * what is under way of all calls together stays within the budgets; whoever finds nothing left waits, and is not read
 //!   from meanwhile;
 //! * a message holds its share for no longer than a time, then its call ends;
-//! * great messages never keep small ones waiting, nor those of clients those between nodes or of local supervisors.
+//! * great messages never keep small ones waiting, nor those of clients those between nodes or of agents.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const PREFIX: usize = 5;
 const SMALL: usize = 64 << 10;
 /// Calls between nodes have budgets of their own, …
 const BETWEEN_NODES: &str = "/rekindle.v1.Raft/";
-/// … and so have the streams of local supervisors.
+/// … and so have the streams of agents.
 const OF_AGENTS: &str = "/rekindle.v1.Agents/";
 
 /// How much memory messages under way may take, and how long.
@@ -82,7 +82,7 @@ struct Budget {
 }
 
 impl Arriving {
-    /// With these limits for clients, the same again for local supervisors, and again for nodes. Whoever is not known shares a
+    /// With these limits for clients, the same again for agents, and again for nodes. Whoever is not known shares a
     /// little with all others who are not.
     pub fn new(limits: Limits, guest: Guest, knows: Knows) -> Self {
         let little =

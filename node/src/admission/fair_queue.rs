@@ -1,7 +1,7 @@
 //! Whose commands go to the log next, when more come than it takes in.
 //!
 //! The log is one line for everybody: what is in it cannot be overtaken. So only so much is let in at a time, and the rest waits
-//! outside, where each caller (a token, else a connection; a local supervisor) has a line of its own, and the one that has had least
+//! outside, where each caller (a token, else a connection; an agent) has a line of its own, and the one that has had least
 //! goes next. Whoever asks for little waits for what is under way, and neither for a thousand requests nor for the large ones of
 //! others. This is start-time fair queueing (Goyal, Vin, Cheng 1996).
 //!

@@ -106,7 +106,7 @@ impl Levels {
         let mut agents = self.agents();
         let least = agents.least.max(in_force);
         if highest < least {
-            let who = format!("local supervisor `{agent}`");
+            let who = format!("agent `{agent}`");
             return Err(RequestError::Invalid { reason: "LEVEL", message: too_low(&who, highest, least) });
         }
         agents.said.insert(agent.clone(), Said { instance, highest, at: Instant::now() });
@@ -167,7 +167,7 @@ impl Levels {
             let mut agents = self.agents();
             // Some may have come since they were looked at.
             if self.holders(&mut agents).iter().any(|speaker| speaker.highest.is_none_or(|highest| highest < to)) {
-                let what = "a local supervisor has come that speaks less".to_owned();
+                let what = "an agent has come that speaks less".to_owned();
                 return Err(RequestError::Overloaded { what });
             }
             agents.least = to;
@@ -207,7 +207,7 @@ impl Levels {
         let holders: BTreeMap<&AgentId, AgentInstance> =
             state.agents().map(|agent| (&agent.id, agent.instance)).collect();
         agents.said.retain(|id, said| holders.get(id) == Some(&said.instance) || said.at.elapsed() < REGISTERS_WITHIN);
-        let speaker = |id: &AgentId, highest| Speaker { who: format!("local supervisor `{id}`"), highest };
+        let speaker = |id: &AgentId, highest| Speaker { who: format!("agent `{id}`"), highest };
         let known = holders.iter().map(|(id, instance)| {
             let said = agents.said.get(*id).filter(|said| said.instance == *instance);
             speaker(id, said.map(|said| said.highest))

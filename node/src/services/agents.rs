@@ -1,4 +1,4 @@
-//! The stream of a local supervisor.
+//! The stream of an agent.
 //!
 //! Invariants
 //! * only the leader has such streams, and ends them when it leads no more;
@@ -51,7 +51,7 @@ const TOKEN_LIMIT: usize = 64;
 /// Sessions that an agent may ask about with one renewal.
 const KEPT: usize = 64;
 
-/// Serves local supervisors.
+/// Serves agents.
 #[derive(Clone)]
 pub(crate) struct AgentsService {
     pub(crate) consensus: Consensus,
@@ -85,9 +85,9 @@ impl agents_server::Agents for AgentsService {
         let admitted = self.admit(request.into_inner()).await;
         if let Err(status) = &admitted
             && status.code() == Code::InvalidArgument
-            && self.complaints.is_due("local supervisor")
+            && self.complaints.is_due("agent")
         {
-            tracing::warn!(reason = status.message(), "a local supervisor is refused");
+            tracing::warn!(reason = status.message(), "an agent is refused");
         }
         Ok(Response::new(admitted?))
     }
@@ -177,9 +177,9 @@ impl AgentsService {
         Err(RequestError::Invalid {
             reason: "OTHER_CLUSTER",
             message: format!(
-                "this local supervisor belongs to cluster {theirs}, and this is {own}, which was begun apart from that or restored \
+                "this agent belongs to cluster {theirs}, and this is {own}, which was begun apart from that or restored \
                  from a snapshot of it\n\
-                 hint: if the other cluster is gone, end this local supervisor and start it with an empty --data-dir"
+                 hint: if the other cluster is gone, end this agent and start it with an empty --data-dir"
             ),
         })
     }
@@ -190,7 +190,7 @@ impl AgentsService {
         let state = self.replica.state();
         let missing = state.missing_on_disk(agent, store, &disk);
         if let Some((session, role)) = missing {
-            tracing::warn!(%agent, %session, role = role.0, "the disk of a local supervisor is an older copy of itself");
+            tracing::warn!(%agent, %session, role = role.0, "the disk of an agent is an older copy of itself");
         }
         missing.is_some()
     }
@@ -229,7 +229,7 @@ impl AgentsService {
         Err(RequestError::Invalid {
             reason: "NAME_IN_USE",
             message: format!(
-                "another local supervisor named `{agent}` holds a lease: this one waits for its end\n\
+                "another agent named `{agent}` holds a lease: this one waits for its end\n\
                  hint: each needs a name of its own; one that takes the place of another starts with its --data-dir"
             ),
         })

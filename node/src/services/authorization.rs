@@ -112,8 +112,8 @@ asked! {
     Operate AppStartRequest Some("start a session"), |asked| About::Session(&asked.id);
     Operate AppSignalRequest Some("signal a session"), |asked| About::Session(&asked.id);
     Operate AppControlRequest Some("control a session"), |asked| About::Session(&asked.id);
-    Admin LoseAgentRequest Some("give up a local supervisor"), |asked| named(&asked.agent);
-    Admin CordonAgentRequest Some("change what a local supervisor does"), |asked| named(&asked.agent);
+    Admin LoseAgentRequest Some("give up an agent"), |asked| named(&asked.agent);
+    Admin CordonAgentRequest Some("change what an agent does"), |asked| named(&asked.agent);
     Admin CreateTokenRequest Some("make a token"), |asked| named(&asked.name);
     Admin RevokeTokenRequest Some("revoke a token"), |asked| named(&asked.name);
     Admin ListTokensRequest None, |_asked| named("tokens");

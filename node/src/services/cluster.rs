@@ -338,7 +338,7 @@ impl v1::cluster_server::Cluster for ClusterService {
             v1::Describe { session: request.session, generation: generation.0, published_by, ..Default::default() };
         let said = self.hub.ask(&agent, describe).await.ok_or_else(|| RequestError::Unfit {
             reason: "SILENT_AGENT",
-            message: format!("local supervisor `{agent}`, which runs the role, does not answer"),
+            message: format!("agent `{agent}`, which runs the role, does not answer"),
         })?;
         let published = said.into_iter().find(|now| now.role == u32::from(role.0)).and_then(|now| now.published);
         Ok(Response::new(v1::QueryRoleReply { published }))

@@ -36,7 +36,7 @@ pub(super) async fn ask_agents(hub: &Hub, id: &str, generation: Generation, even
 /// What one agent says of its roles; nothing if it does not answer.
 fn take(roles: &mut [v1::Role], agent: &AgentId, said: Option<Vec<v1::RoleNow>>) {
     let silent = format!(
-        "waits for its local supervisor `{agent}`, which does not answer (if it does not come back, `rekindle agent lost {agent}` \
+        "waits for its agent `{agent}`, which does not answer (if it does not come back, `rekindle agent lost {agent}` \
          gives it up)"
     );
     let answers = said.is_some();
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(told(Some(waits(1, &[0]))), "waits for a message");
         assert_eq!(
             told(None),
-            "waits for its local supervisor `east`, which does not answer (if it does not come back, `rekindle agent lost east` \
+            "waits for its agent `east`, which does not answer (if it does not come back, `rekindle agent lost east` \
              gives it up)"
         );
     }

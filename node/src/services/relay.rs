@@ -37,7 +37,7 @@ use crate::raft::consensus::Leadership;
 const LEADER: &str = "rekindle-leader";
 const KEEP_ALIVE: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection carries so many calls at once and no more, and local supervisors hold theirs for long.
+/// A connection carries so many calls at once and no more, and agents hold theirs for long.
 const CONNECTIONS: usize = 4;
 /// Of a question that is read to see whom it is for.
 const QUESTION: usize = 64 << 10;

@@ -16,7 +16,7 @@ pub(super) async fn create(
     let (caller, request) = service.admission.admit(request).await?;
     if caller.is_anybody() {
         let message = "this cluster has no secret, so whoever reaches it may do everything, with a token or without\n\
-                       hint: start its nodes and local supervisors with --secret-file; `rekindle cluster secret` makes one";
+                       hint: start its nodes and agents with --secret-file; `rekindle cluster secret` makes one";
         return Err(RequestError::Unfit { reason: "NO_SECRET", message: message.to_owned() }.into());
     }
     let id = request::request_id(&request.request_id)?;

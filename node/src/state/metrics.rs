@@ -88,7 +88,7 @@ pub(crate) struct Look {
     pub(crate) apps: AppFigures,
     pub(crate) takes_work: bool,
     pub(crate) queues: [(&'static str, u64); 3],
-    /// Since each local supervisor renewed its lease; only the leader knows.
+    /// Since each agent renewed its lease; only the leader knows.
     pub(crate) lease_ages: Vec<(String, Duration)>,
 }
 
@@ -149,7 +149,7 @@ impl Metrics {
         r.register("history_sessions", "Finished sessions on disk", levels.history_sessions.clone());
         r.register("history_bytes", "Size of the finished sessions on disk", levels.history_bytes.clone());
         r.register("takes_work", "0 while the disk is nearly full, or hangs", levels.takes_work.clone());
-        let help = "Since a local supervisor renewed its lease; known to the leader";
+        let help = "Since an agent renewed its lease; known to the leader";
         r.register_with_unit("lease_age", help, seconds(), levels.lease_age.clone());
         let leads = AtomicBool::new(false);
         Metrics(Arc::new(Inner {

@@ -1,4 +1,4 @@
-//! Local supervisors on their stream.
+//! Agents on their stream.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -120,7 +120,7 @@ async fn an_agent_that_is_silent_loses_its_lease() {
     loop {
         match events.next().await.expect("an event").expect("no error").kind {
             Some(Event::RoleFailed(failed)) => {
-                assert_eq!(failed.failed.expect("who").cause, "its local supervisor is gone");
+                assert_eq!(failed.failed.expect("who").cause, "its agent is gone");
                 break;
             }
             Some(_) => {}
@@ -170,7 +170,7 @@ async fn a_lease_is_not_taken_over_without_its_folder() {
         let hello = v1::Hello { token, ..west(instance) };
         let refused = Agent::greet(leader.channel.clone(), hello).await.err().expect("a refusal");
         assert_eq!(refused.code(), tonic::Code::InvalidArgument);
-        assert!(refused.message().contains("another local supervisor named `west` holds a lease"), "{refused}");
+        assert!(refused.message().contains("another agent named `west` holds a lease"), "{refused}");
     }
     assert_eq!(log_end(&cluster).await, end, "nothing is stored");
     holder.say(Say::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
@@ -198,7 +198,7 @@ async fn the_next_leader_knows_the_holder_of_a_lease_too() {
     for (instance, token) in [(1, b"another folder".to_vec()), (2, b"another folder".to_vec()), (1, Vec::new())] {
         let hello = v1::Hello { instance, token, ..holder() };
         let refused = Agent::greet(leader.channel.clone(), hello).await.err().expect("a refusal");
-        assert!(refused.message().contains("another local supervisor named `west` holds a lease"), "{refused}");
+        assert!(refused.message().contains("another agent named `west` holds a lease"), "{refused}");
     }
     let mut again = Agent::greet(leader.channel.clone(), holder()).await.expect("a stream");
     assert_eq!(again.granted().await.number, 0);

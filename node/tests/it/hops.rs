@@ -1,4 +1,4 @@
-//! One request on its way: from a client to a node that does not lead, from there to the leader, and to a local supervisor. The
+//! One request on its way: from a client to a node that does not lead, from there to the leader, and to an agent. The
 //! last hop, to the worker, is in `cli/tests/it/effects.rs`.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Clients and local supervisors that reach every node but the leader.
+//! Clients and agents that reach every node but the leader.
 //!
 //! The nodes know each other by names that only they can resolve: whoever is told where the leader is, and is no node,
 //! finds nobody there.

@@ -1,4 +1,4 @@
-//! What stands in for a local supervisor.
+//! What stands in for an agent.
 
 use std::time::Duration;
 

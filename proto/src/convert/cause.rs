@@ -20,7 +20,7 @@ pub fn sentence(cause: &FailureCause) -> String {
             format!("left the protocol in state {state}: expected {expected}, got {got}")
         }
         FailureCause::Stalled { timeout_ms } => format!("made no protocol step for {timeout_ms} ms"),
-        FailureCause::SupervisorLost => "its local supervisor is gone".to_owned(),
+        FailureCause::SupervisorLost => "its agent is gone".to_owned(),
         FailureCause::Unfinished => "an earlier recovery had not brought it back yet".to_owned(),
         FailureCause::OutOfMemory => "killed because the machine, or its container, had no memory left".to_owned(),
         FailureCause::Silent { timeout_ms, next } => {
@@ -33,8 +33,8 @@ pub fn sentence(cause: &FailureCause) -> String {
         FailureCause::CodeChanged { position } => {
             format!("its code has changed, and cannot repeat what was done from {position} on: it begins at a border")
         }
-        FailureCause::Late => "its local supervisor did not answer in time".to_owned(),
-        FailureCause::Moved => "moved to another local supervisor".to_owned(),
+        FailureCause::Late => "its agent did not answer in time".to_owned(),
+        FailureCause::Moved => "moved to another agent".to_owned(),
     }
 }
 
@@ -58,7 +58,7 @@ pub fn held(hold: &Hold, image: &Image) -> String {
         }
         Hold::CannotStart { message } => format!("waits for its host, which cannot start it: {message}"),
         Hold::Unreachable { agent, address } => {
-            format!("waits for its local supervisor to reach `{agent}` at {address}")
+            format!("waits for its agent to reach `{agent}` at {address}")
         }
         Hold::Unkillable { pid } => {
             format!("waits for an earlier process ({pid}) to end: it was killed, and hangs in the kernel")

@@ -147,7 +147,7 @@ closed!("phase of a session", SessionPhase = v1::SessionPhase {
     Paused = Paused "paused",
 });
 
-closed!("duty of a local supervisor", Duty = v1::Duty {
+closed!("duty of an agent", Duty = v1::Duty {
     Open = Open "open",
     Cordoned = Cordoned "cordoned",
     Draining = Draining "draining",

@@ -52,7 +52,7 @@ pub fn runner(session: &Session, image: &Image, role: &str) -> Result<(AgentId, 
     let agent = session.role(id).and_then(|role| role.agent.clone());
     let agent = agent.ok_or_else(|| RequestError::Unfit {
         reason: "NO_AGENT",
-        message: format!("no local supervisor runs role `{role}` now"),
+        message: format!("no agent runs role `{role}` now"),
     })?;
     Ok((agent, id, session.generation))
 }

@@ -268,7 +268,7 @@ fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Ro
     if session.has_ended() {
         return String::new();
     }
-    // Whoever waits for others tells its local supervisor better than the log knows.
+    // Whoever waits for others tells its agent better than the log knows.
     if let Some(hold) = role.hold.as_ref().filter(|hold| !matches!(hold, Hold::Others(_))) {
         let elsewhere = role.unfit.iter().filter(|(agent, _)| role.agent.as_ref() != Some(agent));
         let elsewhere: Vec<String> =
@@ -279,7 +279,7 @@ fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Ro
         return "is to be started anew, from where nothing is done twice".to_owned();
     }
     if role.is_to_move() {
-        return "is to move to another local supervisor, from where nothing is done twice".to_owned();
+        return "is to move to another agent, from where nothing is done twice".to_owned();
     }
     if !role.wants_an_agent() {
         return String::new();
@@ -291,11 +291,9 @@ fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Ro
     match (session.missed_agent(id), pinned) {
         (Some(agent), _) => format!("waits for the disk of `{agent}`; `rekindle agent lost {agent}` gives it up"),
         (None, Some(agent)) => {
-            format!("waits for the local supervisor `{agent}`, which is not there or takes no roles")
+            format!("waits for the agent `{agent}`, which is not there or takes no roles")
         }
-        (None, None) => {
-            "waits for a local supervisor that takes it".to_owned() + &cause::refused(&state.refusals(session, id))
-        }
+        (None, None) => "waits for an agent that takes it".to_owned() + &cause::refused(&state.refusals(session, id)),
     }
 }
 

@@ -22,7 +22,7 @@ impl Mode {
     pub const ALL: [Mode; 4] = [Mode::Restart, Mode::Checkpoint, Mode::Stateless, Mode::Replay];
 }
 
-/// What local supervisors keep of each message.
+/// What agents keep of each message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Retention {
@@ -39,10 +39,10 @@ pub enum Retention {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FailureKind {
-    /// The worker process; its local supervisor lives.
+    /// The worker process; its agent lives.
     Worker,
-    /// Also the memory of its local supervisor.
+    /// Also the memory of its agent.
     Supervisor,
-    /// Also the disk of its local supervisor.
+    /// Also the disk of its agent.
     Host,
 }

@@ -79,7 +79,7 @@ impl Logs {
     /// With what an earlier agent left there.
     pub(super) fn open(medium: Medium, room: Room) -> Self {
         let found = medium.found().unwrap_or_else(|error| {
-            tracing::warn!(%error, "what workers said under an earlier local supervisor cannot be read");
+            tracing::warn!(%error, "what workers said under an earlier agent cannot be read");
             Vec::new()
         });
         let mut logs =

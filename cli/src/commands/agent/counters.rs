@@ -1,4 +1,4 @@
-//! What a local supervisor counts, for Prometheus: what it tells whoever runs it.
+//! What an agent counts, for Prometheus: what it tells whoever runs it.
 
 use std::convert::Infallible;
 use std::sync::Arc;

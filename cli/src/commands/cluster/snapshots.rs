@@ -182,7 +182,7 @@ fn how_it_begins(restored: &Restored, folder: &Path, endpoint: &str, global: &Gl
         "{folder} is that of node {node}, which begins a new cluster `{cluster}` with {} sessions that go on. Start it:\n  \
          {command}\n\
          then further nodes, for which `rekindle cluster add` prints the commands,\n\
-         and local supervisors, with empty folders too. No node and no local supervisor of the old cluster may run any more\n",
+         and agents, with empty folders too. No node and no agent of the old cluster may run any more\n",
         from.sessions
     )
 }

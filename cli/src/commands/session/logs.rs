@@ -33,7 +33,7 @@ pub(super) fn logs(asked: SessionLogs, global: &Global, output: &Output) -> Resu
         }
         let unheard: Vec<_> = reader.unheard().collect();
         if !any && !unheard.is_empty() {
-            bail!("{}\nhint: `rekindle agent list` shows which local supervisors live", unheard.join("; "));
+            bail!("{}\nhint: `rekindle agent list` shows which agents live", unheard.join("; "));
         }
         let warning = output.paint_error(Tone::Change, "warning:");
         for what in &unheard {
@@ -50,7 +50,7 @@ fn row(session: &str, generation: u64, said: &Said, output: &Output) -> Result<S
     Ok(serde_json::to_string(&LogRow::new(session, generation, said))?)
 }
 
-/// As the local supervisor of `run` prints it.
+/// As the agent of `run` prints it.
 pub(super) fn text(said: &Said) -> String {
     let role = shown(&said.role);
     match &said.words {

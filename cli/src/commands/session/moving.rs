@@ -37,7 +37,7 @@ pub(super) fn move_role(
             ..Default::default()
         };
         client(global)?.move_role(request).await?;
-        let where_to = to.map_or_else(|| "another local supervisor".to_owned(), |to| format!("local supervisor {to}"));
+        let where_to = to.map_or_else(|| "another agent".to_owned(), |to| format!("agent {to}"));
         output.value(&Moves { session, role, to, moves: true }, |_| {
             format!("role {role} of session {session} goes to {where_to} from where nothing is done twice")
         })?;

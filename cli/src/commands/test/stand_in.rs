@@ -32,7 +32,7 @@ pub(crate) fn run(args: &StandIn) -> Result<ExitCode> {
 
 /// What every worker is told by its environment.
 fn own(variable: &str) -> Result<String> {
-    std::env::var(variable).with_context(|| format!("`{variable}` is not set: only local supervisors start this"))
+    std::env::var(variable).with_context(|| format!("`{variable}` is not set: only agents start this"))
 }
 
 /// A line of a worker, as far as it matters here.
@@ -50,7 +50,7 @@ enum Said {
     Other,
 }
 
-/// A line of the local supervisor.
+/// A line of the agent.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Heard {
@@ -82,7 +82,7 @@ impl Notes {
                 self.open.push_back(Some(Event { sent: true, peer: to, label, payload, line }));
             }
             Ok(Said::Receive) => self.open.push_back(None),
-            // What is no line at all is for the local supervisor to refuse.
+            // What is no line at all is for the agent to refuse.
             Ok(Said::Other) | Err(_) => {}
         }
         self.write()
@@ -199,7 +199,7 @@ fn message(input: &mut impl BufRead) -> Result<Event> {
 fn next(input: &mut impl BufRead) -> Result<Heard> {
     let mut line = String::new();
     if input.read_line(&mut line)? == 0 {
-        return Err(anyhow!("the local supervisor is gone"));
+        return Err(anyhow!("the agent is gone"));
     }
     Ok(serde_json::from_str(&line)?)
 }

@@ -1,4 +1,4 @@
-//! What a local supervisor says once it holds its lease: renewals, and reports on their way to the log.
+//! What an agent says once it holds its lease: renewals, and reports on their way to the log.
 
 use std::sync::Arc;
 use std::time::Duration;

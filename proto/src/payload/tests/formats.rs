@@ -1,4 +1,4 @@
-//! What nodes and local supervisors tell each other, in recorded bytes.
+//! What nodes and agents tell each other, in recorded bytes.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
