@@ -243,7 +243,7 @@ impl Role {
             Failure::Exception { traceback, .. } if !traceback.is_empty() => tail(&traceback),
             _ => truncated(cause.clone()),
         };
-        context.reporter.push_soon(Record::Log(LogLine { time: now, role, level: "ERROR".to_owned(), text }), now);
+        context.reporter.push_soon(Record::Log(LogLine { time: now, role, level: "error".to_owned(), text }), now);
         if failures > allowed.min(context.spec.max_restarts) {
             let reason = truncated(format!("{cause} (failure {failures} at the same place)"));
             return Some(Release::Paused { reason, retry });

@@ -110,7 +110,10 @@ impl Status {
 impl Summary {
     pub fn of(session: &AppSession, revision: &Revision) -> Self {
         let reason = match (&session.pause, &session.stop, &session.phase) {
-            (Some(pause), _, _) => pause.reason.clone(),
+            (Some(pause), Some(_), _) => {
+                format!("{}; its cleanup is unfinished: upgrade and resume it, or terminate it", pause.reason)
+            }
+            (Some(pause), None, _) => pause.reason.clone(),
             (_, Some(stop), _) => format!("stopping: {}", stop.reason),
             (_, _, Phase::Queued) => "the app has reached `max_concurrent`".to_owned(),
             (_, _, Phase::Ready) => "waiting for an agent with free capacity".to_owned(),
