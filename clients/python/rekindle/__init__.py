@@ -54,7 +54,7 @@ from .message import Message
 from .retry import Retry
 from .worker.steps import idempotency_key
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 
 # Stubs that users generate from the .proto files form the package `rekindle.v1`, which this package would otherwise
 # hide.
