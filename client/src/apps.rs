@@ -4,7 +4,6 @@
 //! * [`payload`], [`views`]: values and sessions as JSON.
 
 pub mod app_file;
-mod base64;
 pub mod bundle;
 mod ignore;
 pub mod payload;

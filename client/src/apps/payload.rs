@@ -2,12 +2,11 @@
 //! content type under a key beside it.
 
 use anyhow::{Context, Result};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::printable::printable;
 use serde_json::value::{RawValue, to_raw_value};
-
-use super::base64;
 
 /// A payload as JSON on one line, which is safe to print on a terminal.
 pub struct Value {
@@ -25,7 +24,7 @@ impl Value {
         match parsed.flatten().and_then(|json| RawValue::from_string(compact(json.get())).ok()) {
             Some(json) => Value { json, content_type: None },
             None => Value {
-                json: to_raw_value(&base64::encode(&payload.data)).unwrap_or_default(),
+                json: to_raw_value(&BASE64_STANDARD.encode(&payload.data)).unwrap_or_default(),
                 content_type: Some(payload.content_type.clone()),
             },
         }
@@ -49,7 +48,7 @@ pub fn from_json(json: Option<&RawValue>, content_type: Option<String>) -> Resul
     let Some(content_type) = content_type.filter(|kind| !kind.is_empty() && kind != JSON) else {
         return Ok(json.map(|json| v1::Payload { content_type: JSON.to_owned(), data: json.to_owned().into() }));
     };
-    let data = json.and_then(|json| base64::decode(&serde_json::from_str::<String>(json).ok()?));
+    let data = json.and_then(|json| BASE64_STANDARD.decode(serde_json::from_str::<String>(json).ok()?).ok());
     let data = data.context("a value with a content type other than JSON must be a base64 string")?;
     Ok(Some(v1::Payload { content_type, data: data.into() }))
 }
