@@ -128,7 +128,7 @@ pub(crate) enum Command {
     /// Deployed apps
     #[command(subcommand)]
     App(apps::App),
-    /// Kill a worker after each of its events, and say whether it goes on as if nothing had happened
+    /// Crash roles at each of their events, and compare the results with a run without a crash
     ///
     /// Its messages are compared, and its outputs if the session ends. It really runs, once for each event: give it a stand-in for
     /// whatever it does outside. It is not killed inside a step.

@@ -85,7 +85,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Tls(tls) => commands::tls::run(&tls, output),
         Command::Protocol(protocol) => commands::protocol::run(protocol, &global, output),
         Command::Session(session) => commands::session::run(&session, &global, output),
-        Command::Recovery(recovery) => commands::recovery::run(recovery, &global, output),
+        Command::Recovery(recovery) => commands::recovery::run(&recovery, &global, output),
         Command::Debug(debug) => commands::debug::run(&debug, &global, output),
         Command::Bench(bench) => {
             rekindle_bench::run(bench, &rekindle_bench::Global { log: global.log, timeout: global.timeout }, output)

@@ -19,7 +19,7 @@ pub(crate) struct Run {
     /// The input of an app's session, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
-    /// Kill the worker of ROLE (SIGKILL) when it has done N events; may be given several times
+    /// Kill the worker of ROLE (SIGKILL) after N events; may be given several times. Deployment files only
     #[arg(long, value_name = "ROLE@N", value_parser = crash)]
     pub(crate) crash: Vec<Crash>,
     /// Kill the leader of the cluster (SIGKILL) in the moment of the first crash

@@ -5,6 +5,7 @@ mod embedded;
 mod feeds;
 pub(super) mod list;
 pub(super) mod python;
+pub(super) mod recoveries;
 pub(super) mod run;
 pub(super) mod session;
 mod text;

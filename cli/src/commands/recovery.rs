@@ -13,24 +13,28 @@ use rekindle_statemachine::recovery::Stage;
 use serde::Serialize;
 
 use self::strategies::Cost;
-use super::{block_on, changes, client};
+use super::{apps, block_on, changes, client};
 use crate::args::{Global, Recovery};
 
-pub(crate) fn run(recovery: Recovery, global: &Global, output: &Output) -> Result<ExitCode> {
-    match recovery {
-        Recovery::List { session } => list(&recoveries(&session, global)?, output)?,
-        Recovery::Watch(many) => return changes::watch(&many, changes::is_of_a_recovery, global, output),
+pub(crate) fn run(recovery: &Recovery, global: &Global, output: &Output) -> Result<ExitCode> {
+    let (id, number, outcome) = match recovery {
+        Recovery::Watch(many) => return changes::watch(many, changes::is_of_a_recovery, global, output),
+        Recovery::List { session } => (session, None, recoveries(session, global).and_then(|all| list(&all, output))),
         Recovery::Show { session, number } => {
-            let (recovery, _) = find(&session, number, global)?;
-            let text = watch::recovery_text(&recovery, output)?;
-            output.value(&RecoverySummary::new(&recovery)?, |_| text)?;
+            (session, Some(*number), find(session, *number, global).and_then(|(recovery, _)| show(&recovery, output)))
         }
         Recovery::Explain { session, number } => {
-            let (recovery, session) = find(&session, number, global)?;
-            explain(&recovery, &session, output)?;
+            let found = find(session, *number, global);
+            (session, Some(*number), found.and_then(|(recovery, session)| explain(&recovery, &session, output)))
         }
-    }
+    };
+    outcome.or_else(|error| apps::recoveries::instead_of(error, (id, number), global, output))?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn show(recovery: &v1::Recovery, output: &Output) -> Result<()> {
+    let text = watch::recovery_text(recovery, output)?;
+    output.value(&RecoverySummary::new(recovery)?, |_| text)
 }
 
 fn recoveries(session: &str, global: &Global) -> Result<Vec<v1::Recovery>> {

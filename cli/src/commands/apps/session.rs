@@ -178,7 +178,7 @@ fn subject(command: &Session) -> Option<&str> {
     }
 }
 
-fn is_unknown_session(error: &anyhow::Error) -> bool {
+pub(super) fn is_unknown_session(error: &anyhow::Error) -> bool {
     let refusal = error.chain().find_map(|cause| cause.downcast_ref::<ClientError>());
     matches!(refusal, Some(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION")
 }

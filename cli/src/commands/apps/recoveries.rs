@@ -1,0 +1,43 @@
+//! `rekindle recovery …` for app sessions.
+
+use anyhow::{Context, Result};
+use rekindle_client::terminal::output::{Output, shown};
+use rekindle_proto::v1;
+use serde_json::{Value, json};
+
+use super::session::is_unknown_session;
+use super::text;
+use crate::args::Global;
+use crate::commands::{block_on, client};
+
+/// If `error` says that no session of a deployment file has this id, prints the recoveries of the app session that has it: all of
+/// them, or the one with this number. Numbers count from 1 within those that the session keeps.
+pub(in crate::commands) fn instead_of(
+    error: anyhow::Error,
+    (id, number): (&str, Option<u32>),
+    global: &Global,
+    output: &Output,
+) -> Result<()> {
+    if !is_unknown_session(&error) {
+        return Err(error);
+    }
+    let session = block_on(async { client(global)?.get_app_session(id).await.map_err(|_| error) })?;
+    let numbered: Vec<(u32, &v1::AppRecovery)> = (1..).zip(&session.recoveries).collect();
+    let Some(number) = number else {
+        let lines: Vec<String> = numbered.iter().map(line).collect();
+        let list = json!({"recoveries": numbered.iter().map(value).collect::<Vec<_>>()});
+        return output.value(&list, |_| if lines.is_empty() { "no recoveries".to_owned() } else { lines.join("\n") });
+    };
+    let missing = || format!("session `{}` has no recovery {number}; it has {}", shown(id), numbered.len());
+    let found = numbered.iter().find(|(its, _)| *its == number).with_context(missing)?;
+    output.value(&value(found), |_| line(found))
+}
+
+fn line((number, recovery): &(u32, &v1::AppRecovery)) -> String {
+    format!("{number}  {}  {}", text::time(recovery.time_ms), text::recovery(recovery))
+}
+
+fn value((number, recovery): &(u32, &v1::AppRecovery)) -> Value {
+    let v1::AppRecovery { time_ms, cause, restarted, unaffected } = recovery;
+    json!({"number": number, "time_ms": time_ms, "cause": cause, "restarted": restarted, "unaffected": unaffected})
+}
