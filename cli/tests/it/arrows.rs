@@ -211,8 +211,20 @@ fn no_crate_re_exports_another() {
 /// The supervisor and its core speak the state machine's words and never run it.
 #[test]
 fn the_supervisor_uses_only_the_vocabulary_of_the_state_machine() {
-    const WORDS: [&str; 11] =
-        ["agents", "command", "effect", "features", "ids", "spec", "limits", "printable", "saved", "traits", "waiting"];
+    const WORDS: [&str; 12] = [
+        "agents",
+        "apps",
+        "command",
+        "effect",
+        "features",
+        "ids",
+        "spec",
+        "limits",
+        "printable",
+        "saved",
+        "traits",
+        "waiting",
+    ];
     let built = |path: &Path| path.starts_with("session/src") || path.starts_with("agent/src");
     for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
         for (at, name) in code.match_indices("rekindle_statemachine::") {

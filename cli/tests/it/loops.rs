@@ -16,6 +16,14 @@ enum Waits {
 
 /// File, function, and what its loops wait for, in their order.
 const LOOPS: &[(&str, &str, &[Waits])] = &[
+    ("cli/src/commands/apps/dev.rs", "changed", &[For("a file to be saved")]),
+    ("cli/src/commands/apps/dev.rs", "serve", &[For("changes of the app")]),
+    ("cli/src/commands/apps/list.rs", "app_sessions", &[For("pages")]),
+    ("cli/src/commands/apps/watch.rs", "follow", &[For("events of a session"), For("its last events")]),
+    ("client/src/apps/app_file.rs", "deploy", &[For("a new cluster to raise its feature level, with a deadline")]),
+    ("proto/src/client/apps.rs", "persist", &[Retries("&mut backoff")]),
+    ("proto/src/client/apps.rs", "read", &[Retries("&mut backoff")]),
+    ("proto/src/client/watch.rs", "receive", &[For("events, and the next refresh of the members")]),
     ("agent/src/apps/actor.rs", "run", &[For("inputs")]),
     ("agent/src/apps/link.rs", "follow", &[Retries("backoff.next_wait()")]),
     ("agent/src/apps/link.rs", "serve", &[For("directives")]),
@@ -85,7 +93,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("client/src/outputs.rs", "rest", &[For("pieces of outputs")]),
     ("client/src/terminal/queue.rs", "flushed", &[For("lines to be written")]),
     ("cli/src/traces.rs", "export", &[For("recoveries to tell of")]),
-    ("cli/src/traces.rs", "send", &[Retries("backoff.next_wait()")]),
+    ("cli/src/traces/exporter.rs", "send", &[Retries("backoff.next_wait()")]),
     ("client/src/watch.rs", "follow_lines", &[For("events of a session; the client retries")]),
     ("web/src/routes.rs", "logs", &[For("pieces of logs")]),
     ("web/src/recorder.rs", "watch", &[For("the next look at a session")]),
@@ -143,7 +151,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/storage/writer.rs", "run_as_task", &[For("writes")]),
     ("node/src/admission/blocking_pool.rs", "result", &[For("a result, which is begun once more at most")]),
     ("proto/src/client.rs", "anyone", &[Retries("backoff.next_wait()")]),
-    ("proto/src/client.rs", "call", &[Retries("&mut backoff")]),
+    ("proto/src/client.rs", "call_node", &[Retries("&mut backoff")]),
     ("proto/src/client/dial.rs", "ask_all", &[For("answers, each with a deadline")]),
     ("proto/src/client/dial.rs", "search", &[Retries("backoff.next_wait()")]),
     ("proto/src/client/watch.rs", "next", &[Retries("self.after(")]),
