@@ -19,8 +19,8 @@ const WORTH: f64 = 0.05;
 pub enum Change {
     /// `mode` of a role.
     Mode(RoleId, Mode),
-    /// Mode `checkpoint` for every role in mode `restart`. One of them alone gains nothing if its peers start over.
-    CheckpointAll,
+    /// Mode `checkpoint` for this role and every other one in mode `restart`. One alone gains nothing if its peers start over.
+    CheckpointAll(RoleId),
     /// `retention`.
     Retention(Retention),
     /// `checkpoint_every = 1`.
@@ -45,8 +45,8 @@ pub fn advise(image: &Image, deployment: &Deployment, analysis: &Analysis) -> Op
         roles.iter().take(ROLES).flat_map(|(_, role)| changes_of(image, *role, deployment.roles[role.index()]));
     let retention = (deployment.retention == Retention::Volatile).then_some(Change::Retention(Retention::Retained));
     let every = (deployment.checkpoint_every > 1).then_some(Change::EveryBorder);
-    let restarting = deployment.roles.iter().filter(|role| role.mode == Mode::Restart).count();
-    let all = (restarting > 1).then_some(Change::CheckpointAll);
+    let mut restarting = image.role_ids().filter(|role| deployment.roles[role.index()].mode == Mode::Restart);
+    let all = restarting.next().filter(|_| restarting.next().is_some()).map(Change::CheckpointAll);
     let cost = |deployment: &Deployment| {
         within(image, deployment, Sampling::rough(image, EVENTS_LOOKED_AT)).cost().redone_each()
     };
@@ -74,7 +74,7 @@ fn changed(deployment: &Deployment, change: Change) -> Deployment {
     let mut changed = deployment.clone();
     match change {
         Change::Mode(role, mode) => changed.roles[role.index()].mode = mode,
-        Change::CheckpointAll => {
+        Change::CheckpointAll(_) => {
             changed
                 .roles
                 .iter_mut()

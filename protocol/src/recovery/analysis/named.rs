@@ -34,6 +34,9 @@ pub struct NamedAdvice {
     pub redone: f64,
     /// The same with the change.
     pub redone_then: f64,
+    /// Whether every other role in mode `restart` needs the same change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub with_other_roles: bool,
 }
 
 /// What crashes cost on average.
@@ -114,13 +117,14 @@ impl NamedAdvice {
     fn new(advice: &Advice, image: &Image, timed: bool) -> Self {
         let (role, key) = match advice.change {
             Change::Mode(role, mode) => (Some(role), format!("mode = {}", quoted(&mode))),
-            Change::CheckpointAll => (None, "mode = \"checkpoint\"".to_owned()),
+            Change::CheckpointAll(role) => (Some(role), "mode = \"checkpoint\"".to_owned()),
             Change::Retention(retention) => (None, format!("retention = {}", quoted(&retention))),
             Change::EveryBorder => (None, "checkpoint_every = 1".to_owned()),
         };
         let (now, then) = advice.redone_each;
         let role = role.map(|role| image.role_name(role).to_owned());
-        NamedAdvice { role, key, redone: in_unit(now, timed), redone_then: in_unit(then, timed) }
+        let with_other_roles = matches!(advice.change, Change::CheckpointAll(_));
+        NamedAdvice { role, key, redone: in_unit(now, timed), redone_then: in_unit(then, timed), with_other_roles }
     }
 }
 

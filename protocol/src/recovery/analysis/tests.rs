@@ -98,7 +98,10 @@ fn a_role_that_may_have_state_is_never_advised_to_drop_it() {
         |deployment: &Deployment| advise(&image, deployment, &analyse(&image, deployment)).map(|it| it.change);
     let saving = Deployment { checkpoint_every: 10, ..deployment(&image, Mode::Checkpoint, Retention::Retained) };
     assert_eq!(advised(&saving), Some(Change::EveryBorder));
-    assert_eq!(advised(&deployment(&image, Mode::Restart, Retention::Retained)), Some(Change::CheckpointAll));
+    assert_eq!(
+        advised(&deployment(&image, Mode::Restart, Retention::Retained)),
+        Some(Change::CheckpointAll(RoleId(0)))
+    );
 }
 
 #[test]

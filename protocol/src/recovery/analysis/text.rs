@@ -42,8 +42,8 @@ pub fn analysis_text(analysis: &NamedAnalysis) -> String {
 fn advice_text(advice: &NamedAdvice, unit: &str) -> String {
     let role = match &advice.role {
         Some(role) if advice.key.contains("replay") => format!(" for {role}, if its worker is deterministic"),
+        Some(role) if advice.with_other_roles => format!(" for {role} and every other role in mode `restart`"),
         Some(role) => format!(" for {role}"),
-        None if advice.key.starts_with("mode") => " for every role in mode `restart`".to_owned(),
         None => String::new(),
     };
     let (now, then) = (work(advice.redone, unit), work(advice.redone_then, unit));
