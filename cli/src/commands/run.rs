@@ -122,7 +122,8 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         interrupts.next().await;
     }
     // Whoever interrupts once more does not want to wait for workers that take their time.
-    site.stop_or_kill(async { _ = interrupts.next().await }).await;
+    let mut late_signal = None;
+    site.stop_or_kill(async { late_signal = Some(interrupts.next().await) }).await;
     if let Some(live) = &mut live {
         live.end(matches!(&outcome, Ok(End::Summary(summary)) if summary.is_paused())).await;
     }
@@ -138,19 +139,24 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
                     say(&format!("{warning} --crash {role}@{events} did not happen: the role did not get there"));
                 }
             }
-            finish(&summary, (output, &lines), &mut interrupts).await
+            match late_signal {
+                Some(signal) => abandon(&summary, (output, &lines), signal).await,
+                None => finish(&summary, (output, &lines), &mut interrupts).await,
+            }
         }
         End::Signal(signal) => {
             let mut summary = watcher.end(watch::Ending::Interrupted, &format!("by signal {signal}"));
             folder.say_how_it_goes_on(&args, &mut summary);
-            lines.insist(text_of(&summary, output)?);
-            tokio::select! {
-                () = lines.flushed() => {}
-                () = tokio::time::sleep(FAREWELL) => {}
-            }
-            Ok(signalled(signal))
+            abandon(&summary, (output, &lines), signal).await
         }
     }
+}
+
+/// Writes the summary after a signal, without waiting long for a reader that does not read.
+async fn abandon(summary: &Summary, (output, lines): (&Output, &Queue), signal: i32) -> Result<ExitCode> {
+    lines.insist(text_of(summary, output)?);
+    drop(tokio::time::timeout(FAREWELL, lines.flushed()).await);
+    Ok(signalled(signal))
 }
 
 /// In whatever session there is.
