@@ -56,8 +56,11 @@ Shop().play()
 fn mypy_takes_right_workers_and_refuses_wrong_ones() {
     let folder = TempDir::new().expect("a folder");
     generate(folder.path(), "B", "python");
-    let mypy = |program: &str| {
-        fs::write(folder.path().join("shop.py"), program).expect("writable");
+    let mut runs = 0;
+    let mut mypy = |program: &str| {
+        // mypy's cache takes a file of the same size, written in the same second, to be unchanged.
+        runs += 1;
+        fs::write(folder.path().join("shop.py"), program.to_owned() + &"\n".repeat(100 * runs)).expect("writable");
         let mut command = Command::new("python3");
         command.args([
             "-m",
