@@ -26,8 +26,7 @@ use crate::args::{Cli, Command, Global, settings};
 /// Never returns: that would run C++ static destructors while other threads may still use a database.
 fn main() {
     let code = run();
-    // A failed write was reported by the command that made it.
-    let _ = std::io::Write::flush(&mut std::io::stdout());
+    // Commands flush their own output. A flush here would wait for a thread that is blocked on a reader who does not read.
     // `ExitCode` does not reveal its number.
     rekindle_os::exit((0..=u8::MAX).find(|status| ExitCode::from(*status) == code).unwrap_or(1))
 }
