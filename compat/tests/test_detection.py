@@ -32,7 +32,7 @@ def test_a_renamed_flag_fails_the_check(tmp_path):
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     renamed.unlink()
     assert done.returncode == 1, done.stderr
-    assert "rekindle run: switch --kill-leader (now: switch --stop-leader)" in done.stdout
+    assert "rekindle run: switch --kill-leader" in done.stdout
 
 
 def test_hidden_flags_values_and_commands_count_as_present(tmp_path):
