@@ -77,8 +77,8 @@ fix: setup
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	$(CARGO) fmt --all
 
-# Writes every golden anew: diagnostics, pictures, traces of scripts, tables, docs/reference/cli.md, docs/reference/errors.md. `REWRITE` is the one
-# variable that all of them look at. Read the difference: `git diff`.
+# Regenerates the golden files: diagnostics, diagrams, script traces, tables, docs/reference/cli.md and docs/reference/errors.md.
+# Review the result with `git diff`.
 bless: setup
 	REWRITE=1 $(CARGO) test --locked --workspace --tests -- golden up_to_date scripts:: formats:: \
 	    what_earlier_releases_wrote the_document_lists as_much_is_shown
@@ -95,8 +95,8 @@ bench-apps: setup
 	bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# Writes the figures and pictures of docs/reference/benchmarks.md anew: half an hour on a machine that does nothing else. Erlang is in them if
-# `erl` is there.
+# Regenerates the results and charts in docs/reference/benchmarks/. Takes half an hour on an idle machine.
+# Includes Erlang if `erl` is installed.
 evaluation: setup
 	$(CARGO) build --locked --release --bin rekindle
 	$(TARGET)/release/rekindle bench strategies --out docs/reference/benchmarks

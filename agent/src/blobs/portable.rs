@@ -1,4 +1,4 @@
-//! A blob store for whoever is no agent: states are taken out of it for a snapshot, and put into it for a session that begins there.
+//! Blob store access for clients: exports states for a snapshot, and imports them for a session that starts from one.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use super::directory::Folder;
 use super::{Blobs, NotFetched, Place, Reader, describe};
 use crate::blocking::blocking;
 
-/// The store of agents, used by somebody else.
+/// A client's handle to the agents' blob store.
 #[derive(Debug)]
 pub struct BlobStore {
     blobs: Blobs,
@@ -128,7 +128,7 @@ impl BlobStore {
         }
     }
 
-    /// Copies a file to where the cluster expects this blob. Whoever gets it from there checks its hash.
+    /// Copies a file to where the cluster expects this blob. Readers verify its hash.
     pub async fn put_in(&self, owner: &Owner, blob: &Blob, from: &Path) -> Result<(), BlobError> {
         self.blobs.belong_to(&owner.cluster);
         let source = Source::File(from.to_owned());

@@ -1,6 +1,6 @@
 //! Seals: how an agent knows that a message, or an answer to one, is from another agent of the session.
 //!
-//! Whoever reaches the port of an agent can write to its channels. So both carry a seal: BLAKE3 over every other
+//! Any peer that reaches an agent's port can write to its channels, so both carry a MAC: BLAKE3 over every other
 //! field, keyed with the session's secret, which only the session's agents have, from their orders. The secret itself does
 //! not travel between them: who listens at an address that an agent once had learns nothing by what is sent there.
 //!
