@@ -1,11 +1,14 @@
 //! From a checked protocol to the image that nodes store and agents execute.
 
+use std::collections::BTreeMap;
+
 use crate::check::Valid;
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Report, listed};
 use crate::global::{Feature, Global};
 use crate::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 use crate::local::{ActKind, Local};
+use crate::network::Network;
 use crate::program::{Program, ProtocolId};
 
 impl Program {
@@ -22,6 +25,11 @@ impl Program {
             return Err(self.report(refused));
         }
         self.image(valid).map_err(|finding| self.report(vec![finding]))
+    }
+
+    /// Like [`Program::compile`], for applications. `sizes` are by family.
+    pub fn compile_network(&self, protocol: Option<&str>, _sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {
+        self.compile(protocol).map(|image| Network::from(&image))
     }
 
     /// The protocol of the main source that is meant.

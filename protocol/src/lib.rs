@@ -7,6 +7,7 @@
 //! * [`codegen`]: an API for the workers of a role, for type checkers.
 //! * [`graph`]: a protocol as a picture.
 //! * [`image`]: a compiled protocol, one communicating machine per role.
+//! * [`network`]: a compiled protocol with families and lanes, and its monitor, for applications.
 //! * [`history`], [`counts`]: what a role has done so far, as a path of its machine, and its messages by peer.
 //! * [`mutants`]: faults on purpose, for tests of tests.
 //! * [`recovery`]: recovery modes, failures, the recovery line and the recovery table.
@@ -26,6 +27,7 @@ pub mod history;
 pub mod image;
 mod local;
 pub mod mutants;
+pub mod network;
 pub mod program;
 pub mod projection;
 pub mod recovery;

@@ -1,0 +1,127 @@
+//! The monitor: where a role is in its state machine, and what it may do next.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Fallback, Fork, Participant};
+use crate::image::{Direction, Edge, RoleId, StateId};
+
+/// Every method takes the role for which the cursor was made.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Cursor {
+    node: StateId,
+    open: Option<Box<OpenFork>>,
+}
+
+/// A fork of the cursor's node that the role has entered.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+struct OpenFork {
+    fork: usize,
+    lanes: Vec<StateId>,
+    finished: usize,
+}
+
+/// An edge that a cursor can take.
+#[derive(Clone, Copy, Debug)]
+pub struct Transition<'a> {
+    pub edge: &'a Edge,
+    /// The fork and the lane that it is in.
+    lane: Option<(usize, u16)>,
+}
+
+impl Cursor {
+    pub fn at(node: StateId) -> Self {
+        Cursor { node, open: None }
+    }
+
+    /// The node, unless the role is inside a fork.
+    pub fn node(&self) -> Option<StateId> {
+        self.open.is_none().then_some(self.node)
+    }
+
+    pub fn is_final(&self, role: &Participant) -> bool {
+        role.node(self.node).is_final()
+    }
+
+    /// Whether the session may end with the role here.
+    pub fn may_end(&self, role: &Participant) -> bool {
+        let rests = |id: &StateId| role.node(*id).may_end || role.node(*id).is_final();
+        match self.forks(role).next().zip(self.open.as_ref()) {
+            Some(((_, fork), open)) => rests(&fork.join) && open.lanes.iter().all(rests),
+            None => rests(&self.node),
+        }
+    }
+
+    pub fn fallbacks<'a>(&self, role: &'a Participant) -> &'a [Fallback] {
+        self.node().map_or(&[], |node| &role.node(node).fallbacks)
+    }
+
+    /// Everything that the role may do next.
+    pub fn transitions<'a>(&self, role: &'a Participant) -> impl Iterator<Item = Transition<'a>> {
+        let lanes = self.forks(role).flat_map(move |(at, fork)| {
+            (0..).zip(&fork.lanes).flat_map(move |(lane, _)| self.in_lane(role, (at, fork), lane))
+        });
+        self.plain(role).chain(lanes)
+    }
+
+    /// What the role may do next with one peer. The cost does not grow with the number of lanes.
+    pub fn transitions_with<'a>(&self, role: &'a Participant, peer: RoleId) -> impl Iterator<Item = Transition<'a>> {
+        let lanes = self.forks(role).flat_map(move |(at, fork)| {
+            fork.lanes_with(peer).flat_map(move |lane| self.in_lane(role, (at, fork), lane))
+        });
+        self.plain(role).chain(lanes).filter(move |transition| transition.edge.action.peer == peer)
+    }
+
+    pub fn find<'a>(
+        &self,
+        role: &'a Participant,
+        direction: Direction,
+        peer: RoleId,
+        label: &str,
+    ) -> Option<Transition<'a>> {
+        self.transitions_with(role, peer)
+            .find(|it| it.edge.action.direction == direction && it.edge.action.label == label)
+    }
+
+    /// Takes one of the cursor's transitions. If that completes a quorum, returns the peers whose next message is to be discarded.
+    pub fn take(&mut self, role: &Participant, transition: Transition<'_>) -> Vec<RoleId> {
+        let to = transition.edge.to;
+        let Some((at, lane)) = transition.lane else {
+            self.node = to;
+            return Vec::new();
+        };
+        let fork = &role.node(self.node).forks[at];
+        let open =
+            self.open.get_or_insert_with(|| Box::new(OpenFork { fork: at, lanes: fork.lanes.clone(), finished: 0 }));
+        open.lanes[usize::from(lane)] = to;
+        open.finished += usize::from(role.node(to).is_final());
+        if open.finished < fork.quorum.map_or(fork.lanes.len(), usize::from) {
+            return Vec::new();
+        }
+        let late = open.lanes.iter().filter_map(|node| role.node(*node).edges.first());
+        let late = late.map(|edge| edge.action.peer).collect();
+        *self = Cursor::at(fork.join);
+        late
+    }
+
+    fn plain<'a>(&self, role: &'a Participant) -> impl Iterator<Item = Transition<'a>> {
+        let edges = self.node().map_or(&[][..], |node| &role.node(node).edges);
+        edges.iter().map(|edge| Transition { edge, lane: None })
+    }
+
+    /// The open fork, or those that the role may enter.
+    fn forks<'a>(&self, role: &'a Participant) -> impl Iterator<Item = (usize, &'a Fork)> {
+        let open = self.open.as_ref().map(|open| open.fork);
+        role.node(self.node).forks.iter().enumerate().filter(move |(at, _)| open.is_none_or(|open| open == *at))
+    }
+
+    fn in_lane<'a>(
+        &self,
+        role: &'a Participant,
+        (at, fork): (usize, &Fork),
+        lane: u16,
+    ) -> impl Iterator<Item = Transition<'a>> + use<'a> {
+        let node = self.open.as_ref().map_or(&fork.lanes, |open| &open.lanes).get(usize::from(lane));
+        let edges = node.map_or(&[][..], |node| &role.node(*node).edges);
+        edges.iter().map(move |edge| Transition { edge, lane: Some((at, lane)) })
+    }
+}
