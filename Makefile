@@ -13,6 +13,7 @@ RUNS ?= 1000000
 
 .PHONY: run build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image setup venv
+.PHONY: test-conformance lint-javascript setup-node
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
 # `--workspace` selects the same features as `make test`, which can then reuse the compiled dependencies.
@@ -30,7 +31,7 @@ quick:
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
 	$(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests
 
-test: test-rust test-python test-docs compat
+test: test-rust test-python test-conformance test-docs compat
 
 # The `crowd` tests run alone, because they starve the tests beside them.
 test-rust: setup venv
@@ -40,6 +41,10 @@ test-rust: setup venv
 test-python: build venv
 	cd clients/python && $(IN_VENV) python -m pytest tests
 	cd bench/apps && $(IN_VENV) python -m pytest tests
+
+# The same scenarios for every SDK; see conformance/README.md.
+test-conformance: build venv setup-node
+	$(IN_VENV) python -m pytest conformance/tests
 
 # Checks the links of all Markdown pages, and runs the tutorials as printed.
 test-docs: build venv
@@ -53,7 +58,10 @@ compat: build venv
 # Changes no file. CI runs the same, then `jepsen` and `compose`.
 verify: lint test corpus
 
-lint: fmt-check clippy lint-python
+lint: fmt-check clippy lint-python lint-javascript
+
+lint-javascript: setup-node
+	scripts/lint-javascript.sh
 
 lint-python: venv
 	$(IN_VENV) scripts/lint-python.sh
@@ -161,6 +169,9 @@ image: setup
 
 setup:
 	@scripts/setup.sh
+
+setup-node:
+	@scripts/setup-node.sh
 
 venv:
 	@scripts/setup-venv.sh "$(VENV)"

@@ -1,0 +1,24 @@
+#!/bin/sh
+# Runs `tsc --strict` and eslint on all TypeScript and JavaScript, except the files in .eslintignore.
+# JavaScript declares its types with JSDoc. Debian's eslint cannot parse TypeScript, so it reads what tsc emits.
+set -eu
+cd "$(dirname "$0")/.."
+
+emitted=$(mktemp -d)
+trap 'rm -rf "$emitted"' EXIT
+# A Node from another source does not look for Debian's modules.
+export NODE_PATH="${NODE_PATH:+$NODE_PATH:}/usr/share/nodejs"
+status=0
+
+if [ -f tsconfig.json ]; then
+    tsc -p tsconfig.json --noEmit false --outDir "$emitted/typescript" --rootDir . --removeComments || status=1
+    (cd "$emitted" && eslint --format unix --no-eslintrc --config "$OLDPWD/.eslintrc.json" --env node .) || status=1
+fi
+
+# tsc also reports on the exempt files, which the others import.
+grep '^[^#].*\.js$' .eslintignore | sed 's/$/(/' > "$emitted/exempt"
+tsc -p web/tsconfig.json --pretty false | grep -v '^ ' | grep -vFf "$emitted/exempt" && status=1
+
+find . \( -name target -o -name dist -o -name node_modules -o -name '.?*' \) -prune -o \
+    \( -name '*.js' -o -name '*.[cm]js' \) -exec eslint --format unix --quiet {} + || status=1
+exit $status
