@@ -233,6 +233,21 @@ impl Engine {
         }
     }
 
+    /// Replaces an instance that a test has stopped. That is no failure of its role, so no limit or branch counts it.
+    pub fn restart(&mut self, id: InstanceId, now: EntryTime) {
+        self.lose(id, None, now);
+    }
+
+    /// The next time at which a session moves by itself. Unlike the result of [`Engine::poll`], it ignores the upkeep of pools.
+    pub fn session_deadline(&self) -> Option<EntryTime> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// Each role of a session, with what the protocol allows it next.
+    pub fn expectations(&self, session: Generation) -> Vec<(String, String)> {
+        self.sessions.get(&session).map(|hosted| hosted.session.expectations()).unwrap_or_default()
+    }
+
     /// Does everything that can be done now. Returns the effects, and when to call it again if nothing else happens.
     pub fn poll(&mut self, now: EntryTime) -> (Vec<Effect>, Option<EntryTime>) {
         while let Some(&(_, generation)) = self.deadlines.first().filter(|(at, _)| *at <= now) {

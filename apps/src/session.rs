@@ -155,6 +155,15 @@ impl Session {
         matches!(self.stage, Stage::Closed) && self.context.reporter.is_drained()
     }
 
+    /// Each role, with what the protocol allows it next.
+    pub(crate) fn expectations(&self) -> Vec<(String, String)> {
+        let image = &self.context.spec.image;
+        self.slots
+            .iter()
+            .map(|slot| (image.role_name(slot.track.role).to_owned(), slot.track.expected(image)))
+            .collect()
+    }
+
     /// How far a role has ever got.
     pub(crate) fn furthest(&self, role: RoleId) -> u64 {
         self.slots[role.index()].track.achieved()

@@ -2,6 +2,7 @@
 
 mod nodes;
 pub mod secret;
+pub mod simulated;
 pub mod workers;
 
 use std::fmt;

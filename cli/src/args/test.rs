@@ -58,4 +58,6 @@ pub(crate) enum StandIn {
         #[arg(long)]
         ends: bool,
     },
+    /// Simulate a cluster for the test of an app, on standard input and output
+    Cluster,
 }

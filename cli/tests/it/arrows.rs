@@ -56,6 +56,7 @@ const ALLOWED: [(&str, &[&str]); 20] = [
     (
         "rekindle-local",
         &[
+            "rekindle-apps",
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-statemachine",

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterator
 
 from . import codecs
-from .errors import PayloadError, RekindleError
+from .errors import PayloadError, RekindleError, UsageError
 from .loader import load
 from .tracebacks import user_traceback
 
@@ -45,6 +45,8 @@ def _dispatch(arguments: list[str]) -> None:
     test.add_argument(
         "--signal", metavar="ROLE:LABEL[:JSON]", action="append", default=[], help="a message of an external role"
     )
+    test.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
+    test.add_argument("--app", metavar="FILE", action="append", default=[], help="the app of a child session")
     test.add_argument("--crash", choices=["everywhere", "nowhere"], default="everywhere")
     codegen = commands.add_parser("codegen", help="generate typed states for the roles of a protocol")
     codegen.add_argument("file", help="the Scribble file")
@@ -64,7 +66,7 @@ def _dispatch(arguments: list[str]) -> None:
         machines = project(options.file, options.protocol)
         _write(generate(machines, os.path.basename(options.file), options.types), options.out)
     elif options.command == "test":
-        _test(options.file, options.input, options.signal, options.crash)
+        _test(options.file, options.input, options.signal, options.crash, options.size, options.app)
     else:
         _worker(options.file)
 
@@ -75,18 +77,32 @@ def _worker(file: str) -> None:
     serve(file)
 
 
-def _test(file: str, input: str | None, signals: list[str], crash: str) -> None:
+def _test(file: str, input: str | None, signals: list[str], crash: str, sizes: list[str], apps: list[str]) -> None:
     from .testing import Signal, runner
 
     scripted = []
     for signal in signals:
         role, label, payload = [*signal.split(":", 2), "", ""][:3]
         scripted.append(Signal(role, label, _json("--signal", payload)))
-    plan = runner.prepare(load(file), _json("--input", input), signals=scripted, command_line=True)
+    plan = runner.prepare(
+        load(file),
+        _json("--input", input),
+        signals=scripted,
+        sizes=dict(map(_size, sizes)),
+        apps=map(load, apps),
+        command_line=True,
+    )
     report = runner.execute(plan, crash)
     content_type, body = codecs.join(codecs.encode(report.result))
     print(body.decode() if content_type == codecs.JSON else "null" if report.result is None else repr(report.result))
     print(f"ok: the same result and outputs after each of {report.crashes} crashes", file=sys.stderr)
+
+
+def _size(text: str) -> tuple[str, int]:
+    family, _, size = text.partition("=")
+    if not size.isdecimal():
+        raise UsageError(f"--size takes FAMILY=N, such as `trainer=8`, but got `{text}`")
+    return family, int(size)
 
 
 def _json(option: str, text: str | None) -> object:

@@ -42,17 +42,27 @@ class Machine:
         return " or ".join(map(str, self.edges.get(state, ()))) or "return"
 
 
-def project(file: str, global_protocol: str | None) -> dict[str, Machine]:
-    """Returns the machines of all roles.
+def find_binary() -> str:
+    """Returns the path of the `rekindle` binary.
 
     Raises:
-        AppError: The binary is missing or the protocol is invalid.
+        AppError: There is none.
     """
     binary = os.environ.get("REKINDLE") or shutil.which("rekindle")
     if binary is None:
         raise AppError(
             "the `rekindle` binary is needed to read the protocol: put it on PATH, or set REKINDLE to its path"
         )
+    return binary
+
+
+def project(file: str, global_protocol: str | None) -> dict[str, Machine]:
+    """Returns the machines of all roles.
+
+    Raises:
+        AppError: The binary is missing or the protocol is invalid.
+    """
+    binary = find_binary()
     command = [binary, "protocol", "project", file, "-o", "json"]
     if global_protocol:
         command += ["--protocol", global_protocol]

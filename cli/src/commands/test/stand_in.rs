@@ -27,6 +27,10 @@ pub(crate) fn run(args: &StandIn) -> Result<ExitCode> {
             let (session, role) = (own("REKINDLE_SESSION")?, own("REKINDLE_ROLE")?);
             play(&script::said(folder, &role), &script::heard(folder, &session, &role), *ends)
         }
+        StandIn::Cluster => {
+            rekindle_local::simulated::serve(std::io::stdin().lock(), std::io::stdout().lock())?;
+            Ok(ExitCode::SUCCESS)
+        }
     }
 }
 

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from ..app import App
 from ..durations import Duration
 from ..errors import SessionError
-from ..machines import Machine
+from ..worker.connection import Header
+from .cluster import Cluster
 
 Payload = tuple[str, bytes]
+Steps = dict[tuple[str, str], tuple[Header, bytes]]
+"""The `complete` frame of each attempt by role and key, in the order in which the attempts ended."""
+
+
+def family_of(role: str) -> str:
+    """The family of a member such as `trainer[3]`, or the role itself."""
+    return role.partition("[")[0]
 
 
 class Signal(NamedTuple):
@@ -26,12 +33,29 @@ class Signal(NamedTuple):
     after: Duration = 0
 
 
+class ScriptedSignal(NamedTuple):
+    """An encoded `Signal`."""
+
+    role: str
+    label: str
+    payload: Payload
+    after_ms: int
+
+    def send(self, cluster: Cluster) -> None:
+        """Hands the signal to the cluster."""
+        cluster.request("signal", self.payload[1], role=self.role, label=self.label, content_type=self.payload[0])
+
+
 class Crash(NamedTuple):
     """Crashes a role after its n-th event or, if `step` is a key, while that attempt runs."""
 
     role: str
     event: int = 0
     step: str | None = None
+    others: tuple[str, ...] = ()
+    """Roles that crash at the same moment."""
+    is_failure: bool = False
+    """The cluster sees a worker die, and the protocol may react to that."""
 
 
 @dataclass(frozen=True)
@@ -39,9 +63,10 @@ class Plan:
     """What all runs of a test share."""
 
     app: App
-    machines: dict[str, Machine]
+    children: tuple[App, ...]
+    sizes: dict[str, int]
     input: Payload
-    signals: list[Signal]
+    signals: list[ScriptedSignal]
     cancel_after_ms: int | None
     strict: bool
     session: str
@@ -49,6 +74,13 @@ class Plan:
     start_ms: int
     command_line: bool
     """Hints name flags instead of keyword arguments."""
+
+    def start(self, cluster: Cluster) -> None:
+        """Starts the session on a cluster that has forgotten all earlier runs."""
+        content_type, body = self.input
+        cluster.request(
+            "start", body, app=self.app.name, session=self.session, now=self.start_ms, content_type=content_type
+        )
 
 
 @dataclass
@@ -62,10 +94,12 @@ class Outcome:
     messages: list[tuple[str, str, str]] = field(default_factory=list)
     events: dict[str, list[str]] = field(default_factory=dict)
     """A description of each event, by role."""
-    steps: dict[tuple[str, str], tuple[dict[str, Any], bytes]] = field(default_factory=dict)
-    """The `complete` frame of each attempt, by role and key."""
-    schedule: dict[Hashable, int] = field(default_factory=dict)
-    """The position of each answer. A run with a crash follows it, so that races resolve the same way."""
+    families: dict[str, str] = field(default_factory=dict)
+    """The family of each role that has started."""
+    steps: Steps = field(default_factory=dict)
+    restless: set[str] = field(default_factory=set)
+    """Families that may never be seen to block, such as one with a heartbeat task. Their turns end without a wait."""
+    has_crashed: bool = False
     elapsed_ms: int = 0
     inconclusive: bool = False
     """The crash interrupted a step that declares no way to recover."""

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import os
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any
 
@@ -16,14 +17,16 @@ from .. import codecs
 from ..app import App
 from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
-from ..errors import AppError, RekindleError, UsageError
-from .agent import Agent
-from .errors import Nondeterminism, unknown_role
-from ..machines import Machine, project
-from .plan import Crash, Outcome, Payload, Plan, Signal
+from ..errors import RekindleError, UsageError
+from .cluster import Cluster
+from .deployment import deploy
+from .errors import Nondeterminism
+from .plan import Crash, Outcome, Payload, Plan, ScriptedSignal, Signal
+from .session import Session
 
 Signals = Iterable[Signal | tuple[Any, ...]] | Mapping[str, Any]
 CrashPoints = str | tuple[str, int] | None
+Kill = tuple[str | Sequence[str], int] | None
 
 _MAX_CRASHES = 200
 
@@ -43,6 +46,8 @@ class Report:
     """Simulated time."""
     crashes: int
     """The number of runs with a crash."""
+    events: dict[str, list[str]] = field(default_factory=dict)
+    """A description of each event, by role. `crash` and `kill` count these."""
 
 
 def run(
@@ -55,6 +60,9 @@ def run(
     strict: bool = False,
     max_crashes: int = _MAX_CRASHES,
     id: str = "test",
+    sizes: Mapping[str, int] | None = None,
+    apps: Iterable[App] = (),
+    kill: Kill = None,
 ) -> Any:
     """Runs a session and returns its result, decoded by the first role's return annotation.
 
@@ -64,13 +72,18 @@ def run(
         app: The app.
         input: The session's input.
         crash: "everywhere" crashes each role after each event and during each step, one crash per run. A role's name
-            limits that to the role, and `(role, n)` to its n-th event.
+            limits that to the role or family, and `(role, n)` to its n-th event. These crashes do not count as failures,
+            so they trigger no `on failure` or `crash` branch.
         signals: The messages of external roles, as `Signal`s or `(role, label, payload)` tuples, or a dict from role to
             a label, a `(label, payload)` tuple, or a list of these.
         cancel_after: Cancels the session when it waits at this simulated time.
         strict: Also interrupt the steps that have neither `idempotent=True` nor `unknown=`.
-        max_crashes: The most crash points per role; a longer run is sampled evenly.
+        max_crashes: The most crash points per role or family; a longer run is sampled evenly.
         id: The session's id.
+        sizes: The number of members of role families, instead of their `count`.
+        apps: The apps of child sessions. Their roles are crashed too.
+        kill: `(role, n)` kills the role's worker after its n-th event, which counts as a failure. With a list of roles,
+            all die at the n-th event of the first. It excludes `crash`.
 
     Raises:
         SessionError: The session failed, paused, timed out or was cancelled. The cause is the role's exception.
@@ -88,6 +101,9 @@ def run(
         strict=strict,
         max_crashes=max_crashes,
         id=id,
+        sizes=sizes,
+        apps=apps,
+        kill=kill,
     ).result
 
 
@@ -101,10 +117,13 @@ def simulate(
     strict: bool = False,
     max_crashes: int = _MAX_CRASHES,
     id: str = "test",
+    sizes: Mapping[str, int] | None = None,
+    apps: Iterable[App] = (),
+    kill: Kill = None,
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
-    plan = prepare(app, input, signals=signals, cancel_after=cancel_after, strict=strict, id=id)
-    return execute(plan, crash, max_crashes)
+    plan = prepare(app, input, signals=signals, cancel_after=cancel_after, strict=strict, id=id, sizes=sizes, apps=apps)
+    return execute(plan, crash, max_crashes, kill)
 
 
 def prepare(
@@ -115,20 +134,17 @@ def prepare(
     cancel_after: Duration | None = None,
     strict: bool = False,
     id: str = "test",
+    sizes: Mapping[str, int] | None = None,
+    apps: Iterable[App] = (),
     command_line: bool = False,
 ) -> Plan:
-    """Checks the app and the signals against the protocol."""
-    machines = project(app.protocol, app.settings.get("global_protocol"))
-    declared = {*app.roles, *app.externals}
-    if declared != set(machines):
-        raise AppError(
-            f"app `{app.name}` declares the roles {sorted(declared)}, but its protocol has {sorted(machines)}"
-        )
+    """Encodes what the session starts with."""
     return Plan(
         app=app,
-        machines=machines,
+        children=tuple(child for child in apps if child is not app),
+        sizes=dict(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
-        signals=_signals(app, machines, signals),
+        signals=_signals(signals),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),
         strict=strict,
         session=id,
@@ -138,10 +154,15 @@ def prepare(
     )
 
 
-def execute(plan: Plan, crash: CrashPoints, max_crashes: int = _MAX_CRASHES) -> Report:
+def execute(plan: Plan, crash: CrashPoints, max_crashes: int = _MAX_CRASHES, kill: Kill = None) -> Report:
     """Runs the session without a crash, and then once for each crash point."""
+    if crash in ("nowhere", "none", "never"):
+        crash = None
+    if crash and kill:
+        raise UsageError("`crash` and `kill` exclude each other: a kill may change the outcome, and a crash may not")
+    death = None if kill is None else _death(*kill)
     context = contextvars.copy_context()
-    if "<locals>" in plan.app.first_role.function.__qualname__:
+    if any("<locals>" in app.first_role.function.__qualname__ for app in (plan.app, *plan.children)):
         context.run(local_objects.set, {})
     try:
         asyncio.get_running_loop()
@@ -150,26 +171,36 @@ def execute(plan: Plan, crash: CrashPoints, max_crashes: int = _MAX_CRASHES) -> 
     else:
         # An async test already runs a loop in this thread.
         with ThreadPoolExecutor(1) as thread:
-            return thread.submit(context.run, _explore, plan, crash, max_crashes).result()
-    return context.run(_explore, plan, crash, max_crashes)
+            return thread.submit(context.run, _explore, plan, crash, max_crashes, death).result()
+    return context.run(_explore, plan, crash, max_crashes, death)
 
 
-def _explore(plan: Plan, crash: CrashPoints, max_crashes: int) -> Report:
-    loop = asyncio.SelectorEventLoop()
-    try:
-        baseline = loop.run_until_complete(Agent(plan, loop, None, None).run())
+def _death(roles: str | Sequence[str], event: int) -> Crash:
+    if not roles:
+        raise UsageError("`kill` needs at least one role")
+    first, *others = [roles] if isinstance(roles, str) else roles
+    return Crash(first, event, others=tuple(others), is_failure=True)
+
+
+def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | None) -> Report:
+    with contextlib.ExitStack() as stack:
+        cluster = stack.enter_context(contextlib.closing(Cluster()))
+        deploy(cluster, plan)
+        loop = asyncio.SelectorEventLoop()
+        stack.callback(_close, loop)
+        baseline = loop.run_until_complete(Session(plan, cluster, loop, death, None).run())
+        if death is not None:
+            _check_death(baseline, death)
         crashes = 0
         for point, description in _crash_points(baseline, crash, max_crashes):
             try:
-                outcome = loop.run_until_complete(Agent(plan, loop, point, baseline).run())
+                outcome = loop.run_until_complete(Session(plan, cluster, loop, point, baseline).run())
                 if not outcome.inconclusive:
                     _compare(baseline, outcome)
                     crashes += 1
             except RekindleError as error:
                 error.args = (f"when role `{point.role}` crashes {description}: {error}",)
                 raise
-    finally:
-        _close(loop)
     if baseline.error is not None:
         if crashes:
             ending = baseline.error.code.lower().replace("_", " ")
@@ -183,6 +214,7 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int) -> Report:
         messages=baseline.messages,
         elapsed=timedelta(milliseconds=baseline.elapsed_ms),
         crashes=crashes,
+        events=baseline.events,
     )
 
 
@@ -194,15 +226,24 @@ def _close(loop: asyncio.AbstractEventLoop) -> None:
     loop.close()
 
 
+def _check_death(outcome: Outcome, death: Crash) -> None:
+    for role in (death.role, *death.others):
+        if role not in outcome.events:
+            raise UsageError(f"`kill` names `{role}`, but the roles with code are {', '.join(outcome.events)}")
+    if not outcome.has_crashed:
+        raise UsageError(f"role `{death.role}` has only {len(outcome.events[death.role])} events")
+
+
 def _crash_points(baseline: Outcome, crash: CrashPoints, limit: int) -> list[tuple[Crash, str]]:
-    if not crash or crash in ("nowhere", "none", "never"):
+    if not crash:
         return []
     chosen, event = crash if isinstance(crash, tuple) else (crash, None)
-    if chosen != "everywhere" and chosen not in baseline.events:
+    if chosen not in ("everywhere", *baseline.events, *baseline.families.values()):
         raise UsageError(f'`crash` must be "everywhere", a role with code or (role, event), but is {crash!r}')
-    points = []
+    families: dict[str, list[tuple[Crash, str]]] = {}
     for role, events in baseline.events.items():
-        if chosen not in ("everywhere", role):
+        family = baseline.families.get(role)
+        if family is None or chosen not in ("everywhere", role, family):
             continue
         own = [(Crash(role), "at its start")]
         own += [(Crash(role, number), f"after its event {number} ({text})") for number, text in enumerate(events, 1)]
@@ -214,6 +255,9 @@ def _crash_points(baseline: Outcome, crash: CrashPoints, limit: int) -> list[tup
             key for (owner, key), (header, _) in baseline.steps.items() if owner == role and header["outcome"] == "ok"
         ]
         own += [(Crash(role, step=key), f"during the step `{key}`") for key in succeeded]
+        families.setdefault(family, []).extend(own)
+    points = []
+    for own in families.values():
         points += own if len(own) <= limit else [own[index * len(own) // limit] for index in range(limit)]
     return points
 
@@ -235,7 +279,7 @@ def _decoded(payloads: dict[str, list[Payload]]) -> dict[str, list[Any]]:
     return {role: [codecs.decode(*payload) for payload in values] for role, values in payloads.items()}
 
 
-def _signals(app: App, machines: dict[str, Machine], signals: Signals) -> list[Signal]:
+def _signals(signals: Signals) -> list[ScriptedSignal]:
     if isinstance(signals, Mapping):
         entries = [
             (role, entry)
@@ -243,14 +287,7 @@ def _signals(app: App, machines: dict[str, Machine], signals: Signals) -> list[S
             for entry in (value if isinstance(value, list) else [value])
         ]
         signals = [(role, entry) if isinstance(entry, str) else (role, *entry) for role, entry in entries]
-    scripted = [Signal(*signal) for signal in signals]
-    for signal in scripted:
-        if signal.role not in machines:
-            raise UsageError(unknown_role(signal.role, machines))
-        if signal.role not in app.externals:
-            raise UsageError(f"role `{signal.role}` is not external, so it sends its own messages")
-        labels = sorted({edge.label for edges in machines[signal.role].edges.values() for edge in edges if edge.sends})
-        if signal.label not in labels:
-            allowed = ", ".join(labels) or "no message"
-            raise UsageError(f"role `{signal.role}` cannot send `{signal.label}`; the protocol allows: {allowed}")
-    return scripted
+    return [
+        ScriptedSignal(role, label, codecs.join(codecs.encode(payload)), milliseconds(after, "after"))
+        for role, label, payload, after in (Signal(*signal) for signal in signals)
+    ]

@@ -4,7 +4,7 @@
 //! * a stream begins with every session that is assigned to the agent, and then the list of them;
 //! * a report whose outcome is unknown ends the stream; the agent repeats it on the next one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::StreamExt;
@@ -15,15 +15,15 @@ use rekindle_proto::v1::{self, BatchPiece};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::Report;
-use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::command::{Command, Rejection, Reply};
-use rekindle_statemachine::ids::{Epoch, Generation};
+use rekindle_statemachine::ids::Generation;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::directives::Directives;
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::state::app_hub::{Changes, Mailbox};
 use crate::state::replica::Replica;
@@ -60,11 +60,10 @@ impl v1::app_hosts_server::AppHosts for AppHostsService {
         let mailbox = self.replica.apps().attach(host.clone());
         let stream = AgentStream {
             service: self.clone(),
+            directives: Directives::new(host.clone()),
             host: host.clone(),
             mailbox,
             outgoing,
-            assigned: BTreeMap::new(),
-            revisions: BTreeSet::new(),
         };
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(stream.run(incoming, term)));
         Ok(Response::new(ReceiverStream::new(pieces).map(Ok).boxed()))
@@ -76,9 +75,7 @@ struct AgentStream {
     host: Host,
     mailbox: Arc<Mailbox>,
     outgoing: mpsc::Sender<BatchPiece>,
-    /// What the agent has been sent on this stream.
-    assigned: BTreeMap<Generation, Epoch>,
-    revisions: BTreeSet<RevisionId>,
+    directives: Directives,
 }
 
 impl Drop for AgentStream {
@@ -130,7 +127,7 @@ impl AgentStream {
         for message in messages {
             match message {
                 ToLeader::Report(report) => reports.push(report),
-                ToLeader::Stream(session, event) if self.assigned.contains_key(&session) => {
+                ToLeader::Stream(session, event) if self.directives.is_assigned(session) => {
                     replica.apps().streams.push(session, event, replica.now());
                     replica.apps().touch(session);
                 }
@@ -144,37 +141,16 @@ impl AgentStream {
     async fn direct(&mut self, changes: Changes) -> Option<()> {
         let sessions: Vec<Generation> = changes.sessions.into_iter().collect();
         for batch in sessions.chunks(BATCH) {
-            let directives = self.directives(batch);
+            // A copy, so that entries are applied while large journals are cloned.
+            let apps = self.service.replica.state().apps().clone();
+            let directives = self.directives.for_sessions(&apps, batch);
             self.send(&directives).await?;
         }
         if changes.revisions {
-            let live: BTreeSet<_> = self.service.replica.state().apps().revisions().map(|(id, _)| id).collect();
-            self.revisions.retain(|id| live.contains(id));
-            self.send(&[ToAgent::Revisions(live)]).await?;
+            let live = self.directives.for_revisions(self.service.replica.state().apps());
+            self.send(&[live]).await?;
         }
         Some(())
-    }
-
-    fn directives(&mut self, sessions: &[Generation]) -> Vec<ToAgent> {
-        // A copy, so that entries are applied while large journals are cloned.
-        let apps = self.service.replica.state().apps().clone();
-        let mut directives = Vec::new();
-        for &generation in sessions {
-            let Some(session) = apps.session(generation).filter(|session| session.host() == Some(&self.host)) else {
-                self.assigned.remove(&generation);
-                directives.push(ToAgent::Revoke { session: generation, epoch: None });
-                continue;
-            };
-            if self.revisions.insert(session.revision) {
-                directives.push(ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))));
-            }
-            directives.push(if self.assigned.insert(generation, session.epoch) == Some(session.epoch) {
-                ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
-            } else {
-                ToAgent::Assign(Box::new(session.into()))
-            });
-        }
-        directives
     }
 
     async fn send(&self, directives: &[ToAgent]) -> Option<()> {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::{Image, RoleId};
+use rekindle_protocol::program::Program;
 use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, RoleSettings, Schedule, unknown_role};
@@ -103,6 +104,14 @@ pub(super) async fn revision(
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
     manifest.into_spec(image, code).map_err(RequestError::invalid)
+}
+
+/// The revision for a manifest whose `protocol` is the compiled `program`. Its workers are never started.
+pub fn local_revision(manifest: &str, program: &Program) -> Result<RevisionSpec, String> {
+    let manifest: Manifest =
+        serde_json::from_str(manifest).map_err(|error| format!("the manifest is not valid: {error}"))?;
+    let image = program.compile(manifest.global_protocol.as_deref()).map_err(|report| report.to_string())?;
+    manifest.into_spec(image, Code::Directory("/".to_owned()))
 }
 
 impl Manifest {

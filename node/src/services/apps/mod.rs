@@ -1,10 +1,11 @@
 //! Applications: the service for clients, the streams to agents, and the leader's scheduler.
 
+pub(crate) mod directives;
 mod follow;
 pub(crate) mod hosts;
 mod listing;
 mod lookup;
-mod manifest;
+pub(crate) mod manifest;
 mod placement;
 pub(crate) mod scheduler;
 mod schedules;

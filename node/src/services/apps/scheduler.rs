@@ -117,7 +117,7 @@ impl Scheduler {
 }
 
 /// One `Wake` for each session that it would change, oldest first.
-fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
+pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
     let (apps, index) = (state.apps(), state.app_index());
     let mut due: BTreeSet<Generation> =
         index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();

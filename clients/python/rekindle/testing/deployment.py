@@ -1,0 +1,64 @@
+"""Deploys the apps of a test, and checks what the test passes to them before any role runs."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from ..app import App
+from ..errors import AppError, UsageError
+from ..machines import project
+from .cluster import Cluster
+from .plan import Plan, family_of
+
+# These decide how many processes run a role, and a test has one instance of each.
+_PROCESS_SETTINGS = ("processes", "standby", "replicas", "restart_every", "restart_above")
+
+
+def deploy(cluster: Cluster, plan: Plan) -> None:
+    """Prepares the cluster for all runs of a plan.
+
+    Raises:
+        AppError: An app or its protocol is invalid.
+        UsageError: The cluster rejects a size, the id, the input or a signal.
+    """
+    for app in (plan.app, *plan.children):
+        manifest = _manifest(app, plan.sizes if app is plan.app else {})
+        cluster.request("deploy", json.dumps(manifest).encode(), protocol=app.protocol)
+        if refusal := cluster.refusal():
+            _check_roles(app)
+            raise AppError(f"app `{app.name}` is invalid: {refusal}")
+    for signal in (None, *{signal[:2]: signal for signal in plan.signals}.values()):
+        plan.start(cluster)
+        if signal is not None:
+            signal.send(cluster)
+        if refusal := cluster.refusal():
+            raise UsageError(refusal)
+
+
+def _manifest(app: App, sizes: dict[str, int]) -> dict[str, Any]:
+    manifest = app.manifest(app.protocol)
+    roles = {
+        name: {key: value for key, value in settings.items() if not key.startswith(_PROCESS_SETTINGS)}
+        for name, settings in manifest["roles"].items()
+    }
+    for name in app.roles:
+        # A kill then hits one role only.
+        roles[name]["hosting"] = "process"
+    for family, size in sizes.items():
+        if family not in roles:
+            raise UsageError(
+                f"a size is given for `{family}`, but the roles of app `{app.name}` are {', '.join(roles)}"
+            )
+        if type(size) is not int or size < 1:
+            raise UsageError(f"the size of `{family}` must be an integer of at least 1, but is {size!r}")
+        roles[family]["count"] = size
+    # With durable messages the cluster reports each one. An eviction would be a replay that the test did not ask for.
+    return manifest | {"roles": roles, "schedules": [], "durable_messages": True, "evict_after_ms": 0}
+
+
+def _check_roles(app: App) -> None:
+    declared = sorted({*app.roles, *app.externals})
+    required = sorted(set(map(family_of, project(app.protocol, app.settings.get("global_protocol")))))
+    if declared != required:
+        raise AppError(f"app `{app.name}` declares the roles {declared}, but its protocol has {required}")

@@ -1,0 +1,123 @@
+//! The frames of instance 0, with which a test controls and observes the simulated cluster.
+
+use bytes::{Bytes, BytesMut};
+use rekindle_apps::frames::{Frame, InstanceId};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::summary::Status;
+use rekindle_statemachine::ids::EntryTime;
+use serde::{Deserialize, Serialize};
+
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(super) enum Request {
+    /// The body is a manifest, and `protocol` is the path of its Scribble file.
+    Deploy {
+        protocol: String,
+    },
+    /// Discards the previous run. The body is the input.
+    Start {
+        app: String,
+        session: String,
+        now: EntryTime,
+        content_type: String,
+    },
+    Signal {
+        role: String,
+        label: String,
+        content_type: String,
+    },
+    Cancel {
+        reason: String,
+    },
+    /// The test has stopped an instance, and that is no failure of its role.
+    Restart {
+        instance: u64,
+    },
+    /// The process of an instance has died.
+    Kill {
+        instance: u64,
+    },
+    Advance {
+        to: EntryTime,
+    },
+    /// Asks for [`Notice::Expected`].
+    Describe,
+    /// Asks for all frames so far, followed by [`Notice::Synced`].
+    Sync,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(super) enum Notice<'a> {
+    /// Precedes the frames of a new instance.
+    Launched {
+        instance: u64,
+        app: &'a str,
+    },
+    Sent {
+        session: &'a str,
+        from: &'a str,
+        to: &'a str,
+        label: &'a str,
+    },
+    Output {
+        session: &'a str,
+        role: &'a str,
+        content_type: &'a str,
+    },
+    Stream {
+        session: &'a str,
+        role: &'a str,
+        content_type: &'a str,
+    },
+    /// A role has failed and restarts.
+    Recovered {
+        session: &'a str,
+        cause: &'a str,
+    },
+    Paused {
+        session: &'a str,
+        reason: &'a str,
+    },
+    /// The session that the test started has ended. The body is its result.
+    Finished {
+        status: Status,
+        reason: &'a str,
+        content_type: &'a str,
+    },
+    /// The roles of that session, each with what the protocol allows it next.
+    Expected {
+        roles: Vec<(String, String)>,
+    },
+    /// A request has had no effect.
+    Refused {
+        message: String,
+    },
+    /// `next` is when something happens without a frame from the test.
+    Synced {
+        next: Option<EntryTime>,
+    },
+}
+
+/// Encoded frames for the test.
+#[derive(Default)]
+pub(super) struct Outbox(BytesMut);
+
+impl Outbox {
+    pub(super) fn frame(&mut self, frame: &Frame<impl Serialize>) {
+        frame.write_head(&mut self.0);
+        self.0.extend_from_slice(&frame.body);
+    }
+
+    pub(super) fn notice(&mut self, notice: &Notice<'_>) {
+        self.frame(&Frame { instance: InstanceId(0), header: notice, body: Bytes::new() });
+    }
+
+    pub(super) fn value(&mut self, notice: &Notice<'_>, value: &Payload) {
+        self.frame(&Frame { instance: InstanceId(0), header: notice, body: value.data.clone() });
+    }
+
+    pub(super) fn take(&mut self) -> BytesMut {
+        self.0.split()
+    }
+}

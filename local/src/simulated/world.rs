@@ -1,0 +1,233 @@
+//! One run of a test: a state machine that commits each command at once, and the engine of its only agent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::Result;
+use bytes::Bytes;
+use rekindle_apps::frames::{self, Frame, FromWorker, InstanceId};
+use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_node::apps::{Directives, wakes};
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{Action, AppCommand, AppEffect, HistoryWrite, Host, SignalRequest, Start};
+use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::journal::{Record, Release, Report};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::summary::{Details, Summary};
+use rekindle_statemachine::command::{Command, Entry, Rejection, Reply};
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Generation, NodeId, SessionId, StoreId};
+
+use super::messages::{Notice, Outbox};
+
+pub(super) struct World {
+    machine: StateMachine,
+    entries: u64,
+    now: EntryTime,
+    /// The records that a node would keep on disk.
+    history: BTreeMap<Vec<u8>, Vec<u8>>,
+    host: Host,
+    directives: Directives,
+    engine: Engine,
+    /// The app of each process.
+    processes: BTreeMap<ProcessId, String>,
+    instances: BTreeMap<InstanceId, ProcessId>,
+    /// The session that the test started.
+    session: SessionId,
+    is_finished: bool,
+}
+
+impl World {
+    pub(super) fn start(
+        apps: &[Arc<RevisionSpec>],
+        (app, session): (String, String),
+        input: Payload,
+        now: EntryTime,
+    ) -> Result<Self> {
+        let host = Host { agent: AgentId("test".to_owned()), instance: AgentInstance(1) };
+        let mut world = World {
+            machine: StateMachine::default(),
+            entries: 1,
+            now,
+            history: BTreeMap::new(),
+            host: host.clone(),
+            directives: Directives::new(host.clone()),
+            engine: Engine::default(),
+            processes: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            session: SessionId(session),
+            is_finished: false,
+        };
+        world.commit(Command::RaiseLevel { to: Level::HIGHEST })?;
+        let (Host { agent, instance }, address) = (host, "test:1".to_owned());
+        world.commit(Command::RegisterAgent {
+            agent,
+            instance,
+            address,
+            store: StoreId::NONE,
+            traits: <_>::default(),
+        })?;
+        for spec in apps {
+            world.apply(AppCommand::Deploy(Arc::clone(spec)))?;
+        }
+        let (id, labels) = (world.session.clone(), BTreeMap::new());
+        let start = Start { app, id, input, timeout_ms: None, delay_ms: 0, labels, seed: [0; 16], host: None };
+        world.apply(AppCommand::Start(Box::new(start)))?;
+        Ok(world)
+    }
+
+    pub(super) fn accept(&mut self, frame: Frame<FromWorker>) {
+        if let Some(process) = self.instances.get(&frame.instance) {
+            self.engine.accept(*process, frame, self.now);
+        }
+    }
+
+    pub(super) fn signal(&mut self, role: String, label: String, payload: Payload) -> Result<(), Rejection> {
+        let signal = SignalRequest { id: self.session.clone(), role, label, payload, question: None };
+        self.apply(AppCommand::Signal(Box::new(signal)))
+    }
+
+    pub(super) fn cancel(&mut self, reason: String) -> Result<(), Rejection> {
+        self.apply(AppCommand::Control { id: self.session.clone(), action: Action::Cancel, reason })
+    }
+
+    pub(super) fn restart(&mut self, instance: InstanceId) {
+        self.engine.restart(instance, self.now);
+    }
+
+    pub(super) fn kill(&mut self, instance: InstanceId) {
+        if let Some(process) = self.instances.get(&instance) {
+            self.engine.exited(*process, "was killed by the test", self.now);
+        }
+    }
+
+    pub(super) fn advance(&mut self, to: EntryTime) {
+        self.now = self.now.max(to);
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<EntryTime> {
+        let timer = self.machine.app_index().due().next().map(|(at, _)| at);
+        timer.into_iter().chain(self.engine.session_deadline()).min()
+    }
+
+    pub(super) fn expectations(&self) -> Vec<(String, String)> {
+        let session = self.machine.apps().find(&self.session);
+        session.map(|session| self.engine.expectations(session.generation)).unwrap_or_default()
+    }
+
+    /// Lets the leader and the agent do everything that they can without a worker, and without time passing.
+    pub(super) fn settle(&mut self, out: &mut Outbox) {
+        loop {
+            let commands = wakes(&self.machine, vec![self.host.clone()], self.now);
+            // A rejected command would be planned again and again.
+            let committed = commands.into_iter().filter_map(|command| self.apply(command).ok()).count();
+            let (effects, _) = self.engine.poll(self.now);
+            if committed == 0 && effects.is_empty() {
+                break;
+            }
+            for effect in effects {
+                self.perform(effect, out);
+            }
+        }
+        if let Some((summary, details)) = self.ending().filter(|_| !self.is_finished) {
+            self.is_finished = true;
+            let (status, result) = (summary.status, details.result.unwrap_or_default());
+            out.value(
+                &Notice::Finished { status, reason: &summary.reason, content_type: &result.content_type },
+                &result,
+            );
+        }
+    }
+
+    fn ending(&self) -> Option<(Summary, Details)> {
+        let generation = self.machine.apps().history().get(&self.session)?.generation;
+        let summary = history::decode(self.history.get(&history::summary_key(generation))?).ok()?;
+        Some((summary, history::decode(self.history.get(&history::details_key(generation))?).ok()?))
+    }
+
+    fn perform(&mut self, effect: Effect, out: &mut Outbox) {
+        match effect {
+            Effect::Spawn { process, spec, .. } => {
+                self.processes.insert(process, spec.app.clone());
+                let header = FromWorker::Hello { protocol: frames::VERSION };
+                self.engine.accept(process, Frame { instance: InstanceId(0), header, body: Bytes::new() }, self.now);
+            }
+            Effect::Kill(process) => {
+                self.processes.remove(&process);
+                self.engine.exited(process, "was killed", self.now);
+            }
+            Effect::Write(process, frame) => {
+                if self.instances.insert(frame.instance, process).is_none() {
+                    let app = self.processes.get(&process).map_or("", String::as_str);
+                    out.notice(&Notice::Launched { instance: frame.instance.0, app });
+                }
+                out.frame(&frame);
+            }
+            Effect::Tell(ToLeader::Report(report)) => {
+                self.publish(&report, out);
+                let (session, epoch, sequence) = (report.session, report.epoch, report.sequence);
+                let answer = match self.apply(AppCommand::Report(report)) {
+                    Ok(()) => ToAgent::Acknowledge { session, epoch, sequence },
+                    Err(_) => ToAgent::Revoke { session, epoch: Some(epoch) },
+                };
+                self.engine.obey(answer, self.now);
+            }
+            Effect::Tell(ToLeader::Stream(generation, event)) => {
+                if let Some((session, value)) = self.machine.apps().session(generation).zip(event.payload) {
+                    let (session, role, content_type) = (&session.id.0, &event.role, &value.content_type);
+                    out.value(&Notice::Stream { session, role, content_type }, &value);
+                }
+            }
+            Effect::Tell(_) => {}
+        }
+    }
+
+    /// Shows the test what a report makes durable. That includes each message, because the test deploys with `durable_messages`.
+    fn publish(&self, report: &Report, out: &mut Outbox) {
+        let apps = self.machine.apps();
+        let Some(state) = apps.session(report.session) else { return };
+        let (session, name) = (state.id.0.as_str(), |role| apps.spec_of(state).image.role_name(role));
+        for record in &report.records {
+            match record {
+                Record::Store { to, message } => {
+                    let (from, to, label) = (name(message.from), name(*to), &message.message.label);
+                    out.notice(&Notice::Sent { session, from, to, label });
+                }
+                Record::Output { role, payload } => {
+                    let (role, content_type) = (name(*role), &payload.content_type);
+                    out.value(&Notice::Output { session, role, content_type }, payload);
+                }
+                Record::Recovery(recovery) => out.notice(&Notice::Recovered { session, cause: &recovery.cause }),
+                Record::Release(Release::Paused { reason, .. }) => out.notice(&Notice::Paused { session, reason }),
+                _ => {}
+            }
+        }
+    }
+
+    fn apply(&mut self, command: AppCommand) -> Result<(), Rejection> {
+        self.commit(Command::App(command))
+    }
+
+    fn commit(&mut self, command: Command) -> Result<(), Rejection> {
+        self.entries += 1;
+        let entry = Entry { time: self.now, proposer: NodeId(1), request: None, command };
+        let applied = self.machine.apply(self.entries, &entry);
+        let mut changed: Vec<Generation> = Vec::new();
+        for effect in applied.app_effects {
+            match effect {
+                AppEffect::Direct { session, .. } => changed.push(session),
+                AppEffect::History(HistoryWrite::Put { key, value }) => drop(self.history.insert(key, value)),
+                _ => {}
+            }
+        }
+        for directive in self.directives.for_sessions(self.machine.apps(), &changed) {
+            self.engine.obey(directive, self.now);
+        }
+        match applied.reply {
+            Reply::Rejected(rejection) => Err(rejection),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Makes one agent's directives from the state, given what its stream has already carried.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::command::Host;
+use rekindle_statemachine::apps::directive::ToAgent;
+use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::ids::{Epoch, Generation};
+
+/// The assignments and revisions that an agent has been sent on one stream.
+#[derive(Debug)]
+pub struct Directives {
+    host: Host,
+    assigned: BTreeMap<Generation, Epoch>,
+    revisions: BTreeSet<RevisionId>,
+}
+
+impl Directives {
+    pub fn new(host: Host) -> Self {
+        Directives { host, assigned: BTreeMap::new(), revisions: BTreeSet::new() }
+    }
+
+    pub(super) fn is_assigned(&self, session: Generation) -> bool {
+        self.assigned.contains_key(&session)
+    }
+
+    /// Brings the agent up to date about these sessions.
+    pub fn for_sessions(&mut self, apps: &Apps, sessions: &[Generation]) -> Vec<ToAgent> {
+        let mut directives = Vec::new();
+        for &generation in sessions {
+            let Some(session) = apps.session(generation).filter(|session| session.host() == Some(&self.host)) else {
+                self.assigned.remove(&generation);
+                directives.push(ToAgent::Revoke { session: generation, epoch: None });
+                continue;
+            };
+            if self.revisions.insert(session.revision) {
+                directives.push(ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))));
+            }
+            directives.push(if self.assigned.insert(generation, session.epoch) == Some(session.epoch) {
+                ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
+            } else {
+                ToAgent::Assign(Box::new(session.into()))
+            });
+        }
+        directives
+    }
+
+    /// Lists the revisions that still exist.
+    pub(super) fn for_revisions(&mut self, apps: &Apps) -> ToAgent {
+        let live: BTreeSet<_> = apps.revisions().map(|(id, _)| id).collect();
+        self.revisions.retain(|id| live.contains(id));
+        ToAgent::Revisions(live)
+    }
+}
