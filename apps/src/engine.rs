@@ -6,9 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
+use rekindle_protocol::network::declared_name;
 use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::Release;
-use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec, RoleSettings};
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::roles::Hosting;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 use crate::frames::{Frame, FromWorker, InstanceId, ToWorker};
@@ -19,6 +21,8 @@ use crate::session::{Failure, Output, Session};
 const SUSPECT_DEATHS: u32 = 2;
 /// The suspects of a dead process are split over so many new ones.
 const SPLIT: usize = 4;
+/// By default, the pool of a family has a process for each member, up to this many.
+const FAMILY_PROCESSES: usize = 8;
 
 /// What the owner of an [`Engine`] has to do, in this order.
 #[derive(Debug)]
@@ -128,7 +132,7 @@ impl Engine {
         if self.draining {
             session.release(Release::Moved);
         }
-        let roles = vec![Placement::default(); spec.roles.len()];
+        let roles = vec![Placement::default(); session.network().roles.len()];
         self.sessions.insert(generation, Hosted { session, epoch, revision, spec, roles, deadline: None });
         self.dirty.insert(generation);
     }
@@ -308,10 +312,14 @@ impl Engine {
     fn launch(&mut self, session: Generation, role: RoleId, now: EntryTime) {
         let Some(hosted) = self.sessions.get_mut(&session) else { return };
         let placement = &mut hosted.roles[role.index()];
-        let (group, size) = match (hosted.spec.roles[role.index()], placement.isolation) {
-            (RoleSettings::Shared { .. }, Some(suspects)) => (suspects, 1),
-            (RoleSettings::Shared { processes }, None) => (Group::Pool(role), usize::from(processes)),
-            (RoleSettings::Process | RoleSettings::External, _) => (self.pools.new_group(), 1),
+        let network = hosted.session.network();
+        let declared = declared_name(network.role_name(role));
+        let Some((pool, settings)) = (0..).zip(&hosted.spec.roles).find(|(_, it)| it.name == declared) else { return };
+        let members = network.family(declared).map_or(1, |family| family.members.len().clamp(1, FAMILY_PROCESSES));
+        let (group, size) = match (settings.hosting, placement.isolation) {
+            (Hosting::Shared { .. }, Some(suspects)) => (suspects, 1),
+            (Hosting::Shared { processes }, None) => (Group::Pool(pool), processes.map_or(members, usize::from)),
+            (Hosting::Process | Hosting::External, _) => (self.pools.new_group(), 1),
         };
         self.last_instance += 1;
         let id = InstanceId(self.last_instance);

@@ -1,6 +1,9 @@
 //! Worker protocol 2, as `docs/reference/worker-protocol-2.md` defines it.
 
+use std::collections::BTreeMap;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use rekindle_protocol::network::Pool;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use serde::de::DeserializeOwned;
@@ -38,6 +41,10 @@ pub enum ToWorker {
         now: u64,
         stopping: bool,
         content_type: String,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        families: BTreeMap<String, FamilyInfo>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        joined: bool,
     },
     Message {
         request: u64,
@@ -45,6 +52,14 @@ pub enum ToWorker {
         label: String,
         content_type: String,
         now: u64,
+        #[serde(default, skip_serializing_if = "is_default")]
+        taken: u64,
+        #[serde(default, skip_serializing_if = "is_default")]
+        more: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        ready: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        last: bool,
     },
     Run {
         request: u64,
@@ -59,6 +74,14 @@ pub enum ToWorker {
     },
     Fired {
         request: u64,
+        now: u64,
+    },
+    Child {
+        request: u64,
+        id: String,
+        status: String,
+        reason: String,
+        content_type: String,
         now: u64,
     },
     Due,
@@ -85,6 +108,8 @@ pub enum FromWorker {
     Receive {
         request: u64,
         from: Option<String>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        take: Take,
     },
     Step {
         request: u64,
@@ -104,6 +129,16 @@ pub enum FromWorker {
         request: u64,
         key: String,
         ms: u64,
+    },
+    Call {
+        /// The requests that the child's start and its end answer.
+        started: Option<u64>,
+        request: Option<u64>,
+        key: String,
+        name: String,
+        app: String,
+        timeout_ms: Option<u64>,
+        content_type: Option<String>,
     },
     Output {
         content_type: Option<String>,
@@ -134,6 +169,30 @@ pub enum FromWorker {
     },
     Cancelled,
     Aborted,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FamilyInfo {
+    pub size: usize,
+    /// Set if the role hands out work to the family.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<Pool>,
+}
+
+/// How many messages answer a `receive`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Take {
+    #[default]
+    One,
+    /// One from each member of a family, or a quorum of them.
+    Each,
+    /// At least one from a family, and those that have arrived with it.
+    Available,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl<H: Serialize> Frame<H> {

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::ids::EntryTime;
 
@@ -23,7 +22,8 @@ pub struct ProcessId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Group {
     Spare,
-    Pool(RoleId),
+    /// Of a role or family, by its index in the revision's settings.
+    Pool(u16),
     /// Suspects, or a single instance. Its process ends with its last instance.
     Isolated(u64),
 }

@@ -1,35 +1,45 @@
 //! One application session on this agent: starts and restarts its roles, and decides when it is finished or leaves.
 
+mod branches;
 mod channels;
 mod checkpoints;
 mod context;
 mod external;
+mod failures;
 mod instance;
+mod receives;
 mod reporter;
+mod requests;
+mod reshaping;
 mod role;
 mod runner;
+mod slot;
 mod steps;
 mod track;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::{Family, Network};
 use rekindle_statemachine::apps::directive::{Assignment, Notices, StreamEvent};
 use rekindle_statemachine::apps::journal::{Checkpoint, Record, Release, Report};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
+use rekindle_statemachine::ids::{EntryTime, Generation};
 
 use self::channels::Channels;
 use self::checkpoints::Candidate;
 use self::context::Context;
+pub(crate) use self::failures::Failure;
 use self::reporter::Reporter;
-pub(crate) use self::role::Failure;
-use self::role::{Life, Role};
+use self::role::{Life, NEVER, Role};
+use self::slot::Slot;
 use self::track::Track;
-use crate::frames::{FromWorker, ToWorker};
+use crate::frames::{FamilyInfo, FromWorker, ToWorker};
 
 /// An external role checkpoints after so many events.
 const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
@@ -62,19 +72,9 @@ pub(crate) struct Session {
 /// What each instance is told at its start.
 #[derive(Debug)]
 struct Identity {
-    id: SessionId,
     generation: Generation,
     seed: String,
     input: Payload,
-}
-
-#[derive(Debug)]
-struct Slot {
-    track: Track,
-    candidate: Option<Candidate>,
-    /// `None` for an external role.
-    role: Option<Role>,
-    incarnation: u64,
 }
 
 #[derive(Debug)]
@@ -89,18 +89,30 @@ enum Stage {
 impl Session {
     pub(crate) fn new(assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime) -> Self {
         let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
+        let network = assignment.network.unwrap_or_else(|| spec.network.clone());
         let channels = Channels::restore(&journals);
-        let roles = spec.image.role_ids().zip(&spec.image.machines).zip(journals);
+        let roles = network.role_ids().zip(&network.roles).zip(journals);
         let slots = roles.map(|((id, machine), mut journal)| {
             let begun = std::mem::take(&mut journal.begun);
-            let role = (!spec.is_external(id)).then(|| Role::new(begun, epoch.0 > 1, now));
+            let interval_ms = spec.settings(&machine.name).and_then(|settings| settings.checkpoint_interval_ms);
+            let track = Track::new(id, machine, journal, started);
+            let mut role = (!spec.is_external(&machine.name)).then(|| Role::new(begun, interval_ms, epoch.0 > 1, now));
+            match &mut role {
+                Some(role) if track.progress.down => role.life = Life::Finished,
+                Some(role) if machine.on_demand && track.len() == 0 && track.saved().is_none() => {
+                    role.restart_at(NEVER);
+                }
+                _ => {}
+            }
             // Higher than any before: each earlier instance ended with a recovery or with its assignment.
             let incarnation = epoch.0.saturating_sub(1) + assignment.recoveries;
-            Slot { track: Track::new(id, machine, journal, started), candidate: None, role, incarnation }
+            Slot { track, candidate: None, role, incarnation, deadline: None }
         });
         let slots = slots.collect();
         let context = Context {
             spec,
+            id,
+            network,
             now,
             channels,
             reporter: Reporter::new(generation, epoch, sequence),
@@ -108,11 +120,14 @@ impl Session {
             stop: None,
             fired: Vec::new(),
             signals: Vec::new(),
+            reshape: None,
+            borders: Vec::new(),
+            needs: BTreeMap::new(),
             steps,
             result: Payload::default(),
         };
         let seed = format!("{:032x}", u128::from_be_bytes(seed));
-        let identity = Identity { id, generation, seed, input };
+        let identity = Identity { generation, seed, input };
         let mut session =
             Session { identity, slots, context, stage: Stage::Running, notices: (0, 0), waiting_since: None };
         session.notify(assignment.notices);
@@ -129,7 +144,11 @@ impl Session {
         self.context.signals.extend(notices.signals.into_iter().filter(|signal| signal.number > *last_signal));
         *last_signal = newest.max(*last_signal);
         self.context.fired = notices.fired;
+        self.context.fired.sort_by_key(|(_, timer)| timer.time);
         self.context.stop = self.context.stop.take().or(notices.stop);
+        let (network, reshape) = (&self.context.network, notices.reshape.filter(|_| self.context.stop.is_none()));
+        self.context.borders = reshape.iter().flat_map(|it| borders(network, &it.network)).cloned().collect();
+        self.context.reshape = reshape;
         if notices.pause {
             self.release(Release::Moved);
         }
@@ -157,11 +176,14 @@ impl Session {
 
     /// Each role, with what the protocol allows it next.
     pub(crate) fn expectations(&self) -> Vec<(String, String)> {
-        let image = &self.context.spec.image;
-        self.slots
-            .iter()
-            .map(|slot| (image.role_name(slot.track.role).to_owned(), slot.track.expected(image)))
-            .collect()
+        let network = self.network();
+        let expectation = |slot: &Slot| (network.role_name(slot.track.role).to_owned(), slot.track.expected(network));
+        self.slots.iter().map(expectation).collect()
+    }
+
+    /// The protocol at the session's sizes.
+    pub(crate) fn network(&self) -> &Network {
+        &self.context.network
     }
 
     /// How far a role has ever got.
@@ -194,10 +216,8 @@ impl Session {
     }
 
     fn fail(&mut self, id: RoleId, failure: Failure) {
-        if let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()]
-            && role.life == Life::Running
-            && matches!(self.stage, Stage::Running)
-            && let Some(pause) = role.fail(track, &mut self.context, failure)
+        if matches!(self.stage, Stage::Running)
+            && let Some(pause) = failures::handle(&mut self.slots[id.index()], &mut self.context, failure)
         {
             self.release(pause);
         }
@@ -207,9 +227,12 @@ impl Session {
     pub(crate) fn advance(&mut self, now: EntryTime, out: &mut Vec<Output>) -> Option<EntryTime> {
         self.context.now = now;
         if matches!(self.stage, Stage::Running) {
-            self.launch(out);
             self.run(out);
             self.commit_checkpoints();
+            if !self.context.needs.is_empty() {
+                self.run(out);
+                self.context.needs.clear();
+            }
             self.decide();
         }
         self.abort(out);
@@ -232,23 +255,36 @@ impl Session {
 
     fn launch(&mut self, out: &mut Vec<Output>) {
         let (identity, context) = (&self.identity, &self.context);
-        for Slot { track, role, incarnation, candidate } in &mut self.slots {
-            let Some(role) = role.as_mut().filter(|role| matches!(role.life, Life::Absent(at) if at <= context.now))
-            else {
+        let network = &*context.network;
+        for Slot { track, role, incarnation, candidate, .. } in &mut self.slots {
+            let Some(role) = role else { continue };
+            let (machine, has_run) = (track.machine(network), track.len() > 0 || track.saved().is_some());
+            if role.is_dormant() && context.stop.is_some() {
+                // A role that has run may have compensations.
+                role.life = if has_run && !track.progress.down { Life::Absent(context.now) } else { Life::Finished };
+            } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
+                role.life = Life::Absent(context.now);
+            }
+            if !matches!(role.life, Life::Absent(at) if at <= context.now) {
                 continue;
-            };
+            }
             // A checkpoint must not be committed ahead of the instance that replays towards it.
             *candidate = None;
             *incarnation += 1;
+            let info = |family: &Family| FamilyInfo { size: family.members.len(), pool: machine.pool(family) };
+            let joined = track.base().joined;
             let start = ToWorker::Start {
-                session: identity.id.0.clone(),
+                session: context.id.0.clone(),
                 generation: identity.generation.0,
-                role: context.spec.image.role_name(track.role).to_owned(),
+                role: machine.name.clone(),
                 incarnation: *incarnation,
-                seed: identity.seed.clone(),
+                // A member that joins again must not repeat the idempotency keys of its earlier life.
+                seed: if joined == 0 { identity.seed.clone() } else { format!("{}{joined:016x}", identity.seed) },
                 now: track.base().now.0,
                 stopping: context.stop.is_some(),
                 content_type: identity.input.content_type.clone(),
+                families: network.families.iter().map(|family| (family.name.clone(), info(family))).collect(),
+                joined: joined > 0,
             };
             role.start(track, start, identity.input.data.clone());
             out.push(Output::Launch(track.role));
@@ -257,27 +293,33 @@ impl Session {
 
     /// Advances the roles until none of them moves.
     fn run(&mut self, out: &mut Vec<Output>) {
+        let network = &self.context.network.clone();
         let state = |session: &Self| {
             let positions: u64 = session.slots.iter().map(|slot| slot.track.progress.position).sum();
             (positions, session.context.stop.is_some(), session.compensation_turn())
         };
         let mut before = state(self);
         loop {
+            self.launch(out);
             for at in 0..self.slots.len() {
-                let Slot { track, candidate, role, .. } = &mut self.slots[at];
-                let id = track.role;
-                match role {
-                    None => external::advance(track, &mut self.context),
-                    Some(role) if role.life == Life::Running => {
-                        match role.advance((track, candidate), &mut self.context, before.2) {
-                            Ok(()) => out.extend((role.life == Life::Finished).then_some(Output::Ended(id))),
-                            Err(violation) => self.fail(id, Failure::Violation(violation)),
-                        }
+                let slot = &mut self.slots[at];
+                if slot.role.is_none() {
+                    external::advance(slot, network, &mut self.context);
+                    continue;
+                }
+                branches::advance(slot, network, &mut self.context);
+                let Slot { track, candidate, role: Some(role), .. } = slot else { continue };
+                if role.life == Life::Running {
+                    let id = track.role;
+                    match role.advance((track, candidate), &mut self.context, before.2) {
+                        Ok(()) => out.extend((role.life == Life::Finished).then_some(Output::Ended(id))),
+                        Err(violation) => self.fail(id, Failure::Violation(violation)),
                     }
-                    Some(_) => {}
                 }
             }
-            if std::mem::replace(&mut before, state(self)) == before || !matches!(self.stage, Stage::Running) {
+            let is_settled = std::mem::replace(&mut before, state(self)) == before
+                && !reshaping::release_laggards(&mut self.slots, network, &self.context);
+            if is_settled || !matches!(self.stage, Stage::Running) {
                 return;
             }
         }
@@ -294,7 +336,7 @@ impl Session {
         for Slot { track, candidate, .. } in self.slots.iter_mut().filter(|slot| slot.role.is_none()) {
             if track.len() >= EXTERNAL_CHECKPOINT_EVENTS && track.recorded().is_none() {
                 let checkpoint = || Checkpoint { progress: track.progress.clone(), state: Payload::default() };
-                candidate.get_or_insert_with(|| Candidate { checkpoint: checkpoint(), since: self.context.now });
+                candidate.get_or_insert_with(|| Candidate::new(checkpoint(), None, self.context.now));
             }
         }
         if self.slots.iter().any(|slot| slot.candidate.is_some()) {
@@ -305,12 +347,9 @@ impl Session {
 
     /// Finishes, evicts or pauses the session if its roles cannot or need not continue here.
     fn decide(&mut self) {
-        let image = &self.context.spec.image;
-        let is_complete =
-            |slot: &Slot| slot.role.as_ref().map_or(slot.track.edges(image).is_empty(), Role::has_returned);
         let is_finished = match self.context.stop {
             Some(_) => self.roles().all(|role| role.life == Life::Finished),
-            None => self.slots.iter().all(is_complete),
+            None => self.slots.iter().all(|slot| slot.is_complete(&self.context)),
         };
         if is_finished && matches!(self.stage, Stage::Running) {
             let result = self.context.stop.is_none().then(|| std::mem::take(&mut self.context.result));
@@ -318,17 +357,29 @@ impl Session {
             self.stage = Stage::Closed;
         } else if let Some(reason) = self.exceeded_limit() {
             self.release(Release::Paused { reason, retry: None });
-        } else if self.roles().all(Role::is_blocked) {
+        } else if let Some(reshaped) = self.reach_border() {
+            self.release(reshaped);
+        } else if self.slots.iter().all(Slot::is_blocked) {
             self.all_blocked();
         } else {
             self.waiting_since = None;
         }
     }
 
+    fn reach_border(&mut self) -> Option<Release> {
+        self.context.borders.first().filter(|_| matches!(self.stage, Stage::Running))?;
+        reshaping::complete(&mut self.slots, &self.context.network.clone(), &mut self.context)
+    }
+
     fn all_blocked(&mut self) {
-        let awaits_signal = |slot: &Slot| slot.role.is_none() && external::awaits_signal(&slot.track, &self.context);
-        let can_wake = self.roles().any(|role| !role.instance.sleeps.is_empty())
-            || (self.context.stop.is_none() && self.slots.iter().any(awaits_signal));
+        let (network, is_stopping) = (&self.context.network, self.context.stop.is_some());
+        let can_wake = self.slots.iter().any(|Slot { track, role, .. }| {
+            branches::can_wake(track, network, &self.context)
+                || match role {
+                    Some(role) => !role.instance.sleeps.is_empty() && (is_stopping || !track.was_ended()),
+                    None => !is_stopping && external::awaits_signal(track, network),
+                }
+        });
         let roles = self.slots.iter_mut().filter_map(|slot| slot.role.as_mut());
         if let Some(throttled) = roles.into_iter().find(|role| role.instance.is_out_of_credit() && !role.has_returned())
         {
@@ -338,10 +389,10 @@ impl Session {
                 throttled.return_credit();
             }
         } else if !can_wake {
-            let waits = self.slots.iter().filter(|slot| slot.role.as_ref().is_some_and(|role| !role.has_returned()));
-            let image = &self.context.spec.image;
-            let describe =
-                |slot: &Slot| format!("`{}` has to {}", image.role_name(slot.track.role), slot.track.expected(image));
+            let waits = self.slots.iter().filter(|slot| slot.role.is_some() && !slot.is_complete(&self.context));
+            let describe = |slot: &Slot| {
+                format!("`{}` has to {}", network.role_name(slot.track.role), slot.track.expected(network))
+            };
             let reason = format!("deadlock: every role waits; {}", waits.map(describe).collect::<Vec<_>>().join("; "));
             self.release(Release::Paused { reason: truncated(reason), retry: None });
         } else {
@@ -376,7 +427,7 @@ impl Session {
         Some(format!(
             "limit reached: more than {limit} {what} since the last checkpoint (role `{}` has the longest journal); \
              call `ctx.checkpoint` at the head of every role's loop",
-            self.context.spec.image.role_name(longest.role)
+            self.context.network.role_name(longest.role)
         ))
     }
 
@@ -405,7 +456,15 @@ impl Session {
 
     fn deadline(&self) -> Option<EntryTime> {
         let restarts = self.roles().filter_map(|role| if let Life::Absent(at) = role.life { Some(at) } else { None });
-        let own = restarts.chain(self.eviction_time()).min().filter(|_| matches!(self.stage, Stage::Running));
+        // A held role does nothing that would bring its checkpoint up again.
+        let held = self.slots.iter().filter(|slot| slot.is_held());
+        let checkpoints = held.filter_map(|slot| slot.candidate.as_ref()?.deadline(self.context.now));
+        let own = restarts
+            .filter(|at| *at != NEVER)
+            .chain(checkpoints)
+            .chain(self.eviction_time())
+            .min()
+            .filter(|_| matches!(self.stage, Stage::Running));
         own.into_iter().chain(self.context.reporter.deadline()).min()
     }
 }

@@ -352,6 +352,7 @@ fn services(
         consensus: consensus.clone(),
         replica: Arc::clone(&replica),
         compilers: Workshop::new(&room),
+        networks: Workshop::new(&room),
         tables: Workshop::new(&room),
         room,
         saving: Room::new(),

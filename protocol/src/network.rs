@@ -216,6 +216,11 @@ impl Node {
         self.edges.is_empty() && self.forks.is_empty()
     }
 
+    /// Whether a send is the first of a branch that the runtime takes.
+    pub fn starts_fallback(&self, action: &Action) -> bool {
+        self.fallbacks.iter().any(|fallback| fallback.sends.first() == Some(action))
+    }
+
     fn renumber(&mut self, ids: &[RoleId]) {
         let sends = self.fallbacks.iter_mut().flat_map(|fallback| &mut fallback.sends);
         for action in self.edges.iter_mut().map(|edge| &mut edge.action).chain(sends) {

@@ -4,10 +4,11 @@
 //! holds is each role's [`Journal`](journal::Journal): enough for any agent to bring the roles back to where they were.
 //!
 //! Invariants
-//! * an entry changes at most one session, apart from expiring history;
+//! * an entry changes at most one session, apart from its parent and children and from expiring history;
 //! * a session is assigned to at most one agent, and only reports of the current assignment are applied, once each and in order;
 //! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
 
+mod children;
 pub mod command;
 mod control;
 pub mod directive;
@@ -17,7 +18,9 @@ pub mod journal;
 pub mod limits;
 pub mod payload;
 mod reports;
+pub mod reshaping;
 pub mod revision;
+pub mod roles;
 mod scheduling;
 pub mod session;
 pub mod summary;
@@ -137,7 +140,8 @@ impl Apps {
             let revision = self.revision(session.revision);
             *generation == session.generation
                 && self.ids.get(&session.id) == Some(generation)
-                && revision.is_some_and(|revision| revision.spec.roles.len() == session.roles.len())
+                && revision.is_some_and(|revision| session.network(&revision.spec).roles.len() == session.roles.len())
+                && session.revisions().into_iter().flatten().all(|id| self.revision(id).is_some())
         };
         let has_app = |revision: &Revision| self.apps.contains_key(&revision.spec.app);
         if self.ids.len() == self.sessions.len()
@@ -181,6 +185,10 @@ impl ApplyContext<'_> {
             AppCommand::Wake { session, host } => scheduling::wake(self, *session, host.as_ref()),
             AppCommand::Signal(signal) => control::signal(self, signal),
             AppCommand::Control { id, action, reason } => control::control(self, id, *action, reason),
+            AppCommand::Reshape { id, revision, network } => {
+                let generation = control::unfinished(self, id)?.generation;
+                reshaping::request(self, generation, *revision, network)
+            }
             AppCommand::Report(report) => reports::apply(self, report),
             AppCommand::Expire => {
                 self.state.history.expire(self.now, self.effects);

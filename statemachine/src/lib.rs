@@ -36,7 +36,7 @@ pub mod recovery;
 mod rules;
 pub mod saved;
 pub mod session;
-mod shared;
+pub mod shared;
 mod silence;
 pub mod spec;
 mod state;

@@ -14,10 +14,10 @@ pub(crate) use map::SharedMap;
 
 /// A value that is copied only if it is changed while somebody else holds it. Its bytes are those of the value.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Shared<T>(Arc<T>);
+pub struct Shared<T>(Arc<T>);
 
 impl<T> Shared<T> {
-    pub(crate) fn new(value: T) -> Self {
+    pub fn new(value: T) -> Self {
         Shared(Arc::new(value))
     }
 }

@@ -1,6 +1,6 @@
 //! The messages between a session's roles, retained from each receiver's checkpoint on.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Journal, Message, StoredMessage};
@@ -11,6 +11,10 @@ use super::reporter::Ticket;
 pub(super) struct Channels {
     /// By sender and receiver.
     channels: BTreeMap<(RoleId, RoleId), Channel>,
+    /// Roles that are down, and receive nothing.
+    closed: BTreeSet<RoleId>,
+    /// The memory of all retained messages.
+    retained_bytes: usize,
 }
 
 /// Messages are numbered from 1.
@@ -33,6 +37,8 @@ struct Retained {
     ticket: Ticket,
     /// Bytes of the channel's messages up to and including this one.
     end: usize,
+    /// The copies of a multicast share one payload, and each counts its part.
+    memory: usize,
 }
 
 impl Channels {
@@ -40,16 +46,18 @@ impl Channels {
         let mut channels = Channels::default();
         for (to, journal) in (0..).map(RoleId).zip(journals) {
             for (from, received) in journal.checkpoint.iter().flat_map(|saved| saved.progress.received.iter()) {
-                channels.get_mut(from, to).drop_through(received);
+                channels.drop_through((from, to), received);
             }
             let mut stored: Vec<&StoredMessage> = journal.stored.iter().collect();
             stored.sort_by_key(|stored| stored.index);
             // Messages after a gap were stored for a checkpoint that did not reach the log; their senders repeat them.
             for StoredMessage { from, index, message } in stored {
-                let channel = channels.get_mut(*from, to);
-                if channel.append(*index, message.clone()) {
+                if let Some(channel) = channels.append((*from, to), *index, message.clone(), 1) {
                     channel.stored = *index;
                 }
+            }
+            if journal.checkpoint.as_ref().is_some_and(|saved| saved.progress.down) {
+                channels.close(to);
             }
         }
         channels
@@ -64,7 +72,53 @@ impl Channels {
     }
 
     pub(super) fn retained_bytes(&self) -> usize {
-        self.channels.values().map(|channel| channel.bytes(0, u64::MAX)).sum()
+        self.retained_bytes
+    }
+
+    /// Adds the message if it is the next one; a replaying sender repeats earlier ones.
+    pub(super) fn append(
+        &mut self,
+        (from, to): (RoleId, RoleId),
+        index: u64,
+        message: Message,
+        copies: usize,
+    ) -> Option<&mut Channel> {
+        let channel = self.channels.entry((from, to)).or_default();
+        if index != channel.last() + 1 || self.closed.contains(&to) {
+            return None;
+        }
+        let end = channel.end_of(channel.last()) + size_of::<StoredMessage>() + message.payload.size();
+        let memory = size_of::<StoredMessage>() + message.payload.size() / copies;
+        self.retained_bytes += memory;
+        channel.retained.push_back(Retained { message, ticket: Ticket::default(), end, memory });
+        Some(channel)
+    }
+
+    /// The receiver's checkpoint is past these messages.
+    pub(super) fn drop_through(&mut self, ends: (RoleId, RoleId), received: u64) {
+        let channel = self.channels.entry(ends).or_default();
+        while channel.dropped < received
+            && let Some(oldest) = channel.retained.pop_front()
+        {
+            (channel.dropped, channel.dropped_bytes) = (channel.dropped + 1, oldest.end);
+            self.retained_bytes -= oldest.memory;
+        }
+        channel.dropped = channel.dropped.max(received);
+        channel.stored = channel.stored.max(received);
+        channel.mark_delivered(received);
+    }
+
+    /// Drops the messages to a role that is down, now and later.
+    pub(super) fn close(&mut self, role: RoleId) {
+        self.closed.insert(role);
+        let incoming = self.channels.iter().filter(|((_, to), _)| *to == role);
+        for (ends, last) in incoming.map(|(ends, channel)| (*ends, channel.last())).collect::<Vec<_>>() {
+            self.drop_through(ends, last);
+        }
+    }
+
+    pub(super) fn is_closed(&self, role: RoleId) -> bool {
+        self.closed.contains(&role)
     }
 
     pub(super) fn stored_bytes(&self) -> usize {
@@ -89,16 +143,6 @@ impl Channel {
 
     pub(super) fn message(&self, index: u64) -> Option<(&Message, Ticket)> {
         self.at(index).map(|retained| (&retained.message, retained.ticket))
-    }
-
-    /// Adds the message if it is the next one; a replaying sender repeats earlier ones.
-    pub(super) fn append(&mut self, index: u64, message: Message) -> bool {
-        let is_next = index == self.last() + 1;
-        if is_next {
-            let end = self.end_of(self.last()) + size_of::<StoredMessage>() + message.payload.size();
-            self.retained.push_back(Retained { message, ticket: Ticket::default(), end });
-        }
-        is_next
     }
 
     pub(super) fn hold_last_until(&mut self, ticket: Ticket) {
@@ -128,20 +172,8 @@ impl Channel {
     /// Marks messages up to `sent` as stored, and returns those that were not.
     pub(super) fn store_through(&mut self, from: RoleId, sent: u64) -> Vec<StoredMessage> {
         let stored = |index| Some(StoredMessage { from, index, message: self.at(index)?.message.clone() });
-        let messages = (self.stored + 1..=sent).filter_map(stored).collect();
+        let messages = (self.stored + 1..=sent.min(self.last())).filter_map(stored).collect();
         self.stored = self.stored.max(sent);
         messages
-    }
-
-    /// The receiver's checkpoint is past these messages.
-    pub(super) fn drop_through(&mut self, received: u64) {
-        while self.dropped < received
-            && let Some(oldest) = self.retained.pop_front()
-        {
-            (self.dropped, self.dropped_bytes) = (self.dropped + 1, oldest.end);
-        }
-        self.dropped = self.dropped.max(received);
-        self.stored = self.stored.max(received);
-        self.mark_delivered(received);
     }
 }

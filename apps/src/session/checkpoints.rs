@@ -2,17 +2,19 @@
 //!
 //! Roles save independently. Any combination of their checkpoints is a valid place to replay from, provided that the messages in
 //! transit across it are stored too. A checkpoint therefore waits a little for those of its receivers, which make that set small.
+//! Those are asked to save too, as the markers of a Chandy-Lamport snapshot would ask them, and no role stops for it.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Checkpoint, Record};
 use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
-use super::context::Context;
+use super::context::{Context, Need};
 use super::track::Track;
 
 /// Messages in transit that a checkpoint may store at once, and after it has waited.
-const EAGER_BYTES: usize = 16 << 10;
+pub(super) const EAGER_BYTES: usize = 16 << 10;
 const PATIENT_BYTES: usize = 2 * limits::VALUE_BYTES;
 const WAIT_MS: u64 = 1_000;
 /// Checkpoints that rely on each other share an entry, which has at most 8 MiB.
@@ -21,7 +23,44 @@ const JOINT_BYTES: usize = 7 << 20;
 #[derive(Debug)]
 pub(super) struct Candidate {
     pub(super) checkpoint: Checkpoint,
-    pub(super) since: EntryTime,
+    /// Of the first of the checkpoints that have replaced each other.
+    since: EntryTime,
+    /// When its receivers are next asked to save.
+    ask_at: EntryTime,
+    /// How often it was requested again because it was expected to be behind.
+    pub(super) chased: u8,
+}
+
+impl Candidate {
+    /// A checkpoint that takes the place of an `earlier` one, which is still waiting.
+    pub(super) fn new(checkpoint: Checkpoint, earlier: Option<&Candidate>, now: EntryTime) -> Self {
+        let (since, ask_at, chased) = earlier.map_or((now, now, 0), |it| (it.since, it.ask_at, it.chased));
+        Candidate { checkpoint, since, ask_at, chased }
+    }
+
+    pub(super) fn is_stuck(&self, now: EntryTime) -> bool {
+        now.0 >= self.since.0 + 3 * WAIT_MS
+    }
+
+    /// When time alone changes what happens to it.
+    pub(super) fn deadline(&self, now: EntryTime) -> Option<EntryTime> {
+        [WAIT_MS, 3 * WAIT_MS].into_iter().map(|ms| EntryTime(self.since.0 + ms)).find(|at| *at > now)
+    }
+}
+
+/// Commits the place of a role that has no state, whatever that costs.
+pub(super) fn commit_stateless(track: &mut Track, context: &mut Context) {
+    let checkpoint = Checkpoint { progress: track.progress.clone(), state: Payload::default() };
+    advance_base(track, &checkpoint, context);
+    context.store_sent(track.role, &checkpoint.progress);
+    context.reporter.push_now(Record::Checkpoint { role: track.role, checkpoint: Box::new(checkpoint) });
+}
+
+fn advance_base(track: &mut Track, checkpoint: &Checkpoint, context: &mut Context) {
+    track.commit(checkpoint);
+    for (from, received) in checkpoint.progress.received.iter() {
+        context.channels.drop_through((from, track.role), received);
+    }
 }
 
 /// Commits the candidates that are cheap enough. The roles are in the order of their ids.
@@ -31,40 +70,70 @@ pub(super) fn commit(roles: &mut [(&mut Track, &mut Option<Candidate>)], context
         room.checked_sub(candidate.checkpoint.state.data.len()).map(|left| room = left).is_some()
     };
     let mut chosen: Vec<bool> = roles.iter().map(|(_, candidate)| candidate.as_ref().is_some_and(&mut fits)).collect();
-    while let Some(costly) = (0..roles.len()).find(|&at| chosen[at] && !is_cheap(roles, &chosen, at, context)) {
-        chosen[costly] = false;
+    let room = (limits::JOURNAL_BYTES / 2).saturating_sub(context.channels.stored_bytes());
+    loop {
+        let costly: Vec<usize> =
+            (0..roles.len()).filter(|&at| chosen[at] && !is_cheap(roles, &chosen, (at, room), context)).collect();
+        if costly.is_empty() {
+            break;
+        }
+        for at in costly {
+            chosen[at] = false;
+        }
     }
     let mut committed: Vec<(RoleId, Checkpoint)> = Vec::new();
     for ((track, candidate), _) in roles.iter_mut().zip(chosen).filter(|(_, chosen)| *chosen) {
         let Some(Candidate { checkpoint, .. }) = candidate.take() else { continue };
-        track.commit(&checkpoint);
-        for (from, received) in checkpoint.progress.received.iter() {
-            context.channels.get_mut(from, track.role).drop_through(received);
-        }
+        advance_base(track, &checkpoint, context);
         committed.push((track.role, checkpoint));
     }
     for (from, checkpoint) in &committed {
-        for (to, sent) in checkpoint.progress.sent.iter() {
-            for message in context.channels.get_mut(*from, to).store_through(*from, sent) {
-                context.reporter.push(Record::Store { to, message });
-            }
-        }
+        context.store_sent(*from, &checkpoint.progress);
     }
     for (role, checkpoint) in committed {
         context.reporter.push_now(Record::Checkpoint { role, checkpoint: Box::new(checkpoint) });
     }
+    ask_receivers(roles, context);
 }
 
-fn is_cheap(roles: &[(&mut Track, &mut Option<Candidate>)], chosen: &[bool], at: usize, context: &Context) -> bool {
-    let (sender, Some(candidate)) = &roles[at] else { return false };
-    let to_store = |(to, sent): (RoleId, u64)| {
+/// A candidate that still waits asks its receivers for checkpoints: at first those that have none waiting, later all that are behind.
+fn ask_receivers(roles: &mut [(&mut Track, &mut Option<Candidate>)], context: &mut Context) {
+    let (all, now) = (vec![true; roles.len()], context.now);
+    for at in 0..roles.len() {
+        let Some(candidate) = roles[at].1.as_ref().filter(|candidate| candidate.ask_at <= now) else { continue };
+        let is_first = candidate.ask_at == candidate.since;
+        let behind = in_transit(roles, &all, at, context).filter(|(_, bytes)| *bytes > 0).map(|(to, _)| to);
+        let behind: Vec<RoleId> = behind.filter(|to| !is_first || roles[to.index()].1.is_none()).collect();
+        context.needs.extend(behind.into_iter().map(|to| (to, Need::Awaited)));
+        if let Some(candidate) = roles[at].1 {
+            (candidate.ask_at, candidate.chased) = (EntryTime(now.0 + 2 * WAIT_MS), 0);
+        }
+    }
+}
+
+/// By receiver, the bytes that a role's candidate has to store if the chosen candidates are committed with it.
+fn in_transit(
+    roles: &[(&mut Track, &mut Option<Candidate>)],
+    chosen: &[bool],
+    at: usize,
+    context: &Context,
+) -> impl Iterator<Item = (RoleId, usize)> {
+    let (sender, candidate) = &roles[at];
+    candidate.iter().flat_map(|candidate| candidate.checkpoint.progress.sent.iter()).map(move |(to, sent)| {
         let (receiver, its_candidate) = &roles[to.index()];
         let next = its_candidate.as_ref().filter(|_| chosen[to.index()]).map(|it| &it.checkpoint.progress);
         let taken = next.unwrap_or(receiver.base()).received.get(sender.role);
-        context.channels.get(sender.role, to).map_or(0, |channel| channel.bytes_to_store(taken, sent))
-    };
-    let bytes: usize = candidate.checkpoint.progress.sent.iter().map(to_store).sum();
-    let has_waited = context.now.0 >= candidate.since.0 + WAIT_MS;
-    let has_room = context.channels.stored_bytes() + bytes <= limits::JOURNAL_BYTES / 2;
-    bytes == 0 || (has_room && bytes <= if has_waited { PATIENT_BYTES } else { EAGER_BYTES })
+        (to, context.channels.get(sender.role, to).map_or(0, |channel| channel.bytes_to_store(taken, sent)))
+    })
+}
+
+fn is_cheap(
+    roles: &[(&mut Track, &mut Option<Candidate>)],
+    chosen: &[bool],
+    (at, room): (usize, usize),
+    context: &Context,
+) -> bool {
+    let bytes: usize = in_transit(roles, chosen, at, context).map(|(_, bytes)| bytes).sum();
+    let has_waited = roles[at].1.as_ref().is_some_and(|candidate| context.now.0 >= candidate.since.0 + WAIT_MS);
+    bytes <= room.min(if has_waited { PATIENT_BYTES } else { EAGER_BYTES })
 }

@@ -1,21 +1,36 @@
 //! What the roles of a session share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rekindle_protocol::image::{Direction, Edge, RoleId};
+use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_protocol::network::{CRASH, Network, Transition};
 use rekindle_statemachine::apps::directive::StreamEvent;
-use rekindle_statemachine::apps::journal::{Event, FiredTimer, Message, Record, Signal};
+use rekindle_statemachine::apps::journal::{Event, FiredTimer, Message, Progress, Record, Signal};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
-use rekindle_statemachine::ids::EntryTime;
+use rekindle_statemachine::apps::session::Reshape;
+use rekindle_statemachine::ids::{EntryTime, SessionId};
+use rekindle_statemachine::shared::Shared;
 
 use super::channels::Channels;
 use super::reporter::{Reporter, Ticket};
 use super::track::Track;
 
+/// Why a role is asked for a checkpoint ahead of its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Need {
+    /// A sender is about to save, so a checkpoint of the role that is still waiting will be behind.
+    Expected,
+    /// A sender's checkpoint waits for it.
+    Awaited,
+}
+
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) spec: Arc<RevisionSpec>,
+    pub(super) id: SessionId,
+    pub(super) network: Shared<Network>,
     pub(super) now: EntryTime,
     pub(super) channels: Channels,
     pub(super) reporter: Reporter,
@@ -24,6 +39,11 @@ pub(super) struct Context {
     pub(super) stop: Option<String>,
     pub(super) fired: Vec<(RoleId, FiredTimer)>,
     pub(super) signals: Vec<Signal>,
+    /// A pending resize or upgrade, and the loops at whose head it can take effect.
+    pub(super) reshape: Option<Box<Reshape>>,
+    pub(super) borders: Vec<String>,
+    /// Roles whose next checkpoint another role's is waiting for.
+    pub(super) needs: BTreeMap<RoleId, Need>,
     /// Step outcomes so far.
     pub(super) steps: u64,
     /// What the result role returned.
@@ -37,13 +57,22 @@ impl Context {
         track.pass(Some(event));
     }
 
-    /// Takes a send edge and puts the message into its channel, unless it is there from an earlier instance.
-    pub(super) fn send(&mut self, track: &mut Track, edge: &Edge, payload: Payload) {
-        let (from, to) = (track.role, edge.action.peer);
-        let index = track.follow(edge);
-        let message = Message { label: edge.action.label.clone(), payload, now: track.progress.now };
-        let channel = self.channels.get_mut(from, to);
-        if channel.append(index, message) && self.spec.durable_messages {
+    /// Takes a send transition and puts the message into its channel, unless it is there from an earlier instance.
+    pub(super) fn send(
+        &mut self,
+        track: &mut Track,
+        network: &Network,
+        transition: Transition<'_>,
+        payload: Payload,
+        copies: usize,
+    ) {
+        let (from, action) = (track.role, &transition.edge.action);
+        track.follow(network, transition);
+        let (to, index) = (action.peer, track.progress.sent.add(action.peer));
+        let message = Message { label: action.label.clone(), payload, now: track.progress.now };
+        if let Some(channel) = self.channels.append((from, to), index, message, copies)
+            && self.spec.durable_messages
+        {
             for message in channel.store_through(from, index) {
                 self.reporter.push(Record::Store { to, message });
             }
@@ -51,28 +80,60 @@ impl Context {
         }
     }
 
-    /// The edge by which a role can receive the next message of a peer, if that has been sent.
-    pub(super) fn receivable<'a>(&self, track: &Track, edges: &'a [Edge], from: RoleId) -> Option<&'a Edge> {
-        let (message, _) = self.channels.get(from, track.role)?.message(track.progress.received.get(from) + 1)?;
-        let fits = |edge: &&Edge| {
-            edge.action.direction == Direction::Receive
-                && edge.action.peer == from
-                && edge.action.label == message.label
-        };
-        edges.iter().find(fits)
+    /// Stores the messages that a role has sent up to a place, unless their receivers' checkpoints are past them.
+    pub(super) fn store_sent(&mut self, from: RoleId, progress: &Progress) {
+        for (to, sent) in progress.sent.iter() {
+            for message in self.channels.get_mut(from, to).store_through(from, sent) {
+                self.reporter.push(Record::Store { to, message });
+            }
+        }
     }
 
-    /// Takes an edge that [`Context::receivable`] returned. The message carries the role's new clock.
-    pub(super) fn receive(&mut self, track: &mut Track, edge: &Edge) -> Option<(Message, Ticket)> {
-        let index = track.follow(edge);
-        let channel = self.channels.get_mut(edge.action.peer, track.role);
-        channel.mark_delivered(index);
-        let (message, ticket) = channel.message(index)?;
-        Some((Message { now: EntryTime(track.advance_clock(message.now)), ..message.clone() }, ticket))
+    fn next_message(&self, track: &Track, from: RoleId) -> Option<(&Message, Ticket)> {
+        self.channels.get(from, track.role)?.message(track.progress.received.get(from) + 1)
+    }
+
+    /// Whether a message has come that the protocol lets the role receive now.
+    pub(super) fn has_message_for(&self, track: &Track) -> bool {
+        let mut transitions = track.progress.cursor.transitions(track.machine(&self.network));
+        transitions.any(|it| self.receivable(track, &self.network, it.edge.action.peer).is_some())
+    }
+
+    /// The message that a role is handling, with its sender and its number in their channel.
+    pub(super) fn last_message(&self, track: &Track) -> Option<(RoleId, u64, &Message)> {
+        let from = track.last_sender()?;
+        let index = track.progress.received.get(from);
+        Some((from, index, self.channels.get(from, track.role)?.message(index)?.0))
+    }
+
+    /// The transition by which a role can receive the next message of a peer, or the news that it has crashed.
+    pub(super) fn receivable<'a>(&self, track: &Track, network: &'a Network, from: RoleId) -> Option<Transition<'a>> {
+        let label = self.next_message(track, from).map(|(message, _)| message.label.as_str());
+        let label = label.or_else(|| self.channels.is_closed(from).then_some(CRASH))?;
+        track.progress.cursor.find(track.machine(network), Direction::Receive, from, label)
+    }
+
+    /// Takes a transition that [`Context::receivable`] returned. The message carries the role's new clock. Also returns whether a
+    /// quorum has discarded messages.
+    pub(super) fn receive(
+        &mut self,
+        track: &mut Track,
+        network: &Network,
+        transition: Transition<'_>,
+    ) -> (Message, Ticket, bool) {
+        let from = transition.edge.action.peer;
+        let next = self.next_message(track, from).map(|(message, ticket)| (message.clone(), ticket));
+        let discarded = track.follow(network, transition);
+        for &peer in discarded.iter().chain(next.as_ref().map(|_| &from)) {
+            self.channels.get_mut(peer, track.role).mark_delivered(track.progress.received.add(peer));
+        }
+        let crash = || Message { label: CRASH.to_owned(), payload: Payload::default(), now: EntryTime::default() };
+        let (message, ticket) = next.unwrap_or_else(|| (crash(), Ticket::default()));
+        (Message { now: EntryTime(track.advance_clock(message.now)), ..message }, ticket, !discarded.is_empty())
     }
 
     pub(super) fn stream(&mut self, role: RoleId, scope: &str, index: u64, payload: Option<Payload>) {
-        let role = self.spec.image.role_name(role).to_owned();
+        let role = self.network.role_name(role).to_owned();
         self.streams.push(StreamEvent { role, scope: scope.to_owned(), index, payload });
     }
 
@@ -81,11 +142,7 @@ impl Context {
         if self.stop.is_none() {
             self.reporter.push_now(Record::Fail { reason: reason.clone() });
             self.stop = Some(reason);
+            self.borders.clear();
         }
     }
-}
-
-/// Whether messages of more than one peer could be received here.
-pub(super) fn has_several_senders(edges: &[Edge]) -> bool {
-    edges.windows(2).any(|pair| pair[0].action.peer != pair[1].action.peer)
 }

@@ -1,26 +1,27 @@
 //! Plays an external role: it receives whatever is sent to it, and sends what clients signal.
 
-use std::sync::Arc;
-
-use rekindle_protocol::image::{Direction, Edge, RoleId};
+use rekindle_protocol::image::Direction;
+use rekindle_protocol::network::{Network, Transition};
 use rekindle_statemachine::apps::journal::{Event, Question, Record, Signal};
 use rekindle_statemachine::apps::payload::Payload;
 
+use super::branches;
 use super::context::Context;
+use super::slot::Slot;
 use super::track::Track;
 
 /// A larger payload is left out of a question.
 const QUESTION_BYTES: usize = 64 << 10;
 
 /// Takes the role as far as it can go.
-pub(super) fn advance(track: &mut Track, context: &mut Context) {
-    let spec = Arc::clone(&context.spec);
+pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context) {
     loop {
-        let edges = track.edges(&spec.image);
+        branches::advance(slot, network, context);
+        let track = &mut slot.track;
         let moved = match track.recorded().cloned() {
-            Some(event) => replay(track, context, edges, &event),
-            None if context.stop.is_some() => None,
-            None => receive(track, context, edges).or_else(|| signal(track, context, edges)),
+            Some(event) => replay(track, network, context, &event),
+            None if context.stop.is_some() || track.progress.down => None,
+            None => receive(track, network, context).or_else(|| signal(track, network, context)),
         };
         if moved.is_none() {
             return;
@@ -28,40 +29,61 @@ pub(super) fn advance(track: &mut Track, context: &mut Context) {
     }
 }
 
+/// The sends that clients can make now.
+fn answers<'a>(track: &Track, network: &'a Network) -> impl Iterator<Item = Transition<'a>> {
+    let (machine, cursor) = (track.machine(network), &track.progress.cursor);
+    cursor.transitions(machine).filter(move |it| {
+        it.edge.action.direction == Direction::Send
+            && cursor.node().is_none_or(|node| !machine.node(node).starts_fallback(&it.edge.action))
+    })
+}
+
 /// Whether a client could let the role continue.
-pub(super) fn awaits_signal(track: &Track, context: &Context) -> bool {
-    track.edges(&context.spec.image).iter().any(is_send)
+pub(super) fn awaits_signal(track: &Track, network: &Network) -> bool {
+    answers(track, network).next().is_some()
 }
 
-fn is_send(edge: &Edge) -> bool {
-    edge.action.direction == Direction::Send
+/// The oldest buffered signal that the protocol allows now.
+pub(super) fn next_answer<'a>(track: &Track, network: &Network, context: &'a Context) -> Option<&'a Signal> {
+    let mut own = context.signals.iter().filter(|signal| signal.role == track.role);
+    own.find(|signal| answers(track, network).any(|it| it.edge.action.label == signal.label))
 }
 
-fn edge_for<'a>(edges: &'a [Edge], signal: &Signal) -> Option<&'a Edge> {
-    edges.iter().find(|edge| is_send(edge) && edge.action.label == signal.label)
+/// One signal makes all sends of a multicast.
+fn send(track: &mut Track, network: &Network, context: &mut Context, signal: &Signal) {
+    track.advance_clock(signal.time);
+    let mut fitting: Vec<_> = answers(track, network).filter(|it| it.edge.action.label == signal.label).collect();
+    if !fitting.iter().all(Transition::is_in_lane) {
+        fitting.truncate(1);
+    }
+    let copies = fitting.len();
+    for transition in fitting {
+        context.send(track, network, transition, signal.payload.clone(), copies);
+    }
 }
 
-fn replay(track: &mut Track, context: &mut Context, edges: &[Edge], event: &Event) -> Option<()> {
+fn replay(track: &mut Track, network: &Network, context: &mut Context, event: &Event) -> Option<()> {
     match event {
-        Event::Received { from } => drop(context.receive(track, context.receivable(track, edges, *from)?)),
-        Event::Signal(signal) => {
-            track.advance_clock(signal.time);
-            context.send(track, edge_for(edges, signal)?, signal.payload.clone());
+        Event::Received { from, .. } => {
+            drop(context.receive(track, network, context.receivable(track, network, *from)?));
         }
+        Event::Signal(signal) => send(track, network, context, signal),
+        Event::Taken(taken) => branches::perform(track, network, context, taken),
         _ => return None,
     }
     track.pass(None);
     Some(())
 }
 
-fn receive(track: &mut Track, context: &mut Context, edges: &[Edge]) -> Option<()> {
-    let edge = edges.iter().find_map(|edge| context.receivable(track, edges, edge.action.peer))?;
-    let from: RoleId = edge.action.peer;
-    let (message, _) = context.receive(track, edge)?;
-    context.record(track, Event::Received { from });
+fn receive(track: &mut Track, network: &Network, context: &mut Context) -> Option<()> {
+    let transitions = track.progress.cursor.transitions(track.machine(network));
+    let transition = transitions.into_iter().find_map(|it| context.receivable(track, network, it.edge.action.peer))?;
+    let from = transition.edge.action.peer;
+    let (message, ..) = context.receive(track, network, transition);
+    context.record(track, Event::Received { from, more: false });
     context.reporter.mark_choice();
-    let next = track.edges(&context.spec.image).iter().filter(|edge| is_send(edge));
-    let answers: Vec<String> = next.map(|edge| edge.action.label.clone()).collect();
+    let mut answers: Vec<String> = answers(track, network).map(|it| it.edge.action.label.clone()).collect();
+    answers.dedup();
     if !answers.is_empty() {
         // A client sees a question only once it is durable with its causes, so no recovery can change it afterwards.
         let payload = if message.payload.size() > QUESTION_BYTES { Payload::default() } else { message.payload };
@@ -71,15 +93,13 @@ fn receive(track: &mut Track, context: &mut Context, edges: &[Edge]) -> Option<(
     Some(())
 }
 
-fn signal(track: &mut Track, context: &mut Context, edges: &[Edge]) -> Option<()> {
-    let own = context.signals.iter().enumerate().filter(|(_, signal)| signal.role == track.role);
-    let (at, edge) = own.into_iter().find_map(|(at, signal)| Some((at, edge_for(edges, signal)?)))?;
-    let signal = context.signals.remove(at);
-    track.advance_clock(signal.time);
-    let payload = signal.payload.clone();
-    context.record(track, Event::Signal(Box::new(signal)));
+fn signal(track: &mut Track, network: &Network, context: &mut Context) -> Option<()> {
+    let signal = next_answer(track, network, context)?.clone();
+    context.signals.retain(|other| other.number != signal.number);
+    let event = Event::Signal(Box::new(signal.clone()));
+    context.reporter.push_now(Record::Event { role: track.role, event: event.clone() });
     context.reporter.mark_choice();
-    context.reporter.flush();
-    context.send(track, edge, payload);
+    send(track, network, context, &signal);
+    track.pass(Some(event));
     Some(())
 }

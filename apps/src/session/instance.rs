@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::journal::Attempt;
+use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
 
+use super::receives::Receive;
 use super::reporter::{Reporter, Ticket};
 use crate::frames::ToWorker;
 
@@ -14,6 +14,7 @@ use crate::frames::ToWorker;
 pub(super) const CREDIT_BYTES: u64 = 8 << 20;
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Instance {
     /// What it has done without waiting for an answer, in order.
     pub(super) actions: VecDeque<Action>,
@@ -32,6 +33,8 @@ pub(super) struct Instance {
     pub(super) cancel: Cancel,
     /// The role has returned, and the instance stays for its compensations.
     pub(super) has_returned: bool,
+    /// It has saved at a border, and its later actions wait for a resize or upgrade.
+    pub(super) held: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +51,9 @@ pub(super) enum Action {
         to: String,
         label: String,
         payload: Payload,
+        digest: u64,
+        /// Of a multicast, which is one action for each member.
+        copies: usize,
     },
     Output(Payload),
     Stream(Payload),
@@ -68,17 +74,18 @@ pub(super) enum Action {
 }
 
 #[derive(Debug)]
-pub(super) struct Receive {
-    pub(super) request: u64,
-    pub(super) from: Option<RoleId>,
-}
-
-#[derive(Debug)]
 pub(super) struct Sleep {
     pub(super) request: u64,
     pub(super) key: String,
-    pub(super) duration_ms: u64,
-    pub(super) registered: bool,
+    /// `None` once the cluster has been told, or if another request tells it.
+    pub(super) cause: Option<Cause>,
+}
+
+/// What ends a [`Sleep`].
+#[derive(Debug)]
+pub(super) enum Cause {
+    Timer { duration_ms: u64 },
+    Child(Box<ChildRequest>),
 }
 
 #[derive(Debug)]
@@ -100,6 +107,11 @@ pub(super) struct Grant {
 impl Instance {
     pub(super) fn pending(&self) -> usize {
         self.receives.len() + self.sleeps.len() + self.steps.len()
+    }
+
+    /// Whether it waits for messages and for nothing else.
+    pub(super) fn only_receives(&self) -> bool {
+        !self.receives.is_empty() && self.pending() == self.receives.len() && self.actions.is_empty()
     }
 
     pub(super) fn is_out_of_credit(&self) -> bool {
@@ -144,6 +156,6 @@ impl Instance {
 
     /// Whether only a frame from the agent can make it do anything.
     pub(super) fn is_idle(&self) -> bool {
-        self.idle && !self.runs_a_step()
+        self.idle && !self.held && !self.runs_a_step()
     }
 }

@@ -1,17 +1,18 @@
 //! A role that has code: its instances come and go, and its journal stays.
 
 use bytes::Bytes;
-use rekindle_statemachine::apps::journal::{Attempt, LogLine, Record, Recovery, Release};
+use rekindle_statemachine::apps::journal::{Attempt, Record};
 use rekindle_statemachine::apps::limits;
-use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
 use super::checkpoints::Candidate;
-use super::context::Context;
-use super::instance::{Action, CREDIT_BYTES, Cancel, Instance, Receive, Sleep, Step};
-use super::runner::{Reached, Runner, Violation, futile_receive};
+use super::context::{Context, Need};
+use super::instance::{Action, CREDIT_BYTES, Cancel, Instance, Sleep};
+use super::runner::{Reached, Runner, Violation};
 use super::steps::StepLog;
 use super::track::Track;
+use super::{receives, requests};
 use crate::frames::{FromWorker, ToWorker};
 
 /// A checkpoint is requested after so many events, bytes of messages, or milliseconds.
@@ -21,7 +22,10 @@ const CHECKPOINT_INTERVAL_MS: u64 = 1_000;
 /// The first restart is immediate; the pause before later ones doubles from here.
 const BACKOFF_MS: u64 = 100;
 const MAX_BACKOFF_MS: u64 = 30_000;
-const PENDING_REQUESTS: usize = 10_000;
+/// How often a waiting checkpoint is replaced because a sender's will be later.
+const CHASES: u8 = 2;
+/// The start time of a dormant role: an on-demand role before its first message, or one that has failed after its end.
+pub(super) const NEVER: EntryTime = EntryTime(u64::MAX);
 /// What a frame costs beyond its body.
 const FRAME_CREDIT: u64 = 64;
 
@@ -33,6 +37,7 @@ pub(super) struct Role {
     /// Failures since the role last got further, and where that was.
     failures: (u32, u64),
     checkpoint_at: EntryTime,
+    checkpoint_interval_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,29 +51,20 @@ pub(super) enum Life {
     Finished,
 }
 
-#[derive(Debug)]
-pub(crate) enum Failure {
-    Exception {
-        error: String,
-        traceback: String,
-    },
-    Violation(Violation),
-    /// Its process died. It is `charged` if no other instance can be the cause.
-    Process {
-        cause: String,
-        charged: bool,
-    },
+fn next_checkpoint(interval_ms: Option<u64>, now: EntryTime) -> EntryTime {
+    EntryTime(now.0.saturating_add(interval_ms.unwrap_or(CHECKPOINT_INTERVAL_MS)))
 }
 
 impl Role {
     /// A role that resumes saves at its first opportunity, so that each wake-up replays little.
-    pub(super) fn new(begun: Vec<Attempt>, resumes: bool, now: EntryTime) -> Self {
+    pub(super) fn new(begun: Vec<Attempt>, checkpoint_interval_ms: Option<u64>, resumes: bool, now: EntryTime) -> Self {
         Role {
             life: Life::Absent(now),
             instance: Instance::default(),
             steps: StepLog::new(begun),
             failures: (0, 0),
-            checkpoint_at: if resumes { now } else { EntryTime(now.0 + CHECKPOINT_INTERVAL_MS) },
+            checkpoint_at: if resumes { now } else { next_checkpoint(checkpoint_interval_ms, now) },
+            checkpoint_interval_ms,
         }
     }
 
@@ -86,8 +82,12 @@ impl Role {
         self.life == Life::Finished || (self.life == Life::Running && self.instance.has_returned)
     }
 
+    pub(super) fn is_dormant(&self) -> bool {
+        self.life == Life::Absent(NEVER)
+    }
+
     pub(super) fn is_blocked(&self) -> bool {
-        self.has_returned() || (self.life == Life::Running && self.instance.is_idle())
+        self.has_returned() || self.is_dormant() || (self.life == Life::Running && self.instance.is_idle())
     }
 
     /// The `order` of the compensation that the role asks for or runs.
@@ -139,15 +139,22 @@ impl Role {
             FromWorker::Send { .. } | FromWorker::Checkpoint { .. } if instance.cancel == Cancel::Confirmed => {
                 return Ok(());
             }
-            FromWorker::Send { to, label, content_type } => Action::Send { to, label, payload: payload(content_type) },
+            FromWorker::Send { to, label, content_type } => {
+                requests::send(instance, &context.network, to, label, payload(content_type));
+                return Ok(());
+            }
             FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),
             FromWorker::Stream { content_type, .. } => Action::Stream(logged(payload(content_type), "a stream item")?),
             FromWorker::Checkpoint { content_type } => {
-                self.checkpoint_at = EntryTime(context.now.0 + CHECKPOINT_INTERVAL_MS);
+                self.checkpoint_at = next_checkpoint(self.checkpoint_interval_ms, context.now);
                 let abandoned = std::mem::take(&mut instance.sleeps);
                 Action::Checkpoint { state: logged(payload(content_type), "a checkpoint")?, abandoned }
             }
-            request => return accept_request(instance, context, request),
+            FromWorker::Call { ref content_type, .. } => {
+                let input = logged(payload(content_type.clone()), "the input of a child session")?;
+                return requests::accept((track, instance), context, header, input);
+            }
+            request => return requests::accept((track, instance), context, request, Payload::default()),
         };
         instance.actions.push_back(action);
         Ok(())
@@ -161,7 +168,7 @@ impl Role {
         turn: Option<u64>,
     ) -> Result<(), Violation> {
         while self.life == Life::Running {
-            if candidate.is_none() && self.needs_checkpoint(track, context) {
+            if self.needs_checkpoint(track, candidate, context) {
                 self.instance.checkpoint_requested = true;
                 self.instance.write(ToWorker::Due);
             }
@@ -172,11 +179,11 @@ impl Role {
                 Reached::Done { compensations: false } => self.life = Life::Finished,
             }
         }
-        let backlog = context.channels.backlog(track.role) + context.reporter.queued_bytes();
-        if self.instance.spent >= CREDIT_BYTES / 4 && (backlog as u64) < CREDIT_BYTES {
+        let backlog = || context.channels.backlog(track.role) + context.reporter.queued_bytes();
+        if self.instance.spent >= CREDIT_BYTES / 4 && !self.instance.held && (backlog() as u64) < CREDIT_BYTES {
             self.return_credit();
         }
-        let futile = futile_receive(track, &self.instance, &context.spec.image).filter(|_| self.life == Life::Running);
+        let futile = receives::futile(track, &self.instance, &context.network).filter(|_| self.life == Life::Running);
         futile.map_or(Ok(()), Err)
     }
 
@@ -201,16 +208,37 @@ impl Role {
         self.instance.write(ToWorker::Credit { bytes });
     }
 
-    fn needs_checkpoint(&self, track: &Track, context: &Context) -> bool {
-        let instance = &self.instance;
-        !instance.checkpoint_requested
-            && !instance.has_returned
-            && context.stop.is_none()
-            && track.len() > 0
-            && track.recorded().is_none()
-            && (context.now >= self.checkpoint_at
-                || track.len() >= CHECKPOINT_EVENTS
-                || track.bytes() + context.channels.retained_bytes() >= CHECKPOINT_BYTES)
+    fn needs_checkpoint(&self, track: &Track, candidate: &mut Option<Candidate>, context: &mut Context) -> bool {
+        let (instance, need) = (&self.instance, context.needs.remove(&track.role));
+        if instance.checkpoint_requested
+            || instance.has_returned
+            || instance.held
+            || context.stop.is_some()
+            || track.recorded().is_some()
+        {
+            return false;
+        }
+        match (candidate, need) {
+            _ if !context.borders.is_empty() => true,
+            _ if track.len() == 0 => false,
+            (_, Some(Need::Awaited)) => true,
+            (Some(candidate), Some(Need::Expected)) if candidate.chased < CHASES => {
+                candidate.chased += 1;
+                true
+            }
+            (Some(_), _) => false,
+            (None, _) => {
+                // With an interval of its own, a role saves early only to stay within the limits.
+                let (events, bytes) = match self.checkpoint_interval_ms {
+                    Some(_) => (limits::JOURNAL_EVENTS / 2, limits::RETAINED_BYTES / 2),
+                    None => (CHECKPOINT_EVENTS, CHECKPOINT_BYTES),
+                };
+                context.now >= self.checkpoint_at
+                    || track.len() >= events
+                    || track.bytes() >= bytes.min(limits::JOURNAL_BYTES / 4)
+                    || context.channels.retained_bytes() >= bytes
+            }
+        }
     }
 
     /// The instance no longer exists.
@@ -223,65 +251,34 @@ impl Role {
         };
     }
 
-    /// Schedules the next instance of a running role, or returns why the session has to pause.
-    pub(super) fn fail(&mut self, track: &Track, context: &mut Context, failure: Failure) -> Option<Release> {
-        let (role, now) = (track.role, context.now);
-        let name = context.spec.image.role_name(role);
-        let (cause, charged, allowed) = match &failure {
-            Failure::Exception { error, .. } => (format!("role `{name}` raised {error}"), true, u32::MAX),
-            Failure::Process { cause, charged } => (format!("the worker of role `{name}` {cause}"), *charged, u32::MAX),
-            // The same code does the same again, so one more try is enough.
-            Failure::Violation(what) => (format!("role `{name}` was stopped: {what}"), true, 1),
+    /// The runtime ends the role's round: the instance is aborted at once, whatever it is doing.
+    pub(super) fn abandon_round(&mut self, track: &Track, context: &mut Context) {
+        for Sleep { key, .. } in self.instance.sleeps.drain(..) {
+            context.reporter.push(Record::DropTimer { role: track.role, key });
+        }
+        self.steps.abandon(track.role, &self.instance, context);
+        self.steps.forget_open_attempts();
+        self.instance.forget_requests();
+        self.restart_at(context.now);
+    }
+
+    /// Ends the instance if there is one. [`NEVER`] leaves the role dormant.
+    pub(super) fn restart_at(&mut self, at: EntryTime) {
+        self.life = match self.life {
+            Life::Running | Life::Draining(_) => Life::Draining(at),
+            Life::Aborting(_) => Life::Aborting(at),
+            Life::Absent(_) => Life::Absent(at),
+            Life::Finished => Life::Finished,
         };
+    }
+
+    /// Counts a failure and schedules the next instance. Returns the number of failures at this place.
+    pub(super) fn count_failure(&mut self, track: &Track, charged: bool, now: EntryTime) -> u32 {
         let before = if track.achieved() > self.failures.1 { 0 } else { self.failures.0 };
         let failures = before + u32::from(charged);
         self.failures = (failures, track.achieved());
         let pause = failures.checked_sub(2).map_or(0, |doublings| BACKOFF_MS << doublings.min(16));
-        self.life = Life::Draining(EntryTime(now.0 + pause.min(MAX_BACKOFF_MS)));
-        let retry = matches!(failure, Failure::Exception { .. }).then_some(role);
-        let text = match failure {
-            Failure::Exception { traceback, .. } if !traceback.is_empty() => tail(&traceback),
-            _ => truncated(cause.clone()),
-        };
-        context.reporter.push_soon(Record::Log(LogLine { time: now, role, level: "error".to_owned(), text }), now);
-        if failures > allowed.min(context.spec.max_restarts) {
-            let reason = truncated(format!("{cause} (failure {failures} at the same place)"));
-            return Some(Release::Paused { reason, retry });
-        }
-        let recovery = Recovery { time: now, cause: truncated(cause), role: Some(role) };
-        context.reporter.push_soon(Record::Recovery(recovery), now);
-        None
+        self.restart_at(EntryTime(now.0 + pause.min(MAX_BACKOFF_MS)));
+        failures
     }
-}
-
-/// The end of a traceback is its informative part.
-fn tail(text: &str) -> String {
-    text[text.ceil_char_boundary(text.len().saturating_sub(limits::TEXT_BYTES))..].to_owned()
-}
-
-fn accept_request(instance: &mut Instance, context: &Context, request: FromWorker) -> Result<(), Violation> {
-    if instance.pending() >= PENDING_REQUESTS {
-        return Err(format!("it has {PENDING_REQUESTS} steps, timers and receives pending, which is the limit"));
-    }
-    match request {
-        FromWorker::Step { key, name, .. } if key.len().max(name.len()) > limits::KEY_BYTES => return Err(long_key()),
-        FromWorker::Sleep { key, .. } if key.len() > limits::KEY_BYTES => return Err(long_key()),
-        FromWorker::Receive { request, from } => {
-            let from = from.map(|from| context.spec.role(&from)).transpose().map_err(|it| it.to_string())?;
-            instance.receives.push(Receive { request, from });
-        }
-        FromWorker::Sleep { request, key, ms } => {
-            instance.sleeps.push(Sleep { request, key, duration_ms: ms, registered: false });
-        }
-        FromWorker::Step { request, key, name, attempt, begin, compensates } => {
-            let attempt = Attempt { key, name, number: attempt };
-            instance.steps.push(Step { request, attempt, begin, compensates, granted: None, streamed: 0 });
-        }
-        _ => {}
-    }
-    Ok(())
-}
-
-fn long_key() -> Violation {
-    format!("the key of a step or timer exceeds {} bytes", limits::KEY_BYTES)
 }

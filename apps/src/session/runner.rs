@@ -1,18 +1,19 @@
 //! Runs one instance of a role against the protocol and the role's journal.
 
-use std::sync::Arc;
-
-use rekindle_protocol::image::{Direction, Edge, Image, RoleId};
-use rekindle_statemachine::apps::journal::{Checkpoint, Event, FiredTimer, LogLine, Record};
+use rekindle_protocol::image::Direction;
+use rekindle_protocol::network::{Network, Transition};
+use rekindle_statemachine::apps::journal::{Checkpoint, ChildOutcome, Event, FiredTimer, LogLine, Record};
 use rekindle_statemachine::apps::limits;
-use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
 
-use super::checkpoints::Candidate;
-use super::context::{Context, has_several_senders};
-use super::instance::{Action, Cancel, Instance, Sleep};
+use super::branches;
+use super::checkpoints::{Candidate, EAGER_BYTES};
+use super::context::{Context, Need};
+use super::instance::{Action, Cancel, Cause, Instance, Sleep};
+use super::receives::{Receiver, request_for};
 use super::steps::StepLog;
-use super::track::{Track, describe, digest};
+use super::track::{Track, describe};
 use crate::frames::ToWorker;
 
 /// With this much waiting for the log, further log lines are dropped.
@@ -40,54 +41,72 @@ pub(super) enum Reached {
 impl Runner<'_> {
     /// Takes the instance as far as it can go. `turn` is the `order` of the compensation that may run.
     pub(super) fn run(&mut self, turn: Option<u64>) -> Result<Reached, Violation> {
-        let spec = Arc::clone(&self.context.spec);
-        let image = &spec.image;
-        loop {
+        let network = &self.context.network.clone();
+        while !self.instance.held {
+            self.drop_late_actions();
             let moved = match self.instance.actions.front() {
-                Some(Action::Stream(_) | Action::Checkpoint { .. } | Action::Log { .. }) => self.act(image)?,
-                Some(Action::Done { .. }) if self.may_return() => return self.finish(image),
-                _ if self.track.recorded().is_some() => self.replay(image)?,
-                Some(_) => self.act(image)?,
-                None => self.cancel() || self.deliver(image),
+                Some(Action::Stream(_) | Action::Checkpoint { .. } | Action::Log { .. }) => self.act(network)?,
+                Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
+                _ if self.track.recorded().is_some() => self.replay(network)?,
+                Some(_) => self.act(network)?,
+                None => self.cancel() || self.deliver(network),
             };
             if !moved {
                 break;
             }
         }
-        if self.track.recorded().is_none() {
+        let is_muted = self.instance.held || (self.track.was_ended() && self.context.stop.is_none());
+        if self.track.recorded().is_none() && !is_muted {
             self.steps.grant(self.track.role, self.instance, self.context, turn);
             self.register_timers();
         }
         Ok(Reached::Blocked)
     }
 
-    /// Performs the actions of a live instance and nothing else.
+    /// Performs the actions of an instance that is gone, and answers none of its requests.
     pub(super) fn drain(&mut self) -> Result<Reached, Violation> {
-        let spec = Arc::clone(&self.context.spec);
-        while self.track.recorded().is_none() {
-            match self.instance.actions.front() {
-                Some(Action::Done { .. }) => return self.finish(&spec.image),
-                Some(_) => _ = self.act(&spec.image)?,
-                None => break,
+        let network = &self.context.network.clone();
+        loop {
+            self.drop_late_actions();
+            let moved = match (self.track.recorded(), self.instance.actions.front()) {
+                (None, Some(Action::Done { .. })) => return self.finish(network),
+                (None, Some(_)) | (_, Some(Action::Stream(_) | Action::Checkpoint { .. } | Action::Log { .. })) => {
+                    self.act(network)?
+                }
+                (Some(Event::Sent { .. } | Event::Output), Some(_)) | (Some(Event::Taken(_)), _) => {
+                    self.replay(network)?
+                }
+                _ => false,
+            };
+            if !moved {
+                return Ok(Reached::Blocked);
             }
         }
-        Ok(Reached::Blocked)
+    }
+
+    /// What a role does after the runtime has ended it has no effect, until it cleans up.
+    fn drop_late_actions(&mut self) {
+        if self.track.was_ended() && self.instance.cancel != Cancel::Confirmed {
+            self.instance.actions.retain(|action| matches!(action, Action::Log { .. } | Action::Done { .. }));
+        }
     }
 
     fn may_return(&self) -> bool {
         matches!(self.track.recorded(), None | Some(Event::Cancelled))
     }
 
-    fn finish(&mut self, image: &Image) -> Result<Reached, Violation> {
+    fn finish(&mut self, network: &Network) -> Result<Reached, Violation> {
         let Some(Action::Done { result, compensations, error }) = self.instance.actions.pop_front() else {
             return Ok(Reached::Blocked);
         };
-        let is_result = self.track.role == self.context.spec.result_role;
+        let counts = !self.track.was_ended();
+        let is_result = counts && self.track.role == self.context.spec.result_role_in(network);
+        let error = error.filter(|_| counts);
         let error = error.or_else(|| result.check("its result").err().filter(|_| is_result).map(|it| it.to_string()));
         if let Some(error) = error {
-            self.context.fail(truncated(format!("role `{}` failed: {error}", image.role_name(self.track.role))));
-        } else if self.context.stop.is_none() && !self.track.edges(image).is_empty() {
-            return Err(format!("it returned, but the protocol requires it to {}", self.track.expected(image)));
+            self.context.fail(truncated(format!("role `{}` failed: {error}", network.role_name(self.track.role))));
+        } else if self.context.stop.is_none() && !self.track.progress.cursor.is_final(self.track.machine(network)) {
+            return Err(format!("it returned, but the protocol requires it to {}", self.track.expected(network)));
         } else if is_result {
             self.context.result = result;
         }
@@ -98,17 +117,23 @@ impl Runner<'_> {
     }
 
     /// Performs the next action, which is not a recorded one.
-    fn act(&mut self, image: &Image) -> Result<bool, Violation> {
+    fn act(&mut self, network: &Network) -> Result<bool, Violation> {
         let (role, now) = (self.track.role, self.context.now);
         let is_live = self.track.recorded().is_none();
         match self.instance.actions.pop_front() {
-            Some(Action::Send { to, label, payload }) => {
-                let (edge, taken) = self.edge_to(image, &to, &label)?;
+            Some(Action::Send { to, label, payload, digest, copies }) => {
+                let (edge, transition) = self.transition(network, &to, &label)?;
                 if self.context.spec.durable_messages {
                     payload.check("a durable message").map_err(|refusal| refusal.to_string())?;
                 }
-                self.context.record(self.track, Event::Sent { edge, digest: digest(&payload) });
-                self.context.send(self.track, taken, payload);
+                let to = transition.edge.action.peer;
+                if self.instance.checkpoint_requested && payload.size() > EAGER_BYTES {
+                    self.context.needs.entry(to).or_insert(Need::Expected);
+                }
+                let event = Event::Sent { to, edge, digest };
+                self.context.reporter.push(Record::Event { role, event: event.clone() });
+                self.context.send(self.track, network, transition, payload, copies);
+                self.track.pass(Some(event));
             }
             Some(Action::Output(payload)) => {
                 self.context.reporter.push_now(Record::Output { role, payload });
@@ -123,11 +148,7 @@ impl Runner<'_> {
             }
             Some(Action::Checkpoint { state, abandoned }) => {
                 self.drop_timers(abandoned);
-                self.instance.checkpoint_requested = false;
-                let checkpoint = Checkpoint { progress: self.track.progress.clone(), state };
-                if self.candidate.is_none() && is_live {
-                    *self.candidate = Some(Candidate { checkpoint, since: now });
-                }
+                self.save(network, state);
             }
             Some(Action::Log { level, text }) => {
                 if is_live && self.context.reporter.queued_bytes() < LOG_BACKLOG_BYTES {
@@ -140,42 +161,64 @@ impl Runner<'_> {
         Ok(true)
     }
 
-    /// The monitor's check of a send.
-    fn edge_to<'i>(&self, image: &'i Image, to: &str, label: &str) -> Result<(u16, &'i Edge), Violation> {
-        let fits = |(_, edge): &(u16, &Edge)| {
-            let action = &edge.action;
-            action.direction == Direction::Send && action.label == label && image.role_name(action.peer) == to
+    fn save(&mut self, network: &Network, state: Payload) {
+        let (machine, context) = (self.track.machine(network), &*self.context);
+        let was_requested = std::mem::take(&mut self.instance.checkpoint_requested);
+        if self.track.recorded().is_some() || !self.track.may_checkpoint(machine) {
+            return;
+        }
+        let node = self.track.progress.cursor.node();
+        self.instance.held = context.borders.iter().any(|border| machine.loops.get(border).copied() == node);
+        if self.candidate.is_none() || was_requested || self.instance.held {
+            let checkpoint = Checkpoint { progress: self.track.progress.clone(), state };
+            *self.candidate = Some(Candidate::new(checkpoint, self.candidate.as_ref(), context.now));
+        }
+    }
+
+    /// The monitor's check of a send. Returns the transition with its number among those with that peer.
+    fn transition<'n>(&self, network: &'n Network, to: &str, label: &str) -> Result<(u16, Transition<'n>), Violation> {
+        let fits = |(_, it): &(u16, Transition<'_>)| {
+            it.edge.action.direction == Direction::Send && it.edge.action.label == label
         };
-        (0..).zip(self.track.edges(image)).find(fits).ok_or_else(|| {
+        let allowed =
+            |peer| (0..).zip(self.track.progress.cursor.transitions_with(self.track.machine(network), peer)).find(fits);
+        network.role(to).and_then(allowed).ok_or_else(|| {
             let (label, to) = (excerpt(label, limits::NAME_BYTES), excerpt(to, limits::NAME_BYTES));
-            format!("it sent `{label}` to `{to}`, but the protocol requires it to {}", self.track.expected(image))
+            format!("it sent `{label}` to `{to}`, but the protocol requires it to {}", self.track.expected(network))
         })
     }
 
     /// Repeats the next recorded event, if the instance has come to it.
-    fn replay(&mut self, image: &Image) -> Result<bool, Violation> {
+    fn replay(&mut self, network: &Network) -> Result<bool, Violation> {
         let Some(event) = self.track.recorded().cloned() else { return Ok(false) };
         let repeated = match (event, self.instance.actions.front()) {
-            (Event::Sent { edge, digest: recorded }, Some(Action::Send { to, label, payload })) => {
-                let (number, taken) = self.edge_to(image, to, label)?;
-                if number != edge {
-                    return Err(self.divergence(image));
+            (
+                Event::Sent { to: peer, edge, digest: recorded },
+                Some(Action::Send { to, label, payload, digest, copies }),
+            ) => {
+                let (number, transition) = self.transition(network, to, label)?;
+                if (transition.edge.action.peer, number) != (peer, edge) {
+                    return Err(self.divergence(network));
                 }
-                if digest(payload) != recorded {
+                if *digest != recorded {
                     return Err(format!(
                         "its replay differs: `{label}` to `{to}` has another payload than before; {NONDETERMINISM}"
                     ));
                 }
-                self.context.send(self.track, taken, payload.clone());
+                self.context.send(self.track, network, transition, payload.clone(), *copies);
                 self.instance.actions.pop_front().is_some()
             }
             (Event::Output, Some(Action::Output(_))) => {
                 self.track.progress.outputs += 1;
                 self.instance.actions.pop_front().is_some()
             }
-            (Event::Sent { .. } | Event::Output, Some(_)) => return Err(self.divergence(image)),
+            (Event::Sent { .. } | Event::Output, Some(_)) => return Err(self.divergence(network)),
             (Event::Sent { .. } | Event::Output | Event::Signal(_), _) => false,
-            (Event::Received { from }, _) => self.receive(image, from),
+            (Event::Received { from, more }, _) => self.receiver(network).repeat(from, more),
+            (Event::Taken(taken), _) => {
+                branches::perform(self.track, network, self.context, &taken);
+                true
+            }
             (Event::Step(outcome), _) => {
                 let at = self.instance.steps.iter().position(|step| step.attempt.key == outcome.attempt.key);
                 let request = at.map(|at| self.instance.steps.remove(at).request);
@@ -191,7 +234,7 @@ impl Runner<'_> {
         if repeated {
             self.track.pass(None);
         } else if matches!(self.instance.actions.front(), Some(Action::Done { .. })) || self.is_stuck_in_replay() {
-            return Err(self.divergence(image));
+            return Err(self.divergence(network));
         }
         Ok(repeated)
     }
@@ -199,22 +242,24 @@ impl Runner<'_> {
     /// An idle instance will not do what its journal has next, unless it waits for a sender that is replaying too.
     fn is_stuck_in_replay(&self) -> bool {
         let awaits_sender = match self.track.recorded() {
-            Some(Event::Received { from }) => self.request_for(*from).is_some(),
+            Some(Event::Received { from, .. }) => request_for(self.instance, &self.context.network, *from).is_some(),
             _ => false,
         };
         self.instance.is_idle() && !awaits_sender && !self.instance.is_out_of_credit()
     }
 
-    fn divergence(&self, image: &Image) -> Violation {
+    fn divergence(&self, network: &Network) -> Violation {
         let before = match self.track.recorded() {
-            Some(Event::Sent { edge, .. }) => {
-                self.track.edges(image).get(usize::from(*edge)).map(|edge| describe(image, edge)).unwrap_or_default()
+            Some(Event::Sent { to, edge, .. }) => {
+                let mut transitions = self.track.progress.cursor.transitions_with(self.track.machine(network), *to);
+                transitions.nth(usize::from(*edge)).map(|it| describe(network, it.edge)).unwrap_or_default()
             }
-            Some(Event::Received { from }) => format!("receive from `{}`", image.role_name(*from)),
+            Some(Event::Received { from, .. }) => format!("receive from `{}`", network.role_name(*from)),
             Some(Event::Step(outcome)) => format!("run step `{}`", outcome.attempt.name),
+            Some(Event::Fired(timer)) if timer.outcome.is_some() => "call a child session".to_owned(),
             Some(Event::Fired(_)) => "sleep".to_owned(),
             Some(Event::Output) => "emit an output".to_owned(),
-            Some(Event::Signal(_) | Event::Cancelled) | None => "stop".to_owned(),
+            Some(Event::Signal(_) | Event::Cancelled | Event::Taken(_)) | None => "stop".to_owned(),
         };
         let instead = match (self.instance.actions.front(), self.instance.steps.first()) {
             (Some(Action::Send { to, label, .. }), _) => format!("sends `{label}` to `{to}`"),
@@ -228,64 +273,41 @@ impl Runner<'_> {
         format!("its replay differs at event {position}: it has to {before}, but it {instead}; {NONDETERMINISM}")
     }
 
-    fn request_for(&self, from: RoleId) -> Option<usize> {
-        self.instance.receives.iter().position(|receive| receive.from.is_none_or(|only| only == from))
-    }
-
-    /// Delivers the next message of a peer, if it is there, allowed and asked for.
-    fn receive(&mut self, image: &Image, from: RoleId) -> bool {
-        let edge = self.context.receivable(self.track, self.track.edges(image), from);
-        let Some((at, edge)) = self.request_for(from).zip(edge) else { return false };
-        let Some((message, ticket)) = self.context.receive(self.track, edge) else { return false };
-        let header = ToWorker::Message {
-            request: self.instance.receives.remove(at).request,
-            from: image.role_name(from).to_owned(),
-            label: message.label,
-            content_type: message.payload.content_type,
-            now: message.now.0,
-        };
-        self.instance.write_after(ticket, header, message.payload.data);
-        true
+    fn receiver<'r>(&'r mut self, network: &'r Network) -> Receiver<'r> {
+        Receiver { network, track: self.track, instance: self.instance, context: self.context }
     }
 
     fn fire(&mut self, timer: &FiredTimer) -> bool {
         let Some(at) = self.instance.sleeps.iter().position(|sleep| sleep.key == timer.key) else { return false };
-        let request = self.instance.sleeps.remove(at).request;
-        self.instance.write(ToWorker::Fired { request, now: self.track.advance_clock(timer.time) });
+        let (request, now) = (self.instance.sleeps.remove(at).request, self.track.advance_clock(timer.time));
+        match timer.outcome.as_deref().cloned() {
+            None => self.instance.write(ToWorker::Fired { request, now }),
+            Some(ChildOutcome { id, status, reason, result: Payload { content_type, data } }) => {
+                let header =
+                    ToWorker::Child { request, id: id.0, status: status.name().to_owned(), reason, content_type, now };
+                self.instance.write_after(<_>::default(), header, data);
+            }
+        }
         true
     }
 
     /// Answers one request of a live instance.
-    fn deliver(&mut self, image: &Image) -> bool {
-        let (role, is_race) = (self.track.role, self.instance.pending() > 1);
-        if self.context.stop.is_some() && self.instance.cancel != Cancel::Confirmed {
+    fn deliver(&mut self, network: &Network) -> bool {
+        if (self.context.stop.is_some() || self.track.was_ended()) && self.instance.cancel != Cancel::Confirmed {
             return false;
         }
+        let (role, is_race) = (self.track.role, self.instance.pending() > 1);
         let is_asked = |timer: &FiredTimer| self.instance.sleeps.iter().any(|sleep| sleep.key == timer.key);
-        let fired = self.context.fired.iter().filter(|(its, timer)| *its == role && is_asked(timer));
-        let edges = self.track.edges(image);
-        let (event, is_choice) = if let Some((_, timer)) = fired.min_by_key(|(_, timer)| timer.time).cloned() {
-            self.fire(&timer);
-            (Event::Fired(Box::new(timer)), is_race)
-        } else if let Some(from) = self.senders(edges).into_iter().find(|from| self.receive(image, *from)) {
-            (Event::Received { from }, is_race || has_several_senders(edges))
-        } else {
-            return false;
+        let Some(at) = self.context.fired.iter().position(|(its, timer)| *its == role && is_asked(timer)) else {
+            return self.receiver(network).deliver();
         };
-        self.context.record(self.track, event);
-        if is_choice {
+        let (_, timer) = self.context.fired.remove(at);
+        self.fire(&timer);
+        self.context.record(self.track, Event::Fired(Box::new(timer)));
+        if is_race {
             self.context.reporter.mark_choice();
         }
         true
-    }
-
-    /// The peers that could be received from, those that were received from least often first, so that none starves.
-    fn senders(&self, edges: &[Edge]) -> Vec<RoleId> {
-        let edges = if self.instance.receives.is_empty() { &[] } else { edges };
-        let receives = edges.iter().filter(|edge| edge.action.direction == Direction::Receive);
-        let mut senders: Vec<RoleId> = receives.map(|edge| edge.action.peer).collect();
-        senders.sort_by_key(|sender| self.track.progress.received.get(*sender));
-        senders
     }
 
     /// Cancels a live instance of a stopping session, once no step of it is open.
@@ -313,10 +335,13 @@ impl Runner<'_> {
     }
 
     fn register_timers(&mut self) {
-        for sleep in self.instance.sleeps.iter_mut().filter(|sleep| !sleep.registered) {
-            sleep.registered = true;
-            let (role, key, duration_ms) = (self.track.role, sleep.key.clone(), sleep.duration_ms);
-            self.context.reporter.push_now(Record::SetTimer { role, key, duration_ms });
+        let role = self.track.role;
+        for sleep in &mut self.instance.sleeps {
+            let Some(cause) = sleep.cause.take() else { continue };
+            self.context.reporter.push_now(match cause {
+                Cause::Timer { duration_ms } => Record::SetTimer { role, key: sleep.key.clone(), duration_ms },
+                Cause::Child(request) => Record::Child { role, request },
+            });
         }
     }
 
@@ -329,19 +354,4 @@ impl Runner<'_> {
             self.context.reporter.push(Record::DropTimer { role: self.track.role, key: sleep.key });
         }
     }
-}
-
-/// The violation of an idle, live instance that waits only for messages which the protocol does not allow now.
-pub(super) fn futile_receive(track: &Track, instance: &Instance, image: &Image) -> Option<Violation> {
-    let only_receives = instance.pending() == instance.receives.len() && !instance.is_out_of_credit();
-    let first = instance.receives.first().filter(|_| instance.is_idle() && only_receives)?;
-    let is_asked = |edge: &Edge| {
-        edge.action.direction == Direction::Receive
-            && instance.receives.iter().any(|receive| receive.from.is_none_or(|from| from == edge.action.peer))
-    };
-    if track.recorded().is_some() || track.edges(image).iter().any(is_asked) {
-        return None;
-    }
-    let from = first.from.map(|from| format!(" from `{}`", image.role_name(from))).unwrap_or_default();
-    Some(format!("it waits for a message{from}, but the protocol requires it to {}", track.expected(image)))
 }

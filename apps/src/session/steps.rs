@@ -32,6 +32,11 @@ impl StepLog {
         StepLog { begun, recorded: Ticket::default() }
     }
 
+    /// The runtime has ended the round in which they began.
+    pub(super) fn forget_open_attempts(&mut self) {
+        self.begun.clear();
+    }
+
     pub(super) fn has_open_attempts(&self) -> bool {
         !self.begun.is_empty()
     }

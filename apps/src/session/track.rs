@@ -1,14 +1,18 @@
 //! One role's journal and the monitor's position in it. A new instance rewinds to the checkpoint and follows the recorded events; at
 //! their end it is live, and what it does is appended.
 
-use rekindle_protocol::counts::Counts;
-use rekindle_protocol::image::{Direction, Edge, Image, Machine, RoleId};
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::{Direction, Edge, RoleId, StateId};
+use rekindle_protocol::network::{Cursor, Network, Participant, Transition};
 use rekindle_statemachine::apps::journal::{Checkpoint, Event, Journal, Progress, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
 /// Of a larger payload, only so many bytes at each end are compared on replay.
 const DIGEST_BYTES: usize = 32 << 10;
+/// Alternatives that an error message lists.
+const LISTED: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct Track {
@@ -19,26 +23,33 @@ pub(super) struct Track {
     events: Vec<Event>,
     event_bytes: usize,
     pub(super) progress: Progress,
+    /// The first position of each hidden round, and that of the [`Event::Taken`] which ends it.
+    hidden: BTreeMap<u64, u64>,
+    /// The loop heads to which the runtime's branches return, each with the position at which the role last left it.
+    heads: Vec<(StateId, Option<u64>)>,
+    ended: bool,
 }
 
 impl Track {
-    pub(super) fn new(role: RoleId, machine: &Machine, journal: Journal, started: EntryTime) -> Self {
-        let start = || Progress {
-            position: 0,
-            state: machine.initial,
-            sent: Counts::default(),
-            received: Counts::default(),
-            outputs: 0,
-            streamed: 0,
-            now: started,
+    pub(super) fn new(role: RoleId, machine: &Participant, journal: Journal, started: EntryTime) -> Self {
+        let (base, saved) = match journal.checkpoint {
+            Some(checkpoint) => (checkpoint.progress, Some(checkpoint.state)),
+            None => (Progress::start(Cursor::at(machine.initial), started), None),
         };
-        let (base, saved) = journal.checkpoint.map_or_else(|| (start(), None), |it| (it.progress, Some(it.state)));
-        let event_bytes = journal.events.iter().map(Event::bytes).sum();
-        Track { role, progress: base.clone(), base, saved, events: journal.events, event_bytes }
+        let targets = machine.nodes.iter().flat_map(|node| &node.fallbacks).map(|fallback| fallback.to);
+        let heads = targets.filter(|to| !machine.node(*to).is_final()).map(|head| (head, None)).collect();
+        let hidden = (base.position..).zip(&journal.events).filter_map(|(at, event)| hidden_round(event, at)).collect();
+        let (event_bytes, events) = (journal.events.iter().map(Event::bytes).sum(), journal.events);
+        Track { role, progress: base.clone(), base, saved, events, event_bytes, hidden, heads, ended: false }
+    }
+
+    pub(super) fn machine<'a>(&self, network: &'a Network) -> &'a Participant {
+        &network.roles[self.role.index()]
     }
 
     pub(super) fn rewind(&mut self) {
-        self.progress = self.base.clone();
+        (self.progress, self.ended) = (self.base.clone(), false);
+        self.heads.iter_mut().for_each(|(_, left)| *left = None);
     }
 
     pub(super) fn base(&self) -> &Progress {
@@ -46,7 +57,7 @@ impl Track {
     }
 
     pub(super) fn saved(&self) -> Option<&Payload> {
-        self.saved.as_ref()
+        self.saved.as_ref().filter(|state| state.size() > 0)
     }
 
     /// Events since the checkpoint.
@@ -56,6 +67,15 @@ impl Track {
 
     pub(super) fn bytes(&self) -> usize {
         self.event_bytes
+    }
+
+    /// Whether the runtime has taken a branch that ended the role.
+    pub(super) fn was_ended(&self) -> bool {
+        self.ended
+    }
+
+    pub(super) fn set_ended(&mut self, ended: bool) {
+        self.ended = ended;
     }
 
     /// The position after the last event that was progress. Failed attempts and the pauses between them are not.
@@ -69,13 +89,51 @@ impl Track {
 
     /// The event that the instance has to repeat next; `None` if it is live.
     pub(super) fn recorded(&self) -> Option<&Event> {
-        self.events.get(usize::try_from(self.progress.position - self.base.position).ok()?)
+        let position = self.progress.position;
+        self.events.get(usize::try_from(self.hidden.get(&position).unwrap_or(&position) - self.base.position).ok()?)
+    }
+
+    /// The events that the role has passed since its checkpoint.
+    fn passed(&self) -> &[Event] {
+        let count = usize::try_from(self.progress.position - self.base.position).unwrap_or(usize::MAX);
+        &self.events[..count.min(self.events.len())]
+    }
+
+    /// The sender of the last message, if the role has done nothing in the protocol since.
+    pub(super) fn last_sender(&self) -> Option<RoleId> {
+        let mut events = self.passed().iter().rev().take_while(|event| !matches!(event, Event::Taken(_)));
+        events.find_map(|event| if let Event::Received { from, .. } = event { Some(*from) } else { None })
+    }
+
+    /// Where the current round of the loop at `head` began, unless the checkpoint is later.
+    pub(super) fn round_start(&self, head: StateId) -> Option<u64> {
+        if self.progress.cursor.node() == Some(head) {
+            return Some(self.achieved());
+        }
+        self.heads.iter().find(|(node, _)| *node == head)?.1.filter(|left| *left >= self.base.position)
+    }
+
+    pub(super) fn has_sent_since(&self, position: u64) -> bool {
+        (self.base.position..)
+            .zip(&self.events)
+            .any(|(at, event)| at >= position && matches!(event, Event::Sent { .. }))
+    }
+
+    /// A checkpoint inside a round that the runtime may end would leave no earlier state to continue with.
+    pub(super) fn may_checkpoint(&self, machine: &Participant) -> bool {
+        let Some(node) = self.progress.cursor.node().filter(|_| !self.heads.is_empty()) else {
+            return true;
+        };
+        self.heads.iter().any(|(head, _)| *head == node || !machine.reaches(node, *head, None))
     }
 
     /// Moves past the recorded event, or past this new one.
     pub(super) fn pass(&mut self, new: Option<Event>) {
-        self.event_bytes += new.as_ref().map_or(0, Event::bytes);
-        self.events.extend(new);
+        if let Some(event) = new {
+            self.event_bytes += event.bytes();
+            self.hidden.extend(hidden_round(&event, self.progress.position));
+            self.events.push(event);
+        }
         self.progress.position += 1;
     }
 
@@ -88,35 +146,34 @@ impl Track {
     pub(super) fn commit(&mut self, checkpoint: &Checkpoint) {
         let passed = usize::try_from(checkpoint.progress.position - self.base.position).unwrap_or(usize::MAX);
         self.event_bytes -= self.events.drain(..passed).map(|event| event.bytes()).sum::<usize>();
+        self.hidden.retain(|from, _| *from >= checkpoint.progress.position);
         (self.base, self.saved) = (checkpoint.progress.clone(), Some(checkpoint.state.clone()));
     }
 
-    /// What the protocol allows next.
-    pub(super) fn edges<'a>(&self, image: &'a Image) -> &'a [Edge] {
-        let state = image.machine(self.role).and_then(|machine| machine.state(self.progress.state));
-        state.map_or(&[], |state| &state.edges)
-    }
-
-    /// Takes an edge, and returns the number of its message in its channel.
-    pub(super) fn follow(&mut self, edge: &Edge) -> u64 {
-        self.progress.state = edge.to;
-        let counts = match edge.action.direction {
-            Direction::Send => &mut self.progress.sent,
-            Direction::Receive => &mut self.progress.received,
-        };
-        counts.add(edge.action.peer);
-        counts.get(edge.action.peer)
+    /// Moves the monitor, before the event is passed. Returns the peers whose next message a quorum discards.
+    pub(super) fn follow(&mut self, network: &Network, transition: Transition<'_>) -> Vec<RoleId> {
+        let node = self.progress.cursor.node();
+        for (_, left) in self.heads.iter_mut().filter(|(head, _)| Some(*head) == node) {
+            *left = Some(self.progress.position);
+        }
+        self.progress.cursor.take(&network.roles[self.role.index()], transition)
     }
 
     /// What the protocol allows next, for an error message.
-    pub(super) fn expected(&self, image: &Image) -> String {
-        let edges: Vec<String> = self.edges(image).iter().map(|edge| describe(image, edge)).collect();
-        if edges.is_empty() { "return".to_owned() } else { edges.join(" or ") }
+    pub(super) fn expected(&self, network: &Network) -> String {
+        let mut transitions = self.progress.cursor.transitions(self.machine(network));
+        let mut listed: Vec<String> = transitions.by_ref().take(LISTED).map(|it| describe(network, it.edge)).collect();
+        listed.extend(Some(transitions.count()).filter(|more| *more > 0).map(|more| format!("one of {more} more")));
+        if listed.is_empty() { "return".to_owned() } else { listed.join(" or ") }
     }
 }
 
-pub(super) fn describe(image: &Image, edge: &Edge) -> String {
-    let (label, peer) = (&edge.action.label, image.role_name(edge.action.peer));
+fn hidden_round(event: &Event, position: u64) -> Option<(u64, u64)> {
+    if let Event::Taken(taken) = event { Some((taken.hides_from?, position)) } else { None }
+}
+
+pub(super) fn describe(network: &Network, edge: &Edge) -> String {
+    let (label, peer) = (&edge.action.label, network.role_name(edge.action.peer));
     match edge.action.direction {
         Direction::Send => format!("send `{label}` to `{peer}`"),
         Direction::Receive => format!("receive `{label}` from `{peer}`"),

@@ -82,7 +82,7 @@ impl Instance {
                 if role == "shop" { self.order() } else { self.await_order() }
             }
             ToWorker::Due => self.due = true,
-            ToWorker::Credit { .. } => {}
+            ToWorker::Credit { .. } | ToWorker::Child { .. } => {}
             ToWorker::Abort => {
                 self.emit(FromWorker::Aborted, 0);
                 self.gone = true;
@@ -176,7 +176,7 @@ impl Instance {
 
     fn receive(&mut self, kind: Request) {
         let request = self.request(kind);
-        self.emit(FromWorker::Receive { request, from: None }, 0);
+        self.emit(FromWorker::Receive { request, from: None, take: <_>::default() }, 0);
     }
 
     fn step(&mut self, kind: Request, compensates: Option<(u64, u64)>) {

@@ -3,30 +3,43 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{
     Action, AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal, SignalRequest, Start,
 };
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::revision::{Code, RevisionSpec, RoleSettings};
+use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
+use rekindle_statemachine::apps::roles::{Hosting, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::command::{Command, Entry, Rejection, Reply};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Generation, NodeId, SessionId, StoreId};
+use rekindle_statemachine::shared::Shared;
 
 pub(crate) const APP: &str = "orders";
 
 pub(crate) fn spec() -> RevisionSpec {
-    let mut read = |_: &str| Some(crate::worker::PROTOCOL.to_owned());
-    let program = rekindle_protocol::program::load("orders.scr", &[], &mut read).expect("a valid protocol");
-    let shared = RoleSettings::Shared { processes: 2 };
+    spec_of(crate::worker::PROTOCOL, &[], &["manager"])
+}
+
+/// A revision of a protocol, at these sizes and with these external roles.
+pub(crate) fn spec_of(protocol: &str, sizes: &[(&str, u16)], external: &[&str]) -> RevisionSpec {
+    let main = "orders.scr".to_owned();
+    let source = ProtocolSource { files: [(main.clone(), protocol.to_owned())].into(), main, ..<_>::default() };
+    let sizes = sizes.iter().map(|(family, size)| ((*family).to_owned(), *size)).collect();
+    let network = source.load().and_then(|it| it.compile_network(None, &sizes)).unwrap_or_else(|it| panic!("{it}"));
+    let settings = |name: &str| {
+        let hosting = if external.contains(&name) { Hosting::External } else { Hosting::Shared { processes: Some(2) } };
+        RoleSettings { name: name.to_owned(), hosting, ..<_>::default() }
+    };
     RevisionSpec {
         app: APP.to_owned(),
-        image: program.compile(None).expect("a valid protocol"),
-        roles: vec![shared, shared, RoleSettings::External],
-        result_role: RoleId(0),
+        roles: network.declared().into_iter().map(settings).collect(),
+        result_role: network.declared()[0].to_owned(),
+        network: Shared::new(network),
+        source,
+        needs_sizes: Vec::new(),
         code: Code::Directory("/app".to_owned()),
         command: vec!["worker".to_owned()],
         environment: BTreeMap::new(),
@@ -48,7 +61,7 @@ pub(crate) fn id(text: &str) -> SessionId {
 
 pub(crate) fn start(name: &str) -> Start {
     let (app, input, labels) = (APP.to_owned(), Payload::default(), BTreeMap::new());
-    Start { app, id: id(name), input, timeout_ms: None, delay_ms: 0, labels, seed: [7; 16], host: None }
+    Start { app, id: id(name), input, timeout_ms: None, delay_ms: 0, labels, seed: [7; 16], host: None, network: None }
 }
 
 #[derive(Default)]

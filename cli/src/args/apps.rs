@@ -117,7 +117,15 @@ pub(crate) enum AppSession {
     Pause(Stop),
     /// Stop an app session at once, without cleanup or compensations
     Terminate(Stop),
-    /// Move a paused, waiting or queued app session to the latest revision
+    /// Change the sizes of an app session's role families, at the head of its next loop
+    Resize {
+        /// Id of the session
+        session: String,
+        /// The new sizes, such as trainer=12
+        #[arg(required = true, value_name = "FAMILY=N", value_parser = family_size)]
+        sizes: Vec<(String, u32)>,
+    },
+    /// Move an app session to the latest revision; a running one moves at the head of its next loop
     Upgrade {
         /// Id of the session
         session: String,
@@ -131,6 +139,11 @@ pub(crate) struct Stop {
     /// The reason that `session show` prints
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
+}
+
+fn family_size(text: &str) -> Result<(String, u32), String> {
+    let size = text.split_once('=').and_then(|(family, size)| Some((family.to_owned(), size.parse().ok()?)));
+    size.ok_or_else(|| "use FAMILY=N, such as trainer=8".to_owned())
 }
 
 fn since_ms(text: &str) -> Result<u64, String> {

@@ -68,8 +68,19 @@ impl AppFile {
         let read = |path: &str| protocols::module(&self.directory.join(path).to_string_lossy());
         read(&main).with_context(|| format!("cannot read the protocol {main}"))?;
         let program = load(&main, &[], &mut |path| read(path).ok()).map_err(protocols::invalid)?;
-        program.compile(self.get::<String>("global_protocol").as_deref()).map_err(protocols::invalid)?;
+        program
+            .compile_network(self.get::<String>("global_protocol").as_deref(), &self.sizes())
+            .map_err(protocols::invalid)?;
         Ok(program.sources().iter().map(|source| (source.path.clone(), source.text.clone())).collect())
+    }
+
+    /// The `count` of each family that has one.
+    fn sizes(&self) -> BTreeMap<String, u16> {
+        let roles: BTreeMap<String, serde_json::Value> = self.get("roles").unwrap_or_default();
+        roles
+            .into_iter()
+            .filter_map(|(name, role)| Some((name, role.get("count")?.as_u64()?.try_into().ok()?)))
+            .collect()
     }
 
     fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {

@@ -15,6 +15,7 @@ if _sys.hexversion < 0x030A0000:
 
 from . import typed as typed
 from .app import App
+from .children import Child
 from .context import Context
 from .errors import (
     AppError,
@@ -50,7 +51,7 @@ from .errors import (
     UnknownSession,
     UsageError,
 )
-from .message import Message
+from .message import FailedMessage, Failure, Message
 from .retry import Retry
 from .worker.steps import idempotency_key
 
@@ -93,9 +94,12 @@ __all__ = [
     "AppError",
     "AsyncClient",
     "AsyncHandle",
+    "Child",
     "Client",
     "ClientError",
     "Context",
+    "FailedMessage",
+    "Failure",
     "Forbidden",
     "Handle",
     "HistoryFull",

@@ -8,6 +8,7 @@ import os
 import re
 import sys
 from collections.abc import Awaitable, Callable, Mapping
+from datetime import timedelta
 from functools import cached_property
 from types import SimpleNamespace
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
@@ -139,7 +140,8 @@ class App:
         processes: int | None = None,
         hosting: Hosting | None = None,
         max_concurrent: int | None = None,
-        checkpoint_every: int | None = None,
+        checkpoint_every: int | timedelta | str | None = None,
+        count: int | None = None,
     ) -> Callable[[RoleFunction], RoleFunction]:
         """Declares `async def role(ctx, input)` as the code of a role.
 
@@ -150,25 +152,33 @@ class App:
             processes: The size of the role's pool on each agent.
             hosting: "process" gives each instance its own process.
             max_concurrent: Further sessions are queued.
-            checkpoint_every: Also save at every n-th call of `ctx.checkpoint`, not only when the agent asks for it.
+            checkpoint_every: A number also saves at every n-th call of `ctx.checkpoint`. A duration, such as "5m",
+                replaces the default of one second between checkpoints.
+            count: The size of a family. A start may give another.
         """
         if name is not None and not isinstance(name, str):
             raise AppError('`app.role` needs parentheses: write `@app.role("name")`')
         settings = self._role_defaults | _role_settings(hosting, processes, max_concurrent)
+        settings |= _present(count=_count("count", count))
+        calls = None
+        if isinstance(checkpoint_every, (timedelta, str)):
+            settings["checkpoint_interval_ms"] = milliseconds(checkpoint_every, "checkpoint_every")
+        else:
+            calls = _count("checkpoint_every", checkpoint_every)
         caller = sys._getframe(1)
         names = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
 
         def declare(function: RoleFunction) -> RoleFunction:
-            role = Role(name or function.__name__, function, _count("checkpoint_every", checkpoint_every), names)
+            role = Role(name or function.__name__, function, calls, names)
             self._declare(role.name, settings)
             self.roles[role.name] = role
             return function
 
         return declare
 
-    def external(self, name: str) -> None:
-        """Declares a role without code. Clients send its messages with `signal`."""
-        self._declare(name, {"external": True})
+    def external(self, name: str, *, count: int | None = None) -> None:
+        """Declares a role, or a family of `count` roles, without code. Clients send its messages with `signal`."""
+        self._declare(name, _present(external=True, count=_count("count", count)))
         self.externals.append(name)
 
     def schedule(

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from datetime import datetime, timedelta, timezone
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from . import codecs
-from .durations import Duration, seconds
+from . import children, codecs, pools
+from .durations import Duration, milliseconds, seconds
 from .errors import Aborted, Timeout, UsageError, printable
-from .message import Message
+from .message import Message, member_index
 from .retry import Retry
+from .worker import batches
 from .worker.compensations import Compensation
 from .worker.introspection import Answer
 from .worker.scope import current_step
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from random import Random
     from uuid import UUID
 
-    from .app import Role
+    from .app import App, Role
     from .worker.instance import Instance
     from .worker.mailbox import Delivery
 
@@ -42,7 +43,7 @@ class Context:
 
     Attributes:
         session: The session's id.
-        role: The role's name.
+        role: The role's name, such as `shop` or `trainer[3]`.
         incarnation: Increases each time the role restarts. For diagnostics only: it differs on replay.
         restored: The state of the checkpoint from which the role resumes, or None. For a pair of functions, the
             directory.
@@ -54,7 +55,7 @@ class Context:
         self._instance = instance
         self._checkpoint_every = role.checkpoint_every
         self.session: str = instance.start["session"]
-        self.role = role.name
+        self.role: str = instance.start["role"]
         self.incarnation: int = instance.start["incarnation"]
         self.restored = restored
 
@@ -63,8 +64,37 @@ class Context:
         """The same as `session`."""
         return self.session
 
+    @property
+    def index(self) -> int:
+        """The role's index in its family, from 1.
+
+        Raises:
+            UsageError: The role is not a member of a family.
+        """
+        index = member_index(self.role)
+        if index is None:
+            raise UsageError(f"role `{self.role}` is not a member of a family, so it has no index")
+        return index
+
+    @property
+    def joined(self) -> bool:
+        """Whether a resize or upgrade added the role. It then starts at the head of the loop, without state."""
+        return bool(self._instance.start.get("joined"))
+
+    def size(self, family: str | None = None) -> int:
+        """The number of members of a family, by default of the role's own. After a resize the roles restart with it."""
+        families = self._instance.start.get("families", {})
+        name = (self.role if family is None else family).partition("[")[0]
+        if name not in families:
+            known = ", ".join(f"`{name}`" for name in families) or "none"
+            raise UsageError(f"`{name}` is not a family of the protocol; its families are: {known}")
+        size: int = families[name]["size"]
+        return size
+
     async def send(self, to: str, label: str, payload: Any = None) -> None:
-        """Sends a message. Waits only if the receiver is far behind.
+        """Sends a message to a role, to a member such as `trainer[3]`, or to all of `trainer[*]`.
+
+        Waits only if the receiver is far behind.
 
         Raises:
             PayloadError: The payload cannot be encoded or exceeds 256 MiB.
@@ -89,7 +119,7 @@ class Context:
         """Returns the next message. A call that is cancelled or times out loses no message.
 
         Args:
-            from_: The sender. Default: any role that the protocol allows.
+            from_: The sender, or a family as `trainer[*]`. Default: any role that the protocol allows.
             type: The annotation that decodes the payload, or a dict of annotations by label.
             timeout: A durable limit on the wait.
 
@@ -108,8 +138,112 @@ class Context:
         finally:
             if timer is not None:
                 timer.cancel()
-        annotation = dict(type) if type is not None and isinstance(type, Mapping) else type
-        return Message(header["from"], header["label"], header.get("content_type", ""), body, annotation)
+        return _message((header, body), type)
+
+    @overload
+    async def gather(self, family: str, type: type[T]) -> list[Message[T]]: ...
+    @overload
+    async def gather(self, family: str, type: Any = None) -> list[Message[Any]]: ...
+    async def gather(self, family: str, type: Any = None) -> list[Message[Any]]:
+        """Returns one message from each member of a family, in the order of their indices, so sums are reproducible.
+
+        Where the protocol has a quorum, returns the first messages that make it up; the others are discarded.
+        """
+        instance = self._enter("gather", while_cancelled=False)
+        self.size(family)
+        messages = [_message(it, type) for it in await batches.receive(instance, family.partition("[")[0], "each")]
+        return sorted(messages, key=lambda message: message.index or 0)
+
+    async def dispatch(
+        self, family: str, items: Iterable[Any] | AsyncIterable[Any], type: Any = None, *, state: Any = ...
+    ) -> list[Message[Any]]:
+        """Sends each item to whichever member of a pool is free, then tells all members to stop.
+
+        Args:
+            family: The pool. The protocol supplies the labels.
+            items: Must yield the same items on replay. After a checkpoint, those already sent are skipped.
+            type: Decodes the replies.
+            state: `dispatch` checkpoints by itself if it is the role's first call. Otherwise pass the state with which
+                the role returns to this call, as to `checkpoint`.
+
+        Returns:
+            The members' replies that have a payload, in the order of the items. It saves no checkpoint once it has one.
+        """
+        instance = self._enter("dispatch", while_cancelled=False)
+        return await pools.dispatch(self, instance, family.partition("[")[0], items, type, state)
+
+    async def collect(self, family: str, type: Any = None) -> AsyncIterator[Message[Any]]:
+        """Yields the messages of a family's members as they arrive, up to and including the last one of each lane."""
+        self.size(family)
+        name, mailbox = family.partition("[")[0], self._instance.mailbox
+        while True:
+            instance = self._enter("collect", while_cancelled=False)
+            # Waiting messages are kept where they prevent a checkpoint, because the agent counts them as received.
+            if (delivery := mailbox.take(name)) is None:
+                mailbox.unclaimed += await batches.receive(instance, name, "available")
+                continue
+            yield _message(delivery, type)
+            if delivery[0].get("last"):
+                return
+
+    async def call(
+        self,
+        app: App | str,
+        input: Any = None,
+        *,
+        key: object = None,
+        type: Any = None,
+        timeout: Duration | None = None,
+    ) -> Any:
+        """Runs a session of a deployed app, once however often this role restarts, and returns its result.
+
+        Args:
+            app: The app's name, or the `App`, whose first role's return annotation then decodes the result.
+            input: The child's input.
+            key: Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly.
+            type: The annotation that decodes the result.
+            timeout: Cancels the child if it has not finished in this time.
+
+        Raises:
+            SessionError: The child could not start, failed, timed out, or was cancelled or terminated.
+        """
+        _, end, type = self._request_child("call", app, input, key, type, timeout, (False, True))
+        assert end is not None
+        return children.decode(await end, type)
+
+    async def start(
+        self,
+        app: App | str,
+        input: Any = None,
+        *,
+        key: object = None,
+        type: Any = None,
+        timeout: Duration | None = None,
+        detach: bool = False,
+    ) -> children.Child:
+        """Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished.
+
+        With `detach`, the child is not cancelled with its parent, returns no result, and delays no checkpoint.
+        """
+        started, end, type = self._request_child("start", app, input, key, type, timeout, (True, not detach))
+        assert started is not None
+        return await children.start(self._instance, started, end, type)
+
+    def _request_child(
+        self,
+        call: str,
+        app: App | str,
+        input: Any,
+        key: object,
+        type: Any,
+        timeout: Duration | None,
+        waits: tuple[bool, bool],
+    ) -> tuple[Answer | None, Answer | None, Any]:
+        instance = self._enter(call)
+        if not isinstance(app, str):
+            app, type = app.name, app.first_role.result_type if type is None else type
+        timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
+        return *children.request(instance, app, input, key, timeout_ms, *waits), type
 
     @overload
     async def step(
@@ -335,3 +469,9 @@ class Context:
 
     def __repr__(self) -> str:
         return f"Context(session={self.session!r}, role={self.role!r}, incarnation={self.incarnation})"
+
+
+def _message(delivery: Delivery, type: Any) -> Message[Any]:
+    header, body = delivery
+    annotation = dict(type) if type is not None and isinstance(type, Mapping) else type
+    return Message(header["from"], header["label"], header.get("content_type", ""), body, annotation)

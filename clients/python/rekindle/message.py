@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from . import codecs
@@ -10,6 +11,11 @@ from .errors import PayloadError
 T = TypeVar("T", covariant=True)
 
 _UNDECODED = object()
+
+
+def member_index(role: str) -> int | None:
+    """The 3 of `trainer[3]`."""
+    return int(role[role.index("[") + 1 : -1]) if role.endswith("]") else None
 
 
 class Message(Generic[T]):
@@ -44,6 +50,11 @@ class Message(Generic[T]):
         payload: T = self._payload
         return payload
 
+    @property
+    def index(self) -> int | None:
+        """The sender's index in its family, from 1."""
+        return member_index(self.sender)
+
     def decode(self, type: Any) -> Any:
         """Returns the payload decoded by another annotation than the one given to `receive`."""
         if self._encoded is None:
@@ -55,3 +66,22 @@ class Message(Generic[T]):
 
     def __repr__(self) -> str:
         return f"Message(sender={self.sender!r}, label={self.label!r})"
+
+
+@dataclass(frozen=True)
+class FailedMessage:
+    """The message that a role was handling when it failed. `payload` is None unless it was JSON of at most 1 MiB."""
+
+    sender: str
+    label: str
+    payload: Any
+
+
+@dataclass(frozen=True)
+class Failure:
+    """The payload of an `on failure` branch."""
+
+    role: str
+    error: str
+    attempts: int
+    message: FailedMessage | None

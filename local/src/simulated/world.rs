@@ -73,7 +73,8 @@ impl World {
             world.apply(AppCommand::Deploy(Arc::clone(spec)))?;
         }
         let (id, labels) = (world.session.clone(), BTreeMap::new());
-        let start = Start { app, id, input, timeout_ms: None, delay_ms: 0, labels, seed: [0; 16], host: None };
+        let start =
+            Start { app, id, input, timeout_ms: None, delay_ms: 0, labels, seed: [0; 16], host: None, network: None };
         world.apply(AppCommand::Start(Box::new(start)))?;
         Ok(world)
     }
@@ -188,7 +189,7 @@ impl World {
     fn publish(&self, report: &Report, out: &mut Outbox) {
         let apps = self.machine.apps();
         let Some(state) = apps.session(report.session) else { return };
-        let (session, name) = (state.id.0.as_str(), |role| apps.spec_of(state).image.role_name(role));
+        let (session, name) = (state.id.0.as_str(), |role| state.network(apps.spec_of(state)).role_name(role));
         for record in &report.records {
             match record {
                 Record::Store { to, message } => {

@@ -14,6 +14,7 @@ use rekindle_statemachine::session::Session;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::apps::sizes::CompiledNetwork;
 use super::authorization::{Admission, Caller};
 use super::prepare::{Compiled, Prepared, cancel_session, delete_protocol, delete_session};
 use super::{backup, changes, commands, describe, logs, members, status, tokens, watch};
@@ -47,6 +48,7 @@ pub(crate) struct ClusterService {
     pub(crate) replica: Arc<Replica>,
     /// Compile protocols.
     pub(crate) compilers: Workshop<Compiled>,
+    pub(crate) networks: Workshop<CompiledNetwork>,
     /// Compute recovery tables.
     pub(crate) tables: Workshop<Arc<request::RecoveryTable>>,
     pub(crate) room: Room,

@@ -31,7 +31,7 @@ impl ClusterService {
         Ok((id, Command::RegisterProtocol { image: self.compile(request).await? }))
     }
 
-    pub(super) async fn compile(&self, request: v1::RegisterProtocolRequest) -> Result<Image, RequestError> {
+    async fn compile(&self, request: v1::RegisterProtocolRequest) -> Result<Image, RequestError> {
         let key = key(&request.encode_to_vec());
         let compiled = self.compilers.result(key, move |demand| compile(&request, Arc::clone(demand)).map(Arc::new));
         match &*compiled.await.ok_or_else(stopping)?? {

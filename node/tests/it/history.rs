@@ -46,7 +46,7 @@ async fn start(client: &Client, id: &str) -> Result<bool, Status> {
 
 async fn control(client: &Client, id: &str, action: v1::AppAction) {
     let request_id = rand::random::<[u8; 16]>().to_vec();
-    let request = v1::AppControlRequest { request_id, id: id.to_owned(), action: action.into(), reason: String::new() };
+    let request = v1::AppControlRequest { request_id, id: id.to_owned(), action: action.into(), ..Default::default() };
     call(client, async |mut apps| apps.control(request.clone()).await).await.expect("done");
 }
 

@@ -27,6 +27,7 @@ pub fn action(number: i32) -> Result<Action, RequestError> {
         v1::AppAction::Resume => Action::Resume,
         v1::AppAction::Upgrade => Action::Upgrade,
         v1::AppAction::Delete => Action::Delete,
+        v1::AppAction::Resize => return Err(RequestError::invalid("a resize needs at least one size".to_owned())),
         v1::AppAction::Unspecified => return Err(RequestError::invalid(format!("action {number} is not known"))),
     })
 }

@@ -28,6 +28,12 @@ pub struct Transition<'a> {
     lane: Option<(usize, u16)>,
 }
 
+impl Transition<'_> {
+    pub fn is_in_lane(&self) -> bool {
+        self.lane.is_some()
+    }
+}
+
 impl Cursor {
     pub fn at(node: StateId) -> Self {
         Cursor { node, open: None }
@@ -97,10 +103,10 @@ impl Cursor {
         if open.finished < fork.quorum.map_or(fork.lanes.len(), usize::from) {
             return Vec::new();
         }
-        let late = open.lanes.iter().filter_map(|node| role.node(*node).edges.first());
-        let late = late.map(|edge| edge.action.peer).collect();
+        let unanswered = open.lanes.iter().filter_map(|node| role.node(*node).edges.first());
+        let discarded = unanswered.map(|edge| edge.action.peer).collect();
         *self = Cursor::at(fork.join);
-        late
+        discarded
     }
 
     fn plain<'a>(&self, role: &'a Participant) -> impl Iterator<Item = Transition<'a>> {

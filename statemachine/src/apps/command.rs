@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::journal::Report;
 use super::payload::Payload;
-use super::revision::{RevisionSpec, shared_spec};
+use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, SessionId};
+use crate::shared::Shared;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppCommand {
@@ -26,7 +28,7 @@ pub enum AppCommand {
     },
     // From the leader.
     Tick(Box<Tick>),
-    /// Does whatever is due for a session: ends its delay, fires its timers, admits it, or assigns it to `host`.
+    /// Does whatever is due for a session: ends its delay, fires its timers, starts a child, admits it, or assigns it to `host`.
     Wake {
         session: Generation,
         host: Option<Host>,
@@ -35,6 +37,12 @@ pub enum AppCommand {
     Expire,
     // From agents.
     Report(Report),
+    /// From clients: moves a session to a revision of its app, whose protocol the leader has compiled at the wanted sizes.
+    Reshape {
+        id: SessionId,
+        revision: RevisionId,
+        network: Shared<Network>,
+    },
 }
 
 /// One run of an agent.
@@ -56,6 +64,8 @@ pub struct Start {
     pub seed: [u8; 16],
     /// The leader's choice, if the session can run at once.
     pub host: Option<Host>,
+    /// If the sizes are not the app's own: a revision, and its protocol compiled at those sizes.
+    pub network: Option<(RevisionId, Shared<Network>)>,
 }
 
 /// A schedule's time has come.

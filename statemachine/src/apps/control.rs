@@ -1,19 +1,20 @@
 //! What clients do to a session: signal, cancel, terminate, pause, resume, upgrade and delete.
 
 use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_protocol::network::Trigger;
 
 use super::command::{Action, AppReply, Refusal, SignalRequest};
-use super::journal::{Event, Journal, Signal, Verdict};
+use super::journal::{DEADLINE_KEY, Event, Journal, Signal, Verdict};
 use super::payload::truncated;
-use super::revision::{self, RevisionSpec, unknown_app};
-use super::scheduling::finish;
-use super::session::{AppSession, Pause, Phase};
+use super::revision::{RevisionSpec, unknown_app, unknown_role};
+use super::scheduling::{cancel, finish};
+use super::session::{AppSession, Pause, Phase, Timer};
 use super::summary::Status;
-use super::{ApplyContext, limits};
+use super::{ApplyContext, limits, reshaping};
 use crate::ids::{Generation, SessionId};
 use crate::printable::excerpt;
 
-fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> Result<&'a AppSession, Refusal> {
+pub(super) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> Result<&'a AppSession, Refusal> {
     context.state.find(id).ok_or_else(|| match context.state.history.get(id) {
         Some(_) => Refusal::Finished(id.clone()),
         None => Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))),
@@ -35,13 +36,31 @@ pub(super) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) ->
 }
 
 fn check_signal(session: &AppSession, spec: &RevisionSpec, request: &SignalRequest) -> Result<RoleId, Refusal> {
-    let (role, name) = (spec.role(&request.role)?, &request.role);
-    if !spec.is_external(role) {
+    let (network, name) = (session.network(spec), &request.role);
+    let role = network.role(name).ok_or_else(|| unknown_role(name, &network.declared()))?;
+    let nodes = &network.roles[role.index()].nodes;
+    let fallbacks = || nodes.iter().flat_map(|node| &node.fallbacks);
+    let triggers = fallbacks().filter_map(|fallback| match &fallback.trigger {
+        Trigger::Signal { name } => Some(name.as_str()),
+        Trigger::After { .. } | Trigger::Failure { .. } => None,
+    });
+    let mut labels: Vec<&str> = triggers.collect();
+    if spec.is_external(name) {
+        let actions = nodes.iter().flat_map(|node| node.edges.iter().map(move |edge| (node, &edge.action)));
+        let sends =
+            actions.filter(|(node, action)| action.direction == Direction::Send && !node.starts_fallback(action));
+        labels.extend(sends.map(|(_, action)| action.label.as_str()));
+    } else if labels.is_empty() {
         return Err(Refusal::Invalid(format!("role `{name}` is not external, so it sends its own messages")));
     }
-    let states = spec.image.machine(role).into_iter().flat_map(|machine| &machine.states);
-    let sends = states.flat_map(|state| &state.edges).filter(|edge| edge.action.direction == Direction::Send);
-    let mut labels: Vec<&str> = sends.map(|edge| edge.action.label.as_str()).collect();
+    // The log settles the race between a deadline and an answer.
+    let has_expired = |timer: &Timer| timer.role == role && timer.fired && timer.key.starts_with(DEADLINE_KEY);
+    if let Some(question) = &session.roles[role.index()].question
+        && question.answers.contains(&request.label)
+        && session.timers.iter().any(has_expired)
+    {
+        return Err(Refusal::StaleQuestion(question.number));
+    }
     if let Some(number) = request.question {
         let open = session.roles[role.index()].question.as_ref().filter(|question| question.number == number);
         let question = open.ok_or(Refusal::StaleQuestion(number))?;
@@ -83,12 +102,7 @@ pub(super) fn control(
     match action {
         Action::Delete => return Err(Refusal::Unfinished(id.clone())),
         Action::Terminate => finish(context, generation, Status::Terminated, reason("terminated by a client"), None),
-        Action::Cancel if session.epoch.0 == 0 => {
-            finish(context, generation, Status::Cancelled, reason("cancelled by a client"), None);
-        }
-        Action::Cancel => context.change(generation, |session, _, effects| {
-            session.stop(Status::Cancelled, reason("cancelled by a client"), effects);
-        })?,
+        Action::Cancel => cancel(context, generation, reason("cancelled by a client")),
         Action::Pause => context.change(generation, |session, _, effects| {
             session.pause.get_or_insert(Box::new(Pause { reason: reason("paused by a client"), retry: None }));
             if session.host().is_none() {
@@ -107,7 +121,7 @@ pub(super) fn control(
             }
             session.notify(effects);
         })?,
-        Action::Upgrade => upgrade(context, generation)?,
+        Action::Upgrade => return upgrade(context, generation),
     }
     Ok(AppReply::Done)
 }
@@ -123,21 +137,10 @@ fn retry_last_step(journal: &mut Journal) {
     }
 }
 
-fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
-    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
-    let (old, spec) = (session.revision, context.state.spec_of(session));
-    let (new, latest) = context.state.latest(&spec.app).ok_or_else(|| unknown_app(&spec.app))?;
-    let (id, number) = (&session.id, latest.number);
-    if session.host().is_some() && new != old {
-        return Err(Refusal::Invalid(format!("session `{id}` is running\nhint: pause it, upgrade it, then resume it")));
-    }
-    let same_roles = spec.image.role_ids().all(|role| spec.is_external(role) == latest.spec.is_external(role));
-    if spec.image != latest.spec.image || !same_roles {
-        return Err(Refusal::Invalid(format!(
-            "revision {number} has another protocol or other external roles, so session `{id}` cannot be replayed on it"
-        )));
-    }
-    context.change(generation, |session, _, _| session.revision = new)?;
-    revision::collect(context, old);
-    Ok(())
+/// For a session whose families have the app's own sizes. The leader proposes `Reshape` for any other.
+fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) -> Result<AppReply, Refusal> {
+    let spec = context.state.spec_of(context.state.session(generation).ok_or(Refusal::Stale)?);
+    let (revision, latest) = context.state.latest(&spec.app).ok_or_else(|| unknown_app(&spec.app))?;
+    let network = latest.spec.network.clone();
+    reshaping::request(context, generation, revision, &network)
 }

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::command::Host;
 use super::journal::{FiredTimer, Journal, Report, Signal};
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
-use super::session::AppSession;
+use super::session::{AppSession, Reshape};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
+use crate::shared::Shared;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ToAgent {
@@ -67,6 +69,8 @@ pub struct Assignment {
     pub generation: Generation,
     pub epoch: Epoch,
     pub revision: RevisionId,
+    /// Unless it is the revision's.
+    pub network: Option<Shared<Network>>,
     pub seed: [u8; 16],
     /// The time at which the roles' logical clocks start.
     pub started: EntryTime,
@@ -92,6 +96,7 @@ pub struct Notices {
     pub pause: bool,
     pub fired: Vec<(RoleId, FiredTimer)>,
     pub signals: Vec<Signal>,
+    pub reshape: Option<Box<Reshape>>,
 }
 
 impl From<&AppSession> for Notices {
@@ -101,8 +106,13 @@ impl From<&AppSession> for Notices {
             version: session.version,
             stop: session.stop.as_ref().map(|stop| stop.reason.clone()),
             pause: session.pause.is_some(),
-            fired: fired.map(|timer| (timer.role, FiredTimer { key: timer.key.clone(), time: timer.due })).collect(),
+            fired: fired
+                .map(|timer| {
+                    (timer.role, FiredTimer { key: timer.key.clone(), time: timer.due, outcome: timer.outcome.clone() })
+                })
+                .collect(),
             signals: session.signals.clone(),
+            reshape: session.reshape.clone(),
         }
     }
 }
@@ -114,6 +124,7 @@ impl From<&AppSession> for Assignment {
             generation: session.generation,
             epoch: session.epoch,
             revision: session.revision,
+            network: session.network.clone(),
             seed: session.seed,
             started: session.not_before,
             input: session.input.clone(),

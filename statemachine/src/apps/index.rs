@@ -42,7 +42,9 @@ impl AppIndex {
         if session.admitted {
             *self.active.entry(app.to_owned()).or_default() += 1;
         }
-        *self.revisions.entry(session.revision).or_default() += 1;
+        for revision in session.revisions().into_iter().flatten() {
+            *self.revisions.entry(revision).or_default() += 1;
+        }
         self.bytes += session.bytes;
     }
 
@@ -61,7 +63,7 @@ impl AppIndex {
         if session.admitted {
             decrement(&mut self.active, app);
         }
-        decrement(&mut self.revisions, &session.revision);
+        session.revisions().iter().flatten().for_each(|revision| decrement(&mut self.revisions, revision));
         self.bytes -= session.bytes;
     }
 

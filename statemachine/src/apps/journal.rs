@@ -7,11 +7,13 @@
 //! Invariant: a report carries the events of all roles up to the moment it was made, so every durable event has durable causes.
 
 use rekindle_protocol::counts::Counts;
-use rekindle_protocol::image::{RoleId, StateId};
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Cursor;
 use serde::{Deserialize, Serialize};
 
 use super::payload::Payload;
-use crate::ids::{EntryTime, Epoch, Generation};
+use super::summary::Status;
+use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 
 /// One role's durable progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +39,7 @@ impl Journal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub progress: Progress,
+    /// No value if the role starts here without state.
     pub state: Payload,
 }
 
@@ -45,7 +48,7 @@ pub struct Checkpoint {
 pub struct Progress {
     /// Events since the beginning.
     pub position: u64,
-    pub state: StateId,
+    pub cursor: Cursor,
     pub sent: Counts,
     pub received: Counts,
     pub outputs: u64,
@@ -53,17 +56,33 @@ pub struct Progress {
     pub streamed: u64,
     /// The role's logical clock.
     pub now: EntryTime,
+    /// Branches that the runtime has taken for the role.
+    pub taken: u64,
+    /// The number of the change at which the role joined the session; 0 if it was there from the start.
+    pub joined: u64,
+    /// The role never runs again: it crashed under a protocol with `crash` branches, or a resize removed it.
+    pub down: bool,
+}
+
+impl Progress {
+    pub fn start(cursor: Cursor, now: EntryTime) -> Self {
+        let (sent, received) = (Counts::default(), Counts::default());
+        Progress { position: 0, cursor, sent, received, outputs: 0, streamed: 0, now, taken: 0, joined: 0, down: false }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// `edge` indexes the edges of the role's state; `digest` is of the payload.
+    /// `edge` indexes the role's transitions with that peer; `digest` is of the payload.
     Sent {
+        to: RoleId,
         edge: u16,
         digest: u64,
     },
     Received {
         from: RoleId,
+        /// Another message answers the same request.
+        more: bool,
     },
     Step(Box<StepOutcome>),
     Fired(Box<FiredTimer>),
@@ -71,6 +90,21 @@ pub enum Event {
     /// An external role sent this.
     Signal(Box<Signal>),
     Cancelled,
+    Taken(Box<Taken>),
+}
+
+/// The runtime took a branch for the role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Taken {
+    /// Indexes the fallbacks of the role's node.
+    pub branch: u16,
+    /// Where the role stood.
+    pub progress: Progress,
+    /// Set if the role continues its loop: replay hides the events from this position on, so that it has its earlier state.
+    pub hides_from: Option<u64>,
+    pub payload: Payload,
+    /// The number of the signal that triggered it.
+    pub signal: Option<u64>,
 }
 
 impl Event {
@@ -79,7 +113,10 @@ impl Event {
         size_of::<Event>()
             + match self {
                 Event::Step(step) => size_of::<StepOutcome>() + step.attempt.key.len() + step.value.size(),
-                Event::Fired(timer) => size_of::<FiredTimer>() + timer.key.len(),
+                Event::Fired(timer) => {
+                    size_of::<FiredTimer>() + timer.key.len() + timer.outcome.as_ref().map_or(0, |it| it.result.size())
+                }
+                Event::Taken(taken) => size_of::<Taken>() + taken.payload.size(),
                 Event::Signal(signal) => size_of::<Signal>() + signal.payload.size(),
                 Event::Sent { .. } | Event::Received { .. } | Event::Output | Event::Cancelled => 0,
             }
@@ -123,6 +160,39 @@ pub enum Verdict {
 pub struct FiredTimer {
     pub key: String,
     pub time: EntryTime,
+    /// Set if it stands for the start or the end of a child session.
+    pub outcome: Option<Box<ChildOutcome>>,
+}
+
+/// The key of the timer behind an `after` branch starts with this.
+pub const DEADLINE_KEY: &str = "@after/";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChildRequest {
+    pub app: String,
+    pub id: SessionId,
+    pub input: Payload,
+    pub timeout_ms: Option<u64>,
+    /// The keys under which the role waits for the child's start and end.
+    pub on_start: Option<String>,
+    pub on_finish: Option<String>,
+    /// It is not cancelled with its parent, and its result does not return.
+    pub detached: bool,
+}
+
+impl ChildRequest {
+    pub fn keys(&self) -> impl Iterator<Item = &String> {
+        self.on_start.iter().chain(&self.on_finish)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChildOutcome {
+    pub id: SessionId,
+    /// `Queued` confirms its start.
+    pub status: Status,
+    pub reason: String,
+    pub result: Payload,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,6 +296,10 @@ pub enum Record {
         role: RoleId,
         key: String,
     },
+    Child {
+        role: RoleId,
+        request: Box<ChildRequest>,
+    },
     Store {
         to: RoleId,
         message: StoredMessage,
@@ -261,6 +335,7 @@ impl Record {
             Record::Store { message, .. } => message.bytes(),
             Record::Checkpoint { checkpoint, .. } => 128 + checkpoint.state.size(),
             Record::Question { question, .. } => 128 + question.payload.size(),
+            Record::Child { request, .. } => 512 + request.input.size(),
             Record::Log(line) => line.bytes(),
             _ => 256,
         }
@@ -275,4 +350,6 @@ pub enum Release {
     Moved,
     /// It cannot continue without an operator. On resume, `retry` runs its last step again if that had failed.
     Paused { reason: String, retry: Option<RoleId> },
+    /// Every role is at the head of the loop `border`, as the pending change with this number requires.
+    Reshaped { number: u64, border: String },
 }

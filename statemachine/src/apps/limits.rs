@@ -11,6 +11,12 @@ pub const MESSAGE_BYTES: usize = 256 << 20;
 /// A revision's compressed code.
 pub const BUNDLE_BYTES: usize = 6 << 20;
 pub const REVISIONS: usize = 1_024;
+/// Roles of a session, counting each member of a family.
+pub const ROLES: usize = 4_096;
+/// A compiled protocol.
+pub const NETWORK_BYTES: usize = 1 << 20;
+/// Generations of child sessions.
+pub const CHILD_DEPTH: u16 = 32;
 pub const SCHEDULES: usize = 64;
 pub const LABELS: usize = 32;
 /// A label's key or value, or a content type.

@@ -3,13 +3,14 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
-use super::ApplyContext;
 use super::command::{AppEffect, AppReply, Refusal};
 use super::history::spill;
 use super::journal::{Checkpoint, Event, Record, Release, Report};
+use super::revision::{self, RevisionSpec};
 use super::scheduling::finish;
 use super::session::{AppSession, Pause, Phase, Stop, Timer};
 use super::summary::{Status, fold};
+use super::{ApplyContext, children, reshaping};
 use crate::ids::EntryTime;
 
 /// A role's outputs move to the history store when it has so many, or so many bytes, in memory.
@@ -28,10 +29,10 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
     if report.records.iter().filter_map(role_of).any(|role| role.index() >= session.roles.len()) {
         return Err(Refusal::Invalid("a report names a role that the protocol does not have".to_owned()));
     }
-    let now = context.now;
-    let stop = context.change(report.session, |session, _, effects| {
+    let (now, revision) = (context.now, session.revision);
+    let stop = context.change(report.session, |session, spec, effects| {
         session.sequence = report.sequence;
-        report.records.iter().for_each(|record| apply_record(session, record, now, effects));
+        report.records.iter().for_each(|record| apply_record(session, spec, record, now, effects));
         session.stop.clone()
     })?;
     match (report.records.last(), stop) {
@@ -42,6 +43,8 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         (Some(Record::Finish { result }), _) => {
             finish(context, report.session, Status::Completed, String::new(), result.clone());
         }
+        (Some(Record::Release(Release::Reshaped { .. })), None) => revision::collect(context, revision),
+        (_, Some(_)) => children::follow_stop(context, report.session),
         _ => {}
     }
     Ok(AppReply::Done)
@@ -54,6 +57,7 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Begin { role, .. }
         | Record::SetTimer { role, .. }
         | Record::DropTimer { role, .. }
+        | Record::Child { role, .. }
         | Record::Store { to: role, .. }
         | Record::Checkpoint { role, .. }
         | Record::Question { role, .. } => Some(*role),
@@ -61,7 +65,13 @@ fn role_of(record: &Record) -> Option<RoleId> {
     }
 }
 
-fn apply_record(session: &mut AppSession, record: &Record, now: EntryTime, effects: &mut Vec<AppEffect>) {
+fn apply_record(
+    session: &mut AppSession,
+    spec: &RevisionSpec,
+    record: &Record,
+    now: EntryTime,
+    effects: &mut Vec<AppEffect>,
+) {
     match record {
         Record::Event { role, event } => append(session, *role, event),
         Record::Output { role, payload } => {
@@ -81,10 +91,14 @@ fn apply_record(session: &mut AppSession, record: &Record, now: EntryTime, effec
             if !session.timers.iter().any(|timer| timer.role == *role && timer.key == *key) {
                 let due = EntryTime(now.0.saturating_add(*duration_ms));
                 session.timers.reserve_exact(1);
-                session.timers.push(Timer { role: *role, key: key.clone(), due, fired: false });
+                session.timers.push(Timer { role: *role, key: key.clone(), due, fired: false, outcome: None });
             }
         }
-        Record::DropTimer { role, key } => session.timers.retain(|timer| timer.role != *role || timer.key != *key),
+        Record::DropTimer { role, key } => {
+            session.timers.retain(|timer| timer.role != *role || timer.key != *key);
+            session.ignore_child(*role, key);
+        }
+        Record::Child { role, request } => session.request_child(*role, request),
         Record::Store { to, message } => {
             session.bytes += message.bytes() as u64;
             session.roles[to.index()].journal.stored.push(message.clone());
@@ -94,12 +108,17 @@ fn apply_record(session: &mut AppSession, record: &Record, now: EntryTime, effec
         Record::Recovery(recovery) => session.note_recovery(recovery.clone()),
         Record::Log(line) => session.bytes += session.log.push(line.clone()),
         Record::Fail { reason } => {
-            session.stop.get_or_insert_with(|| Box::new(Stop { status: Status::Failed, reason: reason.clone() }));
+            session.stop.get_or_insert_with(|| Box::new(Stop::new(Status::Failed, reason.clone())));
         }
         Record::Release(release) => {
             effects.extend(
                 session.host().map(|host| AppEffect::Direct { host: host.clone(), session: session.generation }),
             );
+            if let Release::Reshaped { number, border } = release
+                && session.stop.is_none()
+            {
+                reshaping::complete(session, spec, *number, border);
+            }
             session.phase = phase_after(session, release);
         }
         Record::Finish { .. } => {}
@@ -119,6 +138,13 @@ fn append(session: &mut AppSession, id: RoleId, event: &Event) {
             session.signals.retain(|buffered| buffered.number != signal.number);
         }
         Event::Cancelled => session.timers.retain(|timer| timer.role != id),
+        Event::Taken(taken) => {
+            role.question = None;
+            if taken.hides_from.is_some() {
+                role.journal.begun.clear();
+            }
+            session.signals.retain(|buffered| Some(buffered.number) != taken.signal);
+        }
         Event::Sent { .. } | Event::Received { .. } | Event::Output => {}
     }
     if matches!(event, Event::Fired(_)) && Mutant::TimerFiresTwice.is_in() {

@@ -4,14 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ::bytes::Bytes;
-use rekindle_protocol::image::{Image, RoleId};
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::{Network, declared_name};
 use serde::{Deserialize, Serialize};
 
 use super::command::{AppEffect, AppReply, Refusal};
 use super::payload::{Payload, read_bytes, write_bytes};
+use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
 use super::{ApplyContext, limits};
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
+use crate::shared::Shared;
 
 /// The index of the entry that deployed a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -48,11 +51,16 @@ pub struct Revision {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevisionSpec {
     pub app: String,
-    pub image: Image,
-    /// Parallel to the image's roles.
+    /// At the app's own sizes. A session may have another: see [`AppSession::network`](super::session::AppSession::network).
+    pub network: Shared<Network>,
+    /// Empty unless the protocol has families.
+    pub source: ProtocolSource,
+    /// Families without a size of their own: each start gives one.
+    pub needs_sizes: Vec<String>,
+    /// One for each role or family, in the order of their declaration.
     pub roles: Vec<RoleSettings>,
     /// The role whose return value is the result.
-    pub result_role: RoleId,
+    pub result_role: String,
     pub code: Code,
     pub command: Vec<String>,
     pub environment: BTreeMap<String, String>,
@@ -73,16 +81,6 @@ pub enum Code {
     Bundle(#[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")] Bytes),
     /// An absolute path that exists on every agent.
     Directory(String),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RoleSettings {
-    /// Instances share a pool of so many processes on each agent.
-    Shared { processes: u16 },
-    /// Each instance has a process of its own.
-    Process,
-    /// Clients send its messages as signals.
-    External,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,25 +109,40 @@ pub(super) mod shared_spec {
 }
 
 impl RevisionSpec {
-    pub fn is_external(&self, role: RoleId) -> bool {
-        self.roles.get(role.index()) == Some(&RoleSettings::External)
+    /// The settings of a role, or of a member's family.
+    pub fn settings(&self, role: &str) -> Option<&RoleSettings> {
+        self.roles.iter().find(|settings| settings.name == declared_name(role))
     }
 
-    /// The role of that name, or an error that lists the roles.
-    pub fn role(&self, name: &str) -> Result<RoleId, Refusal> {
-        self.image.role(name).ok_or_else(|| unknown_role(name, &self.image.roles))
+    pub fn is_external(&self, role: &str) -> bool {
+        self.settings(role).is_some_and(|settings| settings.hosting == Hosting::External)
+    }
+
+    /// The role whose return value is the result; of a family, the first member.
+    pub fn result_role_in(&self, network: &Network) -> RoleId {
+        let member = || network.family(&self.result_role)?.members.first().copied();
+        member().or_else(|| network.role(&self.result_role)).unwrap_or(RoleId(0))
+    }
+
+    pub fn missing_size(&self, family: &str) -> Refusal {
+        Refusal::Invalid(format!(
+            "family `{family}` of app `{}` has no size\nhint: pass `--size {family}=N` or `sizes=`, or declare the role with `count=N`",
+            self.app
+        ))
     }
 
     fn check(&self) -> Result<(), Refusal> {
         check_name("an app", &self.app)?;
         let invalid = |message: &str| Err(Refusal::Invalid(message.to_owned()));
-        if self.roles.len() != self.image.roles.len() || self.result_role.index() >= self.roles.len() {
-            return invalid("the manifest must list exactly the roles of the protocol");
+        roles::check(&self.roles, &self.network)?;
+        if self.settings(&self.result_role).is_none() {
+            return Err(unknown_role(&self.result_role, &self.network.declared()));
         }
         if self.command.is_empty() {
             return invalid("`command` is empty");
         }
-        if self.max_concurrent == Some(0) || self.roles.contains(&RoleSettings::Shared { processes: 0 }) {
+        let has_no_process = |role: &RoleSettings| role.hosting == Hosting::Shared { processes: Some(0) };
+        if self.max_concurrent == Some(0) || self.roles.iter().any(has_no_process) {
             return invalid("`max_concurrent` and `processes` must be at least 1");
         }
         match &self.code {
@@ -157,12 +170,12 @@ impl RevisionSpec {
     }
 }
 
-pub fn unknown_role(name: &str, roles: &[String]) -> Refusal {
-    let (name, roles) = (excerpt(name, limits::NAME_BYTES), roles.join(", "));
+pub fn unknown_role<S: std::borrow::Borrow<str>>(name: &str, roles: &[S]) -> Refusal {
+    let (name, roles) = (excerpt(name, limits::NAME_BYTES), excerpt(&roles.join(", "), limits::KEY_BYTES));
     Refusal::Invalid(format!("the protocol has no role `{name}`; its roles are {roles}"))
 }
 
-pub(super) fn unknown_app(name: &str) -> Refusal {
+pub fn unknown_app(name: &str) -> Refusal {
     Refusal::UnknownApp(excerpt(name, limits::NAME_BYTES))
 }
 

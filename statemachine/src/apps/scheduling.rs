@@ -7,12 +7,12 @@ use rekindle_protocol::mutants::Mutant;
 
 use super::command::{AppEffect, AppReply, Host, Refusal, Start, Tick};
 use super::history::{Kind, app_hash};
-use super::journal::Recovery;
+use super::journal::{ChildOutcome, Recovery};
 use super::payload::Payload;
 use super::revision::{self, LastTick, RevisionSpec, unknown_app};
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
-use super::{ApplyContext, limits};
+use super::{ApplyContext, children, limits, roles};
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
 use crate::shared::Shared;
@@ -27,6 +27,19 @@ pub(super) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<App
         return if is_same_app { Ok(exists) } else { Err(Refusal::IdInUse(start.id.clone())) };
     }
     let (id, revision) = context.state.latest(&start.app).ok_or_else(|| unknown_app(&start.app))?;
+    // The leader compiled the sizes for the revision that was the latest then.
+    let (id, revision) = match &start.network {
+        Some((compiled_for, network)) => {
+            let retry = || Refusal::QueueFull(format!("app `{}` was deployed during the start", start.app));
+            let revision = context.state.revision(*compiled_for).ok_or_else(retry)?;
+            roles::check(&revision.spec.roles, network)?;
+            (*compiled_for, revision)
+        }
+        None => match revision.spec.needs_sizes.first() {
+            Some(family) => return Err(revision.spec.missing_size(family)),
+            None => (id, revision),
+        },
+    };
     check_capacity(context, &revision.spec)?;
     let generation = Generation(context.entry);
     let session = AppSession::new(start, generation, (id, &revision.spec), context.now);
@@ -107,6 +120,7 @@ pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
             labels: BTreeMap::from([(SCHEDULE_LABEL.to_owned(), schedule.name.clone())]),
             seed: tick.seed,
             host: None,
+            network: None,
         };
         start(context, &request)
     };
@@ -125,6 +139,7 @@ pub(super) fn wake(
     host: Option<&Host>,
 ) -> Result<AppReply, Refusal> {
     let now = context.now;
+    children::start_next(context, generation)?;
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     let timed_out = session.stop.is_none() && session.deadline.is_some_and(|deadline| deadline <= now);
     if timed_out && session.epoch.0 == 0 {
@@ -158,8 +173,19 @@ pub(super) fn wake(
             (session.phase, session.sequence) = (Phase::Running(host.clone()), 0);
             effects.push(AppEffect::Direct { host: host.clone(), session: generation });
         }
-        AppReply::Done
-    })
+    })?;
+    children::follow_stop(context, generation);
+    Ok(AppReply::Done)
+}
+
+/// Begins a graceful stop, if the session is unfinished.
+pub(super) fn cancel(context: &mut ApplyContext<'_>, generation: Generation, reason: String) {
+    if context.state.session(generation).is_some_and(|session| session.epoch.0 == 0) {
+        finish(context, generation, Status::Cancelled, reason, None);
+    } else if context.change(generation, |session, _, effects| session.stop(Status::Cancelled, reason, effects)).is_ok()
+    {
+        children::follow_stop(context, generation);
+    }
 }
 
 fn fire_timers(session: &mut AppSession, now: EntryTime, effects: &mut Vec<AppEffect>) {
@@ -192,5 +218,7 @@ pub(super) fn finish(
     context.state.history.add((&summary, &details), session.spilled_bytes, expires, context.effects);
     context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
     context.effects.push(AppEffect::Changed(generation));
-    revision::collect(context, session.revision);
+    session.revisions().into_iter().flatten().for_each(|id| revision::collect(context, id));
+    let (id, reason, result) = (summary.id, summary.reason, details.result.unwrap_or_default());
+    children::finished(context, &session, ChildOutcome { id, status, reason, result });
 }

@@ -3,21 +3,33 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use super::children::{Child, Parent};
 use super::command::{AppEffect, Host, Start};
-use super::journal::{Journal, LogLine, Question, Recovery, Signal};
+use super::journal::{ChildOutcome, Journal, LogLine, Question, Recovery, Signal};
 use super::limits;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
 use super::summary::{Status, StepSummary};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
+use crate::shared::Shared;
+
+/// An estimate of one role of a network in memory.
+const PARTICIPANT_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppSession {
     pub id: SessionId,
     pub generation: Generation,
     pub revision: RevisionId,
+    /// Unless it is the revision's.
+    pub(super) network: Option<Shared<Network>>,
+    /// A resize or upgrade that waits for a border.
+    pub reshape: Option<Box<Reshape>>,
+    pub(super) parent: Option<Parent>,
+    pub(super) children: Vec<Child>,
     pub(super) seed: [u8; 16],
     pub(super) input: Payload,
     pub labels: BTreeMap<String, String>,
@@ -73,6 +85,22 @@ pub(super) struct Stop {
     /// How it finishes after its cleanup.
     pub(super) status: Status,
     pub(super) reason: String,
+    pub(super) reached_children: bool,
+}
+
+impl Stop {
+    pub(super) fn new(status: Status, reason: String) -> Self {
+        Stop { status, reason, reached_children: false }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reshape {
+    /// Tells it from earlier requests.
+    pub number: u64,
+    pub revision: RevisionId,
+    /// With the session's role ids.
+    pub network: Shared<Network>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,6 +172,7 @@ pub(super) struct Timer {
     pub(super) key: String,
     pub(super) due: EntryTime,
     pub(super) fired: bool,
+    pub(super) outcome: Option<Box<ChildOutcome>>,
 }
 
 impl AppSession {
@@ -154,10 +183,16 @@ impl AppSession {
         now: EntryTime,
     ) -> Self {
         let not_before = EntryTime(now.0.saturating_add(start.delay_ms));
+        let network = start.network.as_ref().map(|(_, network)| network.clone());
+        let roles = network.as_ref().unwrap_or(&spec.network).roles.len();
         let mut session = AppSession {
             id: start.id.clone(),
             generation,
             revision,
+            network,
+            reshape: None,
+            parent: None,
+            children: Vec::new(),
             seed: start.seed,
             input: start.input.clone(),
             labels: start.labels.clone(),
@@ -171,7 +206,7 @@ impl AppSession {
             version: 0,
             stop: None,
             pause: None,
-            roles: vec![RoleState::default(); spec.roles.len()],
+            roles: vec![RoleState::default(); roles],
             timers: Vec::new(),
             signals: Vec::new(),
             signalled: 0,
@@ -185,6 +220,16 @@ impl AppSession {
         };
         session.measure();
         session
+    }
+
+    /// The session's protocol, at its sizes. `spec` is that of its revision.
+    pub fn network<'a>(&'a self, spec: &'a RevisionSpec) -> &'a Shared<Network> {
+        self.network.as_ref().unwrap_or(&spec.network)
+    }
+
+    /// The revision that it runs, and the one to which it is about to move.
+    pub(super) fn revisions(&self) -> [Option<RevisionId>; 2] {
+        [Some(self.revision), self.reshape.as_ref().map(|reshape| reshape.revision).filter(|id| *id != self.revision)]
     }
 
     pub fn host(&self) -> Option<&Host> {
@@ -204,7 +249,8 @@ impl AppSession {
             }
             Phase::Queued | Phase::Ready | Phase::Paused => None,
         };
-        deadline.into_iter().chain(other).min()
+        let child = (self.requested_children() > 0).then_some(self.started);
+        deadline.into_iter().chain(other).chain(child).min()
     }
 
     /// Its notices have changed: its agent is told, or it needs one.
@@ -219,7 +265,7 @@ impl AppSession {
 
     /// Begins a graceful stop. It overrides a pause, because cleanup has to run.
     pub(super) fn stop(&mut self, status: Status, reason: String, effects: &mut Vec<AppEffect>) {
-        self.stop.get_or_insert(Box::new(Stop { status, reason }));
+        self.stop.get_or_insert(Box::new(Stop::new(status, reason)));
         self.pause = None;
         if self.phase == Phase::Paused {
             self.phase = Phase::Ready;
@@ -240,8 +286,8 @@ impl AppSession {
         let roles = self.roles.iter().map(|role| size_of::<RoleState>() + role.journal.bytes());
         let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
         let signals = self.signals.iter().map(|signal| signal.payload.size());
-        self.bytes = (size_of::<Self>() + self.input.size() + roles.chain(outputs).chain(signals).sum::<usize>())
-            as u64
-            + self.log.bytes;
+        let network = self.network.as_ref().map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
+        let own = size_of::<Self>() + self.input.size() + network;
+        self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.log.bytes;
     }
 }

@@ -96,6 +96,22 @@ pub(super) fn fold(steps: &mut Vec<StepSummary>, role: RoleId, attempt: &Attempt
 }
 
 impl Status {
+    /// As clients spell it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Status::Delayed => "delayed",
+            Status::Queued => "queued",
+            Status::Running => "running",
+            Status::Waiting => "waiting",
+            Status::Paused => "paused",
+            Status::Completed => "completed",
+            Status::Failed => "failed",
+            Status::Cancelled => "cancelled",
+            Status::TimedOut => "timed_out",
+            Status::Terminated => "terminated",
+        }
+    }
+
     pub fn of(phase: &Phase) -> Self {
         match phase {
             Phase::Delayed => Status::Delayed,
@@ -117,6 +133,10 @@ impl Summary {
             (_, Some(stop), _) => format!("stopping: {}", stop.reason),
             (_, _, Phase::Queued) => "the app has reached `max_concurrent`".to_owned(),
             (_, _, Phase::Ready) => "waiting for an agent with free capacity".to_owned(),
+            _ if session.reshape.is_some() => {
+                "resizing or upgrading: waiting for every role to call `ctx.checkpoint` at the head of its loop"
+                    .to_owned()
+            }
             _ => String::new(),
         };
         Summary {
@@ -137,7 +157,8 @@ impl Summary {
 impl Details {
     pub fn of(session: &AppSession, revision: &Revision) -> Self {
         let spec = &revision.spec;
-        let roles = || spec.image.role_ids().zip(&session.roles);
+        let network = session.network(spec);
+        let roles = || network.role_ids().zip(&session.roles);
         let mut outcomes: Vec<(RoleId, &StepOutcome)> = Vec::new();
         for (id, role) in roles() {
             outcomes.extend(role.journal.events.iter().filter_map(|event| match event {
@@ -154,15 +175,15 @@ impl Details {
             role.journal.begun.iter().for_each(|attempt| fold(&mut steps, id, attempt, None));
         }
         let details = roles().map(|(id, role)| RoleDetails {
-            name: spec.image.role_name(id).to_owned(),
-            external: spec.is_external(id),
+            name: network.role_name(id).to_owned(),
+            external: spec.is_external(network.role_name(id)),
             question: role.question.clone(),
             outputs: role.outputs.clone(),
         });
         Details {
             input: session.input.clone(),
             result: None,
-            result_role: spec.result_role,
+            result_role: spec.result_role_in(network),
             roles: details.collect(),
             steps,
             recoveries: session.recoveries.clone(),

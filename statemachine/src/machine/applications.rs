@@ -8,7 +8,6 @@ use crate::command::{Duty, Outcome, Rejection, Reply};
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 use crate::limits;
 use crate::machine::StateMachine;
-use crate::protocols;
 use crate::session::{Phase, Session};
 use crate::shared::{Shared, SharedMap};
 use crate::state::State;
@@ -67,9 +66,6 @@ impl StateMachine {
     }
 
     pub(super) fn apply_to_apps(&mut self, entry: u64, command: &AppCommand) -> Result<Reply, Rejection> {
-        if let AppCommand::Deploy(spec) = command {
-            protocols::check(&spec.image)?;
-        }
         let State { agents, duties, sessions, apps, time, .. } = &mut self.state;
         let cluster = &Rest { agents, duties, sessions };
         let (index, effects) = (&mut self.app_index, &mut self.app_effects);

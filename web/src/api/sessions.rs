@@ -28,6 +28,7 @@ pub(super) struct Start {
     timeout_ms: Option<u64>,
     delay_ms: Option<u64>,
     labels: Option<BTreeMap<String, String>>,
+    sizes: Option<BTreeMap<String, u32>>,
 }
 
 #[derive(Deserialize)]
@@ -82,6 +83,7 @@ pub(super) async fn start(
         input: decode(start.input.as_deref(), start.input_content_type)?,
         timeout_ms: start.timeout_ms.unwrap_or(0),
         delay_ms: start.delay_ms.unwrap_or(0),
+        sizes: start.sizes.into_iter().flatten().collect(),
         labels: start.labels.into_iter().flatten().collect(),
     };
     let created = client.start_app_session(request).await?;
@@ -177,6 +179,7 @@ pub(super) async fn signal(
 #[serde(deny_unknown_fields)]
 pub(super) struct Control {
     reason: Option<String>,
+    sizes: Option<BTreeMap<String, u32>>,
 }
 
 pub(super) async fn control(
@@ -190,17 +193,19 @@ pub(super) async fn control(
         "terminate" => AppAction::Terminate,
         "pause" => AppAction::Pause,
         "resume" => AppAction::Resume,
+        "resize" => AppAction::Resize,
         "upgrade" => AppAction::Upgrade,
         _ => return Err(ApiError::unknown_route()),
     };
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
-    client.control_app_session(v1::AppControlRequest { request_id, id, action: action.into(), reason }).await?;
+    let sizes = control.sizes.into_iter().flatten().collect();
+    client.control_app_session(v1::AppControlRequest { request_id, id, action: action.into(), reason, sizes }).await?;
     Ok(no_content())
 }
 
 pub(super) async fn delete(Caller(client): Caller, Segments(id): Segments<String>, headers: HeaderMap) -> Reply {
     let (request_id, action) = (request_id(&headers, "delete", &id), AppAction::Delete.into());
-    client.control_app_session(v1::AppControlRequest { request_id, id, action, reason: String::new() }).await?;
+    client.control_app_session(v1::AppControlRequest { request_id, id, action, ..Default::default() }).await?;
     Ok(no_content())
 }
 

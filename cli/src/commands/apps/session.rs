@@ -71,6 +71,7 @@ pub(in crate::commands) fn start(
         timeout_ms: args.session_timeout.map_or(0, millis),
         delay_ms: args.delay.map_or(0, millis),
         labels: args.label.iter().cloned().collect(),
+        ..Default::default()
     };
     block_on(async {
         let client = client(global)?;
@@ -128,6 +129,11 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
             }
             AppSession::Terminate(Stop { session, reason }) => {
                 control(&client, session, AppAction::Terminate, reason.as_deref(), output).await?;
+            }
+            AppSession::Resize { session, sizes } => {
+                let (id, action, sizes) = (session.clone(), AppAction::Resize.into(), sizes.iter().cloned().collect());
+                client.control_app_session(v1::AppControlRequest { id, action, sizes, ..Default::default() }).await?;
+                confirm(session, AppAction::Resize, output)?;
             }
             AppSession::Upgrade { session } => control(&client, session, AppAction::Upgrade, None, output).await?,
         }
@@ -225,14 +231,19 @@ async fn shared(command: &Session, session: &v1::AppSession, client: &Client, ou
 
 async fn control(client: &Client, id: &str, action: AppAction, reason: Option<&str>, output: &Output) -> Result<()> {
     let reason = reason.unwrap_or_default().to_owned();
-    let request = v1::AppControlRequest { request_id: Vec::new(), id: id.to_owned(), action: action.into(), reason };
+    let request = v1::AppControlRequest { id: id.to_owned(), action: action.into(), reason, ..Default::default() };
     client.control_app_session(request).await?;
+    confirm(id, action, output)
+}
+
+fn confirm(id: &str, action: AppAction, output: &Output) -> Result<()> {
     let (done, remark) = match action {
         AppAction::Cancel => ("cancelled", "; it ends after its cleanup and compensations"),
         AppAction::Terminate => ("terminated", ""),
         AppAction::Pause => ("paused", ""),
         AppAction::Resume => ("resumed", ""),
-        AppAction::Upgrade => ("upgraded", " to the latest revision"),
+        AppAction::Upgrade => ("upgraded", " to the latest revision; if it is running, from the head of its next loop"),
+        AppAction::Resize => ("resized", " from the head of its next loop"),
         AppAction::Delete => ("deleted", ""),
         AppAction::Unspecified => ("unchanged", ""),
     };

@@ -176,8 +176,12 @@ class AsyncHandle:
         await self._control("RESUME")
 
     async def upgrade(self) -> None:
-        """Moves a paused, waiting or queued session to the latest revision, which must have the same protocol."""
+        """Moves the session to the latest revision. A running one moves at the head of its next loop."""
         await self._control("UPGRADE")
+
+    async def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
+        """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""
+        await _call(Attempts(self._router), "Control", messages.resize(self.id, {**(sizes or {}), **more}))
 
     async def delete(self) -> None:
         """Removes a finished session from the history, which frees its id."""

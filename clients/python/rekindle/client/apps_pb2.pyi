@@ -33,6 +33,7 @@ class AppAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     APP_ACTION_RESUME: _ClassVar[AppAction]
     APP_ACTION_UPGRADE: _ClassVar[AppAction]
     APP_ACTION_DELETE: _ClassVar[AppAction]
+    APP_ACTION_RESIZE: _ClassVar[AppAction]
 APP_STATUS_UNSPECIFIED: AppStatus
 APP_STATUS_DELAYED: AppStatus
 APP_STATUS_QUEUED: AppStatus
@@ -51,6 +52,7 @@ APP_ACTION_PAUSE: AppAction
 APP_ACTION_RESUME: AppAction
 APP_ACTION_UPGRADE: AppAction
 APP_ACTION_DELETE: AppAction
+APP_ACTION_RESIZE: AppAction
 
 class Payload(_message.Message):
     __slots__ = ("content_type", "data")
@@ -154,7 +156,7 @@ class DeleteAppReply(_message.Message):
     def __init__(self) -> None: ...
 
 class AppStartRequest(_message.Message):
-    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels")
+    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -162,19 +164,28 @@ class AppStartRequest(_message.Message):
         key: str
         value: str
         def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    class SizesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     APP_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     INPUT_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
+    SIZES_FIELD_NUMBER: _ClassVar[int]
     app: str
     id: str
     input: Payload
     timeout_ms: int
     delay_ms: int
     labels: _containers.ScalarMap[str, str]
-    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    sizes: _containers.ScalarMap[str, int]
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class AppStartReply(_message.Message):
     __slots__ = ("created",)
@@ -345,16 +356,25 @@ class AppSignalReply(_message.Message):
     def __init__(self) -> None: ...
 
 class AppControlRequest(_message.Message):
-    __slots__ = ("request_id", "id", "action", "reason")
+    __slots__ = ("request_id", "id", "action", "reason", "sizes")
+    class SizesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     ACTION_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    SIZES_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     action: AppAction
     reason: str
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ...) -> None: ...
+    sizes: _containers.ScalarMap[str, int]
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
     __slots__ = ()

@@ -43,8 +43,6 @@ def start(
     labels: Mapping[str, object] | None,
 ) -> pb.AppStartRequest:
     """Builds the request of `start`."""
-    if sizes:
-        raise InvalidRequest("`sizes` is not supported: the roles of an app have one instance each")
     return pb.AppStartRequest(
         app=app.name if isinstance(app, App) else app,
         id=str(uuid.uuid4() if id is None else id),
@@ -52,6 +50,7 @@ def start(
         timeout_ms=0 if timeout is None else max(1, milliseconds(timeout, "timeout")),
         delay_ms=0 if delay is None else milliseconds(max(0, seconds(delay)), "delay"),
         labels=_labels(labels),
+        sizes=_sizes(sizes),
     )
 
 
@@ -97,6 +96,18 @@ def signal(id: str, role: str, label: str, payload: Any, question: Question | in
 def control(id: str, action: str, reason: str = "") -> pb.AppControlRequest:
     """Builds the request of `cancel`, `pause` and the like."""
     return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=f"APP_ACTION_{action}", reason=reason)
+
+
+def resize(id: str, sizes: Mapping[str, int]) -> pb.AppControlRequest:
+    """Builds the request of `resize`."""
+    return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=pb.APP_ACTION_RESIZE, sizes=_sizes(sizes))
+
+
+def _sizes(sizes: Mapping[str, int] | None) -> dict[str, int]:
+    for family, size in (sizes or {}).items():
+        if type(size) is not int or not 1 <= size < 1 << 32:
+            raise InvalidRequest(f"the size of `{family}` must be a positive integer, but is {size!r}")
+    return dict(sizes or {})
 
 
 def result_type(app: App | str | None) -> Any:

@@ -62,7 +62,7 @@ class Client:
             app: A deployed app's name, or the `App`, whose first role's return annotation then decodes the result.
             input: The session's input.
             id: Up to 256 bytes. Default: a random UUID.
-            sizes: Reserved for protocols with families of roles.
+            sizes: The sizes of role families. Default: each role's `count`.
             timeout: Cancels the session if it has not finished in this time after the delay.
             delay: The session starts after this time.
             labels: For filtering in `list`.
@@ -190,8 +190,12 @@ class Handle:
         self._control("RESUME")
 
     def upgrade(self) -> None:
-        """Moves a paused, waiting or queued session to the latest revision, which must have the same protocol."""
+        """Moves the session to the latest revision. A running one moves at the head of its next loop."""
         self._control("UPGRADE")
+
+    def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
+        """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""
+        _call(Attempts(self._router), "Control", messages.resize(self.id, {**(sizes or {}), **more}))
 
     def delete(self) -> None:
         """Removes a finished session from the history, which frees its id."""

@@ -81,9 +81,13 @@ class Instance:
 
     def request(self, kind: str, fields: str) -> int:
         """Sends a request and returns its number. `fields` is empty or starts with a comma."""
+        self.write(f'{{"type":"{kind}","request":{self.next_request()}{fields}}}')
+        return self._requests
+
+    def next_request(self) -> int:
+        """Returns the number of a request that the caller is about to send."""
         self._requests += 1
         self.progress.note_call()
-        self.write(f'{{"type":"{kind}","request":{self._requests}{fields}}}')
         self.host.idle.watch(self)
         return self._requests
 
@@ -156,14 +160,16 @@ class Instance:
     def _deliver(self, kind: str, header: Header, body: Body) -> None:
         self.now_ms = max(self.now_ms, header.get("now") or 0)
         if kind == "message":
+            if "taken" in header:
+                self.progress.taken = header["taken"]
             self.mailbox.deliver(header, body)
         elif kind == "cancel":
             self._cancel(header.get("reason") or "the session was cancelled")
         elif (step := self.steps.get(header.get("request", 0))) is not None:
             step.receive(kind, header, body)
             self.notify()
-        elif kind == "fired" and (timer := self.timers.pop(header["request"], None)) and not timer.done():
-            timer.set_result(None)
+        elif kind in ("fired", "child") and (timer := self.timers.pop(header["request"], None)) and not timer.done():
+            timer.set_result((header, body))
 
     # Tasks
 
@@ -180,11 +186,12 @@ class Instance:
 
     def has_requests(self) -> bool:
         """Whether the agent has yet to answer something."""
-        return bool(self.steps or self.timers or self.mailbox.requests or self._credit_waiters)
+        return bool(self.steps or self.timers or self.mailbox.requests or self.mailbox.batches or self._credit_waiters)
 
     def can_checkpoint(self) -> bool:
         """Whether nothing is pending except abandoned timers, which a checkpoint drops."""
-        pending = self.steps or self.mailbox.requests or self.mailbox.unclaimed or self._credit_waiters
+        mailbox = self.mailbox
+        pending = self.steps or mailbox.requests or mailbox.batches or mailbox.unclaimed or self._credit_waiters
         return not pending and not self.cancelled and all(timer.done() for timer in self.timers.values())
 
     def is_blocked(self) -> bool:
@@ -284,7 +291,7 @@ class Instance:
         return result, None if terminal is None else summary(terminal).removeprefix("TerminalError: ")
 
     async def _call_role(self, input: Body, checkpoint: tuple[str, Body] | None) -> Encoded:
-        role = self.host.app.roles.get(self.start["role"])
+        role = self.host.app.roles.get(self.start["role"].partition("[")[0])
         if role is None:
             raise AppError(f"app `{self.host.app.name}` has no code for the role `{self.start['role']}`")
         try:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
+
 from ..codecs.envelope import Body
 from .connection import Header
 from .introspection import Answer
@@ -9,21 +11,45 @@ from .introspection import Answer
 Delivery = tuple[Header, Body]
 
 
+@dataclass
+class Batch:
+    """A request that several messages answer."""
+
+    request: int
+    family: str
+    take: str
+    answer: Answer
+    messages: list[Delivery] = field(default_factory=list)
+    is_complete: bool = False
+
+
+def _covers(sender: str | None, header: Header) -> bool:
+    """Whether a message is from a role, or from a member of a family."""
+    actual: str = header["from"]
+    return sender is None or sender == actual or sender.removesuffix("[*]") == actual.partition("[")[0]
+
+
 class Mailbox:
     """A request cannot be withdrawn, so a cancelled `receive` leaves its request, and later its message, to the next
     call.
     """
 
-    __slots__ = ("requests", "unclaimed")
+    __slots__ = ("batches", "requests", "unclaimed")
 
     def __init__(self) -> None:
         self.requests: dict[int, tuple[str | None, Answer]] = {}
         self.unclaimed: list[Delivery] = []
+        self.batches: dict[int, Batch] = {}
+
+    def open_batch(self, request: int, family: str, take: str, answer: Answer) -> Batch:
+        """Registers a request that several messages answer."""
+        batch = self.batches[request] = Batch(request, family, take, answer)
+        return batch
 
     def take(self, sender: str | None) -> Delivery | None:
         """Removes the oldest unclaimed message from `sender`."""
         for index, (header, _) in enumerate(self.unclaimed):
-            if sender is None or sender == header["from"]:
+            if _covers(sender, header):
                 return self.unclaimed.pop(index)
         return None
 
@@ -39,6 +65,11 @@ class Mailbox:
         """Handles a `message` frame."""
         entry = self.requests.pop(header["request"], None)
         if entry is None:
+            if (batch := self.batches.get(header["request"])) is not None:
+                batch.messages.append((header, body))
+                batch.is_complete = not header.get("more")
+                if batch.is_complete and not batch.answer.done():
+                    batch.answer.set_result(None)
             return
         if not entry[1].done():
             entry[1].set_result((header, body))
@@ -53,13 +84,15 @@ class Mailbox:
     def clear(self) -> list[Answer]:
         """Forgets everything, and returns the futures of the calls."""
         answers = [answer for _, answer in self.requests.values()]
+        answers += [batch.answer for batch in self.batches.values()]
         self.requests.clear()
+        self.batches.clear()
         self.unclaimed.clear()
         return answers
 
     def _offer(self, delivery: Delivery) -> bool:
         for expected, answer in self.requests.values():
-            if not answer.done() and expected in (None, delivery[0]["from"]):
+            if not answer.done() and _covers(expected, delivery[0]):
                 answer.set_result(delivery)
                 return True
         return False

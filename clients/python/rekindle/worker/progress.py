@@ -28,6 +28,10 @@ class Progress:
 
     def __init__(self, start: Header) -> None:
         self.checkpoint_calls = 0
+        self.taken = 0
+        """Branches that the runtime has taken for the role. The rounds that they ended are hidden from it."""
+        self.dispatching: tuple[Any, ...] | None = None
+        """The position of `ctx.dispatch`, while it saves a checkpoint and until it has resumed from one."""
         self._start = start
         self._occurrences: dict[str, int] = {}
         self._uuids = 0
@@ -45,7 +49,14 @@ class Progress:
             name = printable(name)
             if len(name.encode()) > _MAX_NAME_BYTES:
                 name = self._digest(name).hex()
-        return f"{self.checkpoint_calls}/{name}/{occurrence}"
+        # A hidden round has used the keys that the next one would have.
+        round = f"{self.checkpoint_calls}.{self.taken}" if self.taken else self.checkpoint_calls
+        return f"{round}/{name}/{occurrence}"
+
+    @property
+    def has_called_agent(self) -> bool:
+        """Whether this incarnation has made a call that the agent records."""
+        return self._called_agent
 
     def note_call(self) -> None:
         """Notes a call that the agent records."""
@@ -90,6 +101,13 @@ class Progress:
         self._occurrences.clear()
         return True
 
+    def resume_dispatch(self) -> tuple[Any, ...] | None:
+        """Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once."""
+        position, self.dispatching = self.dispatching, None
+        if position is not None and self._saved_draws is not None:
+            self.pass_checkpoint()
+        return position
+
     def save(self, state: Any, directory: bytes | None, compensations: list[Compensation]) -> Encoded:
         """Encodes a checkpoint."""
         record = {
@@ -97,6 +115,8 @@ class Progress:
             "directory": directory,
             "calls": self.checkpoint_calls,
             "loop_comes_first": self._loop_comes_first,
+            "taken": self.taken,
+            "dispatching": self.dispatching,
             "uuids": self._uuids,
             "random": self._random and self._random.getstate(),
             "compensations": [compensation.for_checkpoint() for compensation in compensations],
@@ -108,6 +128,7 @@ class Progress:
         record = exact.decode(content_type, body)
         self.checkpoint_calls = record["calls"]
         self._loop_comes_first = record["loop_comes_first"]
+        self.taken, self.dispatching = record["taken"], record["dispatching"]
         self._saved_draws = (record["uuids"], record["random"])
         # If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
         if not self._loop_comes_first:

@@ -34,8 +34,8 @@ pub(super) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             number: revision.number,
             deployed_ms: revision.deployed.0,
             sessions: index.sessions_of(id),
-            protocol: revision.spec.image.name.clone(),
-            roles: revision.spec.image.roles.clone(),
+            protocol: revision.spec.network.name.clone(),
+            roles: revision.spec.roles.iter().map(|role| role.name.clone()).collect(),
         });
         let schedule = |schedule: &Schedule| {
             let next = app.ticks.get(&schedule.name).and_then(|last| Times::parse(schedule).ok()?.next(last.at, now));

@@ -71,7 +71,9 @@ impl Found {
 
     pub(super) fn role_names(&self) -> Vec<String> {
         match self {
-            Found::Unfinished(_, revision) => revision.spec.image.roles.clone(),
+            Found::Unfinished(session, revision) => {
+                session.network(&revision.spec).roles.iter().map(|role| role.name.clone()).collect()
+            }
             Found::Finished(record) => record.1.roles.iter().map(|role| role.name.clone()).collect(),
         }
     }
@@ -80,7 +82,9 @@ impl Found {
     pub(super) fn role(&self, name: &str) -> Result<RoleId, RequestError> {
         let names = self.role_names();
         match self {
-            Found::Unfinished(_, revision) if name.is_empty() => Ok(revision.spec.result_role),
+            Found::Unfinished(session, revision) if name.is_empty() => {
+                Ok(revision.spec.result_role_in(session.network(&revision.spec)))
+            }
             Found::Finished(record) if name.is_empty() => Ok(record.1.result_role),
             _ => (0..)
                 .map(RoleId)

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_protocol::image::{Image, RoleId};
+use rekindle_protocol::network::Network;
 use rekindle_protocol::program::Program;
 use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::revision::{Code, RevisionSpec, RoleSettings, Schedule, unknown_role};
+use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
+use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
 use rekindle_statemachine::limits::KEEP_MS;
+use rekindle_statemachine::shared::Shared;
 use serde::Deserialize;
 
 use super::schedules::Times;
+use super::sizes::{self, Sizes};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
@@ -48,6 +51,17 @@ struct RoleManifest {
     hosting: Hosting,
     processes: Option<u16>,
     max_concurrent: Option<u64>,
+    count: Option<u16>,
+    checkpoint_interval_ms: Option<u64>,
+    standby: u16,
+    replicas: Option<u16>,
+    restart_every_ms: Option<u64>,
+    restart_every_sessions: Option<u64>,
+    restart_above_bytes: Option<u64>,
+    relies_on: Vec<String>,
+    command: Vec<String>,
+    image: Option<String>,
+    resources: BTreeMap<String, u32>,
 }
 
 #[derive(Default, Deserialize)]
@@ -92,39 +106,67 @@ pub(super) async fn revision(
             "the code bundle has {size} bytes, and the limit is {BUNDLE_BYTES}"
         )));
     }
-    let sources: BTreeMap<String, String> = request.sources.into_iter().collect();
-    let protocol = v1::RegisterProtocolRequest {
-        sources: sources.into_iter().map(|(path, text)| v1::Source { path, text }).collect(),
+    let source = ProtocolSource {
         main: manifest.protocol.clone(),
         include: request.include,
-        protocol: manifest.global_protocol.clone().unwrap_or_default(),
-        ..Default::default()
+        files: request.sources.into_iter().collect(),
+        global_protocol: manifest.global_protocol.clone().filter(|name| !name.is_empty()),
     };
-    let image = cluster.compile(protocol).await?;
+    let network = sizes::compile_in_pool(cluster, source.clone(), manifest.sizes()).await?;
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
-    manifest.into_spec(image, code).map_err(RequestError::invalid)
+    manifest.into_spec(source, network, code).map_err(RequestError::invalid)
+}
+
+impl RoleManifest {
+    fn into_settings(self, name: &str) -> RoleSettings {
+        let hosting = match self.hosting {
+            _ if self.external => roles::Hosting::External,
+            Hosting::Process => roles::Hosting::Process,
+            Hosting::Shared => roles::Hosting::Shared { processes: self.processes },
+        };
+        RoleSettings {
+            name: name.to_owned(),
+            hosting,
+            checkpoint_interval_ms: self.checkpoint_interval_ms,
+            standby: self.standby,
+            replicas: self.replicas,
+            restart_every_ms: self.restart_every_ms,
+            restart_every_sessions: self.restart_every_sessions,
+            restart_above_bytes: self.restart_above_bytes,
+            relies_on: self.relies_on,
+            command: self.command,
+            image: self.image,
+            resources: self.resources,
+        }
+    }
 }
 
 /// The revision for a manifest whose `protocol` is the compiled `program`. Its workers are never started.
 pub fn local_revision(manifest: &str, program: &Program) -> Result<RevisionSpec, String> {
     let manifest: Manifest =
         serde_json::from_str(manifest).map_err(|error| format!("the manifest is not valid: {error}"))?;
-    let image = program.compile(manifest.global_protocol.as_deref()).map_err(|report| report.to_string())?;
-    manifest.into_spec(image, Code::Directory("/".to_owned()))
+    let network = program.compile_network(manifest.global_protocol.as_deref(), &manifest.sizes());
+    let network = Shared::new(network.map_err(|report| report.to_string())?);
+    manifest.into_spec(ProtocolSource::default(), network, Code::Directory("/".to_owned()))
 }
 
 impl Manifest {
-    fn into_spec(self, image: Image, code: Code) -> Result<RevisionSpec, String> {
-        let role_id = |name: &String| image.role(name).ok_or_else(|| unknown_role(name, &image.roles).to_string());
-        let defaults = || image.roles.iter().map(|name| (name.clone(), RoleManifest::default())).collect();
-        let declared: BTreeMap<String, RoleManifest> = self.roles.unwrap_or_else(defaults);
-        declared.keys().try_for_each(|name| role_id(name).map(drop))?;
-        let settings = |name: &String| match declared.get(name) {
-            None => Err(format!("the app does not define role `{name}` of protocol `{}`", image.name)),
-            Some(RoleManifest { external: true, .. }) => Ok(RoleSettings::External),
-            Some(RoleManifest { hosting: Hosting::Process, .. }) => Ok(RoleSettings::Process),
-            Some(role) => Ok(RoleSettings::Shared { processes: role.processes.unwrap_or(1) }),
+    fn sizes(&self) -> Sizes {
+        self.roles.iter().flatten().filter_map(|(name, role)| Some((name.clone(), role.count?))).collect()
+    }
+
+    fn into_spec(self, source: ProtocolSource, network: Shared<Network>, code: Code) -> Result<RevisionSpec, String> {
+        let names = network.declared();
+        let defaults = || names.iter().map(|name| ((*name).to_owned(), RoleManifest::default())).collect();
+        let mut declared: BTreeMap<String, RoleManifest> = self.roles.unwrap_or_else(defaults);
+        if let Some(unknown) = declared.keys().find(|name| !names.contains(&name.as_str())) {
+            return Err(unknown_role(unknown, &names).to_string());
+        }
+        let max_concurrent = declared.values().filter_map(|role| role.max_concurrent).chain(self.max_concurrent).min();
+        let settings = |name: &&str| match declared.remove(*name) {
+            None => Err(format!("the app does not define role `{name}` of protocol `{}`", network.name)),
+            Some(role) => Ok(role.into_settings(name)),
         };
         let schedule = |schedule: ScheduleManifest| {
             let schedule = Schedule {
@@ -138,21 +180,23 @@ impl Manifest {
         };
         Ok(RevisionSpec {
             app: self.name,
-            roles: image.roles.iter().map(settings).collect::<Result<_, _>>()?,
-            result_role: self.result_role.as_ref().map_or(Ok(RoleId(0)), role_id)?,
+            roles: names.iter().map(settings).collect::<Result<_, _>>()?,
+            result_role: self.result_role.or_else(|| names.first().map(|name| (*name).to_owned())).unwrap_or_default(),
             code,
             command: self.command,
             environment: self.environment,
             timeout_ms: self.timeout_ms.filter(|ms| *ms > 0),
             keep_ms: self.keep_ms.unwrap_or(KEEP_MS),
-            max_concurrent: declared.values().filter_map(|role| role.max_concurrent).chain(self.max_concurrent).min(),
+            max_concurrent,
             max_queued: self.max_queued.unwrap_or(100_000),
             max_restarts: self.max_restarts.unwrap_or(7),
             evict_after_ms: Some(self.evict_after_ms.unwrap_or(1_000)).filter(|ms| *ms > 0),
             abort_timeout_ms: self.abort_timeout_ms.unwrap_or(30_000),
             durable_messages: self.durable_messages,
             schedules: self.schedules.into_iter().map(schedule).collect::<Result<_, _>>()?,
-            image,
+            source: if network.families.is_empty() { ProtocolSource::default() } else { source },
+            needs_sizes: Vec::new(),
+            network,
         })
     }
 }

@@ -9,6 +9,7 @@ pub(crate) mod manifest;
 mod placement;
 pub(crate) mod scheduler;
 mod schedules;
+pub(crate) mod sizes;
 
 use std::sync::Arc;
 
@@ -81,6 +82,7 @@ impl v1::applications_server::Applications for AppsService {
         let (id, input) = (SessionId(request.id), convert::payload(request.input));
         input.check("the input").map_err(RequestError::from)?;
         self.cluster.check_history_budget(&id.0)?;
+        let network = sizes::for_start(&self.cluster, &request.app, &request.sizes).await?;
         let host = {
             let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
             Placement::new(&state, hosts).choose(&id)
@@ -94,6 +96,7 @@ impl v1::applications_server::Applications for AppsService {
             labels: request.labels.into_iter().collect(),
             seed: rand::random(),
             host,
+            network,
         };
         let reply = self.commit(&caller, None, AppCommand::Start(Box::new(start))).await?;
         Ok(Response::new(v1::AppStartReply { created: reply == AppReply::Started { created: true } }))
@@ -130,8 +133,13 @@ impl v1::applications_server::Applications for AppsService {
 
     async fn control(&self, request: Request<v1::AppControlRequest>) -> Answer<v1::AppControlReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
-        let (request_id, action) = (request::request_id(&request.request_id)?, convert::action(request.action)?);
-        let command = AppCommand::Control { id: SessionId(request.id), action, reason: request.reason };
+        let (request_id, action) = (request::request_id(&request.request_id)?, request.action());
+        let (id, upgrades) = (SessionId(request.id), action == v1::AppAction::Upgrade);
+        let command = if upgrades || (action == v1::AppAction::Resize && !request.sizes.is_empty()) {
+            sizes::reshape(&self.cluster, id, &request.sizes, upgrades).await?
+        } else {
+            AppCommand::Control { id, action: convert::action(request.action)?, reason: request.reason }
+        };
         self.commit(&caller, Some(request_id), command).await?;
         Ok(Response::new(v1::AppControlReply {}))
     }

@@ -12,6 +12,7 @@ use rekindle_net::backoff::Backoff;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppCommand, Host, Tick};
 use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 use tokio::time::{sleep, timeout};
@@ -116,7 +117,7 @@ impl Scheduler {
     }
 }
 
-/// One `Wake` for each session that it would change, oldest first.
+/// A `Wake` for each session that it would change, oldest first.
 pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
     let (apps, index) = (state.apps(), state.app_index());
     let mut due: BTreeSet<Generation> =
@@ -136,6 +137,11 @@ pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppC
         (host.is_some() || !only_with_host).then_some(AppCommand::Wake { session, host })
     };
     let mut commands: Vec<_> = ready.filter(|it| !due.contains(it)).filter_map(|it| wake(it, true)).collect();
-    commands.extend(due.into_iter().filter_map(|session| wake(session, false)));
+    for session in due {
+        commands.extend(wake(session, false));
+        // Each entry starts at most one child.
+        let children = apps.session(session).map_or(0, AppSession::requested_children).min(BATCH);
+        commands.extend((1..children).map(|_| AppCommand::Wake { session, host: None }));
+    }
     commands
 }

@@ -1,0 +1,162 @@
+//! Branches that the runtime takes for a role: `after`, `on signal`, `on failure`, and `crash`.
+//!
+//! The agent alone decides between a trigger and the role's own choice, and records the decision, so replay takes the same branch.
+//! If the branch ends the role, its instance stays for its compensations but can do nothing else. If it continues a loop, the role
+//! restarts, and replay hides that round from it.
+
+use rekindle_protocol::image::Direction;
+use rekindle_protocol::network::{Fallback, Network, Trigger};
+use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, Taken};
+use rekindle_statemachine::apps::payload::{JSON, Payload};
+use rekindle_statemachine::ids::EntryTime;
+
+use super::context::Context;
+use super::slot::Slot;
+use super::track::Track;
+use super::{checkpoints, external};
+
+/// A larger payload is left out of the description of a failure.
+const FAILED_MESSAGE_BYTES: usize = 1 << 20;
+
+/// Takes the role's branch whose deadline has passed or whose signal has come, and keeps the deadline's timer up to date.
+pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context) {
+    let (role, fallbacks) = (slot.track.role, open_fallbacks(&slot.track, network, context));
+    if fallbacks.is_empty() && slot.deadline.is_none() {
+        return;
+    }
+    let numbered = || (0_u16..).zip(fallbacks);
+    let after =
+        numbered().filter_map(|(at, it)| if let Trigger::After { ms } = it.trigger { Some((ms, at)) } else { None });
+    let after = after.min();
+    // The number of messages so far is the same for as long as the role stands at this choice.
+    let messages = slot.track.progress.sent.sum() + slot.track.progress.received.sum();
+    let key = after.map(|_| format!("{DEADLINE_KEY}{messages}"));
+    if slot.track.recorded().is_none() && slot.deadline != key {
+        if let Some(key) = std::mem::replace(&mut slot.deadline, key.clone()) {
+            context.reporter.push(Record::DropTimer { role, key });
+        }
+        if let Some((key, (duration_ms, _))) = key.clone().zip(after) {
+            context.reporter.push_now(Record::SetTimer { role, key, duration_ms });
+        }
+    }
+    let fired = context.fired.iter().find(|(its, timer)| *its == role && Some(&timer.key) == key.as_ref());
+    let expired = fired.map(|(_, timer)| timer.time).zip(after).map(|(time, (_, at))| (time, at, None));
+    let signalled = context.signals.iter().filter(|signal| signal.role == role).find_map(|signal| {
+        let is_its =
+            |fallback: &Fallback| matches!(&fallback.trigger, Trigger::Signal { name } if *name == signal.label);
+        numbered().find(|(_, fallback)| is_its(fallback)).map(|(at, _)| (signal.time, at, Some(signal.number)))
+    });
+    let Some((time, branch, signal)) = signalled.into_iter().chain(expired).min_by_key(|(time, ..)| *time) else {
+        return;
+    };
+    if slot.role.is_none() && external::next_answer(&slot.track, network, context).is_some_and(|it| it.time <= time) {
+        return;
+    }
+    let payload =
+        context.signals.iter().find(|it| Some(it.number) == signal).map(|it| it.payload.clone()).unwrap_or_default();
+    if take(slot, network, context, (branch, signal, time), payload) {
+        context.signals.retain(|it| Some(it.number) != signal);
+    }
+}
+
+/// Whether a timer or a signal can make the runtime choose for the role.
+pub(super) fn can_wake(track: &Track, network: &Network, context: &Context) -> bool {
+    open_fallbacks(track, network, context).iter().any(|it| !matches!(it.trigger, Trigger::Failure { .. }))
+}
+
+fn open_fallbacks<'a>(track: &Track, network: &'a Network, context: &Context) -> &'a [Fallback] {
+    if track.recorded().is_some() || track.progress.down || context.stop.is_some() {
+        return &[];
+    }
+    track.progress.cursor.fallbacks(track.machine(network))
+}
+
+/// The branch and the count of the role's `on failure`, if it stands at one.
+pub(super) fn on_failure(track: &Track, network: &Network, context: &Context) -> Option<(u16, u32)> {
+    let numbered = (0..).zip(open_fallbacks(track, network, context));
+    let counts = numbered
+        .filter_map(|(at, it)| if let Trigger::Failure { count } = it.trigger { Some((at, count)) } else { None });
+    counts.min_by_key(|(_, count)| *count)
+}
+
+/// Sends the error, with the message that the role was handling, on its `on failure` branch.
+pub(super) fn give_up(
+    slot: &mut Slot,
+    network: &Network,
+    context: &mut Context,
+    branch: u16,
+    (error, failures): (&str, u32),
+) -> bool {
+    let text = |text: &str| serde_json::Value::from(text).to_string();
+    let message = context.last_message(&slot.track).map_or("null".to_owned(), |(from, _, message)| {
+        let Payload { content_type, data } = &message.payload;
+        let is_json = content_type == JSON
+            && data.len() <= FAILED_MESSAGE_BYTES
+            && serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok();
+        // Spliced as text, so that its numbers keep their digits.
+        let payload = if is_json { String::from_utf8_lossy(data) } else { "null".into() };
+        let (from, label) = (text(network.role_name(from)), text(&message.label));
+        format!(r#"{{"sender":{from},"label":{label},"payload":{payload}}}"#)
+    });
+    let (role, error) = (text(network.role_name(slot.track.role)), text(error));
+    let payload =
+        Payload::json(format!(r#"{{"role":{role},"error":{error},"attempts":{failures},"message":{message}}}"#));
+    take(slot, network, context, (branch, None, EntryTime::default()), payload)
+}
+
+/// Returns false if the role could not continue afterwards, because it has a checkpoint inside the round that would be hidden.
+fn take(
+    slot: &mut Slot,
+    network: &Network,
+    context: &mut Context,
+    (branch, signal, time): (u16, Option<u64>, EntryTime),
+    payload: Payload,
+) -> bool {
+    let Slot { track, candidate, role, .. } = slot;
+    let machine = track.machine(network);
+    let to = track.progress.cursor.fallbacks(machine)[usize::from(branch)].to;
+    let mut hides_from = None;
+    if let Some(role) = role.as_mut().filter(|_| !machine.node(to).is_final()) {
+        let Some(from) = track.round_start(to) else { return false };
+        hides_from = Some(from);
+        *candidate = None;
+        // No replay sends the messages of a hidden round again.
+        if track.has_sent_since(from) {
+            context.store_sent(track.role, &track.progress);
+        }
+        role.abandon_round(track, context);
+    }
+    track.advance_clock(time);
+    let taken = Taken { branch, progress: track.progress.clone(), hides_from, payload, signal };
+    context.reporter.push_now(Record::Event { role: track.role, event: Event::Taken(Box::new(taken.clone())) });
+    context.reporter.mark_choice();
+    perform(track, network, context, &taken);
+    track.pass(Some(Event::Taken(Box::new(taken))));
+    true
+}
+
+/// Makes the sends of a branch. The caller passes the event.
+pub(super) fn perform(track: &mut Track, network: &Network, context: &mut Context, taken: &Taken) {
+    track.progress = taken.progress.clone();
+    track.progress.taken += 1;
+    let machine = track.machine(network);
+    let Some(fallback) = track.progress.cursor.fallbacks(machine).get(usize::from(taken.branch)) else { return };
+    for (at, action) in fallback.sends.iter().enumerate() {
+        let carries = !action.payload.is_empty() || (at == 0 && taken.signal.is_some());
+        let payload = if carries { taken.payload.clone() } else { Payload::default() };
+        if let Some(transition) = track.progress.cursor.find(machine, Direction::Send, action.peer, &action.label) {
+            context.send(track, network, transition, payload, 1);
+        }
+    }
+    track.set_ended(track.progress.cursor.is_final(machine));
+}
+
+/// The role never runs again. Its peers get the messages that it has sent, and then `crash`.
+pub(super) fn put_down(slot: &mut Slot, context: &mut Context) {
+    let Slot { track, candidate, .. } = slot;
+    *candidate = None;
+    track.progress.down = true;
+    checkpoints::commit_stateless(track, context);
+    context.reporter.mark_choice();
+    context.channels.close(track.role);
+}

@@ -1,0 +1,195 @@
+//! Answers an instance's `receive` requests: one message, one from each member of a family, or all that have arrived.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_protocol::network::{Network, declared_name};
+use rekindle_statemachine::apps::journal::Event;
+use rekindle_statemachine::apps::revision::unknown_role;
+
+use super::context::Context;
+use super::instance::Instance;
+use super::track::Track;
+use crate::frames::{Take, ToWorker};
+
+const BATCH_MESSAGES: usize = 256;
+
+#[derive(Debug)]
+pub(super) struct Receive {
+    request: u64,
+    from: Source,
+    take: Take,
+    /// The members whose message a gather has.
+    gathered: BTreeSet<RoleId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Source {
+    Any,
+    Role(RoleId),
+    /// Indexes the network's families.
+    Family(usize),
+}
+
+/// The family that `name` or `name[*]` stands for.
+pub(super) fn family_named(network: &Network, name: &str) -> Option<usize> {
+    let name = name.strip_suffix("[*]").unwrap_or(name);
+    network.families.iter().position(|family| family.name == name)
+}
+
+impl Receive {
+    pub(super) fn new(network: &Network, request: u64, from: Option<&str>, take: Take) -> Result<Self, String> {
+        let source = |name| {
+            let source =
+                family_named(network, name).map(Source::Family).or_else(|| network.role(name).map(Source::Role));
+            source.ok_or_else(|| unknown_role(name, &network.declared()).to_string())
+        };
+        let from = from.map_or(Ok(Source::Any), source)?;
+        if take != Take::One && !matches!(from, Source::Family(_)) {
+            return Err("it gathers or collects from a role that is not a family".to_owned());
+        }
+        Ok(Receive { request, from, take, gathered: BTreeSet::new() })
+    }
+
+    fn covers(&self, network: &Network, peer: RoleId) -> bool {
+        match self.from {
+            Source::Any => true,
+            Source::Role(only) => only == peer,
+            Source::Family(at) => declared_name(network.role_name(peer)) == network.families[at].name,
+        }
+    }
+
+    fn accepts(&self, network: &Network, peer: RoleId) -> bool {
+        self.covers(network, peer) && !self.gathered.contains(&peer)
+    }
+}
+
+pub(super) struct Receiver<'a> {
+    pub(super) network: &'a Network,
+    pub(super) track: &'a mut Track,
+    pub(super) instance: &'a mut Instance,
+    pub(super) context: &'a mut Context,
+}
+
+pub(super) fn request_for(instance: &Instance, network: &Network, from: RoleId) -> Option<usize> {
+    instance.receives.iter().position(|receive| receive.accepts(network, from))
+}
+
+/// The peers from which the protocol lets a role receive now, and from which its instance wants to.
+pub(super) fn awaited(track: &Track, instance: &Instance, network: &Network) -> Vec<RoleId> {
+    let (machine, cursor) = (track.machine(network), &track.progress.cursor);
+    let is_receive = |direction| direction == Direction::Receive;
+    let mut peers: Vec<RoleId> = match instance.receives[..] {
+        [] => Vec::new(),
+        [Receive { from: Source::Role(only), .. }] => {
+            let allowed = cursor.transitions_with(machine, only).any(|it| is_receive(it.edge.action.direction));
+            allowed.then_some(only).into_iter().collect()
+        }
+        _ => {
+            let actions = cursor.transitions(machine).map(|it| &it.edge.action);
+            actions.filter(|action| is_receive(action.direction)).map(|action| action.peer).collect()
+        }
+    };
+    peers.dedup();
+    peers.retain(|peer| request_for(instance, network, *peer).is_some());
+    peers
+}
+
+impl Receiver<'_> {
+    /// Answers one request of a live instance, or as much of a gather as has arrived.
+    pub(super) fn deliver(&mut self) -> bool {
+        let mut senders = awaited(self.track, self.instance, self.network);
+        let has_several_senders = senders.len() > 1;
+        senders.retain(|from| self.is_there(*from));
+        // Those that were received from least often come first, so that none starves.
+        senders.sort_by_key(|sender| self.track.progress.received.get(*sender));
+        let Some(at) = senders.first().and_then(|from| request_for(self.instance, self.network, *from)) else {
+            return false;
+        };
+        let (take, is_race) = (self.instance.receives[at].take, self.instance.pending() > 1);
+        senders.retain(|from| request_for(self.instance, self.network, *from) == Some(at));
+        let (mut senders, mut room) = (VecDeque::from(senders), BATCH_MESSAGES);
+        while let Some(from) = senders.pop_front() {
+            let has_more = |this: &Self| {
+                room -= 1;
+                senders.push_back(from);
+                while senders.pop_front_if(|next| !this.is_there(*next)).is_some() {}
+                room > 0 && !senders.is_empty()
+            };
+            let Some((more, discarded)) = self.hand_over(at, from, has_more) else { break };
+            self.context.record(self.track, Event::Received { from, more });
+            // A complete gather is the same in whichever order its messages came.
+            if is_race || discarded || (has_several_senders && take != Take::Each) {
+                self.context.reporter.mark_choice();
+            }
+            if !more {
+                break;
+            }
+        }
+        true
+    }
+
+    /// Delivers a recorded message, if it is there and asked for.
+    pub(super) fn repeat(&mut self, from: RoleId, more: bool) -> bool {
+        request_for(self.instance, self.network, from).and_then(|at| self.hand_over(at, from, |_| more)).is_some()
+    }
+
+    fn is_there(&self, from: RoleId) -> bool {
+        self.context.receivable(self.track, self.network, from).is_some()
+    }
+
+    /// Returns whether the request stays open, and whether a quorum has discarded messages.
+    fn hand_over(&mut self, at: usize, from: RoleId, has_more: impl FnOnce(&Self) -> bool) -> Option<(bool, bool)> {
+        let network = self.network;
+        let transition = self.context.receivable(self.track, network, from)?;
+        let (message, ticket, discarded) = self.context.receive(self.track, network, transition);
+        let (machine, cursor) = (self.track.machine(network), &self.track.progress.cursor);
+        let (in_fork, receive) = (cursor.node().is_none(), &self.instance.receives[at]);
+        let (mut ready, mut last) = (false, transition.is_in_lane() && !in_fork);
+        let more = match (receive.take, receive.from) {
+            (Take::Each, Source::Family(family)) => {
+                !last && receive.gathered.len() + 1 < network.families[family].members.len()
+            }
+            (Take::Available, _) => {
+                ready = cursor.transitions_with(machine, from).any(|it| it.edge.action.direction == Direction::Send);
+                last |= !in_fork && !cursor.transitions(machine).any(|it| receive.covers(network, it.edge.action.peer));
+                in_fork && has_more(self)
+            }
+            _ => false,
+        };
+        let receive = &mut self.instance.receives[at];
+        let header = ToWorker::Message {
+            request: receive.request,
+            from: network.role_name(from).to_owned(),
+            label: message.label,
+            content_type: message.payload.content_type,
+            now: message.now.0,
+            taken: self.track.progress.taken,
+            more,
+            ready,
+            last: last && receive.take == Take::Available,
+        };
+        if !more {
+            self.instance.receives.remove(at);
+        } else if receive.take == Take::Each {
+            receive.gathered.insert(from);
+        }
+        self.instance.write_after(ticket, header, message.payload.data);
+        Some((more, discarded))
+    }
+}
+
+/// The violation of an idle, live instance that waits only for messages which the protocol does not allow now.
+pub(super) fn futile(track: &Track, instance: &Instance, network: &Network) -> Option<String> {
+    let only_receives = instance.pending() == instance.receives.len() && !instance.is_out_of_credit();
+    let first = instance.receives.first().filter(|_| instance.is_idle() && only_receives)?;
+    if track.recorded().is_some() || track.was_ended() || !awaited(track, instance, network).is_empty() {
+        return None;
+    }
+    let from = match first.from {
+        Source::Any => String::new(),
+        Source::Role(from) => format!(" from `{}`", network.role_name(from)),
+        Source::Family(at) => format!(" from `{}[*]`", network.families[at].name),
+    };
+    Some(format!("it waits for a message{from}, but the protocol requires it to {}", track.expected(network)))
+}

@@ -1,0 +1,93 @@
+//! Checks an instance's sends and requests as they arrive, and queues them.
+
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::ids::SessionId;
+use rekindle_statemachine::printable::excerpt;
+
+use super::context::Context;
+use super::instance::{Action, Cause, Instance, Sleep, Step};
+use super::receives::{Receive, family_named};
+use super::track::{Track, digest};
+use crate::frames::FromWorker;
+
+const PENDING_REQUESTS: usize = 10_000;
+/// Of the hash that ends a child's id which would be too long.
+const HASH_CHARACTERS: usize = 32;
+
+/// A send to a family becomes one for each member.
+pub(super) fn send(instance: &mut Instance, network: &Network, to: String, label: String, payload: Payload) {
+    let digest = digest(&payload);
+    let Some(members) = family_named(network, &to).map(|at| &network.families[at].members) else {
+        return instance.actions.push_back(Action::Send { to, label, payload, digest, copies: 1 });
+    };
+    instance.actions.extend(members.iter().map(|member| Action::Send {
+        to: network.role_name(*member).to_owned(),
+        label: label.clone(),
+        payload: payload.clone(),
+        digest,
+        copies: members.len(),
+    }));
+}
+
+/// `input` is the body of a `call`.
+pub(super) fn accept(
+    (track, instance): (&Track, &mut Instance),
+    context: &Context,
+    request: FromWorker,
+    input: Payload,
+) -> Result<(), String> {
+    if instance.pending() >= PENDING_REQUESTS {
+        return Err(format!("it has {PENDING_REQUESTS} steps, timers, calls and receives pending, which is the limit"));
+    }
+    match request {
+        FromWorker::Step { key, name, .. } | FromWorker::Call { key, name, .. }
+            if key.len().max(name.len()) > limits::KEY_BYTES =>
+        {
+            return Err(long_key());
+        }
+        FromWorker::Sleep { key, .. } if key.len() > limits::KEY_BYTES => return Err(long_key()),
+        FromWorker::Receive { request, from, take } => {
+            instance.receives.push(Receive::new(&context.network, request, from.as_deref(), take)?);
+        }
+        FromWorker::Sleep { request, key, ms } => {
+            instance.sleeps.push(Sleep { request, key, cause: Some(Cause::Timer { duration_ms: ms }) });
+        }
+        FromWorker::Step { request, key, name, attempt, begin, compensates } => {
+            let attempt = Attempt { key, name, number: attempt };
+            instance.steps.push(Step { request, attempt, begin, compensates, granted: None, streamed: 0 });
+        }
+        FromWorker::Call { started, request, key, name, app, timeout_ms, .. } => {
+            let waits = [started.map(|it| (it, format!("{key}/started"))), request.map(|it| (it, key))];
+            let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
+            let (id, app) = (child_id(track, context, &name), excerpt(&app, limits::LABEL_BYTES));
+            let child = ChildRequest { app, id, input, timeout_ms, on_start, detached: on_finish.is_none(), on_finish };
+            // The request that is answered last registers the child, so that a replay does so for as long as it waits.
+            let mut cause = Some(Cause::Child(Box::new(child)));
+            let waits = waits.into_iter().flatten().rev();
+            instance.sleeps.extend(waits.map(|(request, key)| Sleep { request, key, cause: cause.take() }));
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// It begins with the parent's id, so that it is in the same namespace.
+fn child_id(track: &Track, context: &Context, name: &str) -> SessionId {
+    let mut id = format!("{}:{}:{name}", context.id, context.network.role_name(track.role));
+    if track.progress.joined > 0 {
+        id += &format!("~{}", track.progress.joined);
+    }
+    if id.len() > limits::ID_BYTES {
+        let hash = blake3::hash(id.as_bytes()).to_hex();
+        id.truncate(id.floor_char_boundary(limits::ID_BYTES - HASH_CHARACTERS));
+        id += &hash[..HASH_CHARACTERS];
+    }
+    SessionId(id)
+}
+
+fn long_key() -> String {
+    format!("the key of a step, timer or call exceeds {} bytes", limits::KEY_BYTES)
+}

@@ -1,0 +1,99 @@
+//! Brings a session to a border, where it can change its sizes or its revision.
+//!
+//! While a change is pending, every role is asked for a checkpoint and is held when it saves one at the head of a loop. A role that is
+//! held in an earlier round than its peers continues to its next checkpoint. So the roles meet in one round, with no message in transit.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::{Network, Participant};
+use rekindle_statemachine::apps::journal::Release;
+use rekindle_statemachine::apps::session::Reshape;
+
+use super::context::Context;
+use super::role::Life;
+use super::slot::Slot;
+use super::{checkpoints, receives};
+
+/// Lets the held roles continue that are behind the others, or all of them if no change is pending. Returns whether there were any.
+pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &Context) -> bool {
+    if !slots.iter().any(Slot::is_held) {
+        return false;
+    }
+    let mut behind = vec![context.borders.is_empty(); slots.len()];
+    for slot in slots.iter() {
+        for (to, sent) in slot.track.progress.sent.iter() {
+            behind[to.index()] |= sent > slots[to.index()].track.progress.received.get(slot.track.role);
+        }
+        for (from, received) in slot.track.progress.received.iter() {
+            behind[from.index()] |= received > slots[from.index()].track.progress.sent.get(slot.track.role);
+        }
+        let stands_aside = |border| context.reshape.as_ref().is_some_and(|it| stands_aside(slot, network, it, border));
+        if let Some(role) = slot
+            .role
+            .as_ref()
+            .filter(|_| !slot.is_held() && !context.borders.iter().map(String::as_str).any(stands_aside))
+        {
+            for peer in receives::awaited(&slot.track, &role.instance, network) {
+                behind[peer.index()] = true;
+            }
+        }
+        // Its checkpoint cannot be committed, so holding it would stop the session for good.
+        behind[slot.track.role.index()] |= slot.candidate.as_ref().is_some_and(|it| it.is_stuck(context.now));
+    }
+    let held = slots.iter_mut().zip(behind).filter(|(slot, behind)| *behind && slot.is_held());
+    held.filter_map(|(slot, _)| slot.role.as_mut()).map(|role| role.instance.held = false).count() > 0
+}
+
+/// If all roles are at one border and their checkpoints are on their way to the log: the record that makes the change.
+pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Context) -> Option<Release> {
+    let reshape = context.reshape.clone()?;
+    let result_role = context.spec.result_role_in(network);
+    let all_at = |border: &&String| slots.iter().all(|slot| is_at(slot, network, &reshape, (border, result_role)));
+    let border = context.borders.iter().find(all_at)?.clone();
+    let is_delivered = |slot: &Slot| {
+        let (own, progress) = (slot.track.role, &slot.track.progress);
+        let of = |peer: RoleId| Some(&slots[peer.index()].track.progress).filter(|it| !it.down);
+        progress.sent.iter().all(|(to, sent)| of(to).is_none_or(|it| it.received.get(own) == sent))
+            && progress.received.iter().all(|(from, count)| of(from).is_none_or(|it| it.sent.get(own) == count))
+    };
+    if !slots.iter().all(|slot| is_delivered(slot) && !(slot.is_held() && slot.candidate.is_some())) {
+        return None;
+    }
+    for slot in slots.iter_mut().filter(|slot| slot.track.len() > 0 && !is_unchanged(slot, network, &reshape)) {
+        // Roles that are not held: an external one, which has no state, or one that has returned.
+        slot.track.progress.down = slot.role.is_some();
+        checkpoints::commit_stateless(&mut slot.track, context);
+    }
+    Some(Release::Reshaped { number: reshape.number, border })
+}
+
+fn is_unchanged(slot: &Slot, network: &Network, reshape: &Reshape) -> bool {
+    reshape.network.roles.get(slot.track.role.index()) == Some(slot.track.machine(network))
+}
+
+fn stands_at(slot: &Slot, machine: &Participant, border: &str) -> bool {
+    slot.track.recorded().is_none() && slot.track.progress.cursor.node() == machine.loops.get(border).copied()
+}
+
+fn is_at(slot: &Slot, network: &Network, reshape: &Reshape, (border, result_role): (&str, RoleId)) -> bool {
+    let can_change = || match &slot.role {
+        None => true,
+        Some(role) if role.is_dormant() && slot.track.len() == 0 => true,
+        Some(role) if role.has_returned() => {
+            is_unchanged(slot, network, reshape) || (role.life == Life::Finished && slot.track.role != result_role)
+        }
+        Some(_) => slot.is_held() || stands_aside(slot, network, reshape, border),
+    };
+    slot.track.progress.down || (stands_at(slot, slot.track.machine(network), border) && can_change())
+}
+
+/// Whether a role needs no checkpoint: the change leaves its machine as it is, and it may wait for many rounds.
+fn stands_aside(slot: &Slot, network: &Network, reshape: &Reshape, border: &str) -> bool {
+    let machine = slot.track.machine(network);
+    let waits = slot.role.as_ref().is_some_and(|role| role.instance.only_receives());
+    let Some(&head) = machine.loops.get(border).filter(|_| waits && stands_at(slot, machine, border)) else {
+        return false;
+    };
+    let node = machine.node(head);
+    let mut next = node.edges.iter().map(|edge| edge.to).chain(node.forks.iter().map(|fork| fork.join));
+    (machine.on_demand || !next.any(|next| machine.reaches(next, head, None))) && is_unchanged(slot, network, reshape)
+}

@@ -1,0 +1,98 @@
+"""Sessions that a role starts."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import TYPE_CHECKING, Any
+
+from . import codecs
+from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError
+from .errors import printable
+from .worker.introspection import Answer
+
+if TYPE_CHECKING:
+    from .worker.instance import Instance
+    from .worker.mailbox import Delivery
+
+_ERRORS: dict[str, tuple[type[SessionError], str]] = {
+    "cancelled": (SessionCancelled, "was cancelled"),
+    "timed_out": (SessionTimedOut, "timed out"),
+    "terminated": (SessionTerminated, "was terminated"),
+}
+
+
+class Child:
+    """A session that `ctx.start` has started.
+
+    Attributes:
+        id: Its id, which begins with the parent's.
+    """
+
+    def __init__(self, id: str, instance: Instance, end: Answer | None, type: Any) -> None:
+        self.id = id
+        self._instance, self._end, self._type = instance, end, type
+
+    async def result(self) -> Any:
+        """Waits for the session and returns its result.
+
+        Raises:
+            SessionError: It failed, timed out, or was cancelled or terminated.
+        """
+        if self._end is None:
+            raise UsageError(f"session `{self.id}` was started with `detach=True`; read its result with a client")
+        # Cancelling one caller must not cancel the answer, so each waits on a future of its own.
+        end, waiter = self._end, Answer(loop=self._instance.loop)
+        if not end.done():
+            end.add_done_callback(lambda _: None if waiter.done() else waiter.set_result(None))
+            await waiter
+        return decode(end.result(), self._type)
+
+    def __repr__(self) -> str:
+        return f"Child({self.id!r})"
+
+
+def request(
+    instance: Instance, app: str, input: Any, key: object, timeout_ms: int | None, started: bool, finished: bool
+) -> tuple[Answer | None, Answer | None]:
+    """Asks for a child. Returns the futures of its start and its end, as far as they are wanted."""
+    content_type, parts = codecs.check_size(codecs.encode(input), "the input of a child session")
+    progress = instance.progress
+    name = printable(str(app if key is None else key)[:200])
+    progress.note_call()
+    unique = progress.key(f"call/{name}")
+    # The first use of a key before any checkpoint names the child as it is.
+    round, _, rest = unique.partition("/")
+    occurrence = rest.rpartition("/")[2]
+    suffix = "" if (round, occurrence) == ("0", "1") else f"~{round}.{occurrence}"
+    header = {"type": "call", "key": unique, "name": name + suffix, "app": app, "timeout_ms": timeout_ms}
+    answers: list[Answer | None] = []
+    for field, wanted in (("started", started), ("request", finished)):
+        answers.append(Answer(loop=instance.loop) if wanted else None)
+        if (answer := answers[-1]) is not None:
+            header[field] = number = instance.next_request()
+            instance.timers[number] = answer
+    instance.expect_races()
+    instance.write(json.dumps({**header, "content_type": content_type}), parts)
+    return answers[0], answers[1]
+
+
+async def start(instance: Instance, started: Answer, end: Answer | None, type: Any) -> Child:
+    """Waits until the child has started."""
+    try:
+        delivery: Delivery = await started
+        decode(delivery, None)
+    except (asyncio.CancelledError, SessionError):
+        if end is not None:
+            end.cancel()
+        raise
+    return Child(delivery[0]["id"], instance, end, type)
+
+
+def decode(delivery: Delivery, type: Any) -> Any:
+    """Returns the value in a `child` frame, or raises the reason why it has none."""
+    header, body = delivery
+    if header["status"] in ("queued", "completed"):
+        return codecs.decode(header["content_type"], body, type) if header.get("content_type") else None
+    error, what = _ERRORS.get(header["status"], (SessionFailed, "failed"))
+    raise error(f"child session `{header['id']}` {what}: {header['reason']}", header["reason"])

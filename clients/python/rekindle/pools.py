@@ -1,0 +1,89 @@
+"""Hands out items to whichever member of a family is free."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import AsyncIterable, AsyncIterator, Iterable
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from .errors import UsageError
+from .message import Message
+from .worker import batches
+
+if TYPE_CHECKING:
+    from .context import Context
+    from .worker.instance import Instance
+
+_END = object()
+
+
+@dataclass
+class _Position:
+    """What a checkpoint inside `dispatch` saves."""
+
+    free: deque[str]
+    active: int
+    taken: int = 0
+    holding: dict[str, int] = field(default_factory=dict)
+    """The number of the item that each busy member has."""
+
+
+async def dispatch(
+    ctx: Context, instance: Instance, family: str, items: Iterable[Any] | AsyncIterable[Any], type: Any, state: Any
+) -> list[Message[Any]]:
+    """See `Context.dispatch`. `state` is `...` if the caller gave none."""
+    size, pool = ctx.size(family), instance.start["families"][family].get("pool")
+    if pool is None:
+        raise UsageError(
+            f"`ctx.dispatch` needs a loop in which `{ctx.role}` chooses between an item and a stop message for each "
+            f"`{family}[i]`; the protocol has none"
+        )
+    progress = instance.progress
+    # A role resumes from its first line, so it may save here only if it knows how to come back.
+    may_save = state is not ... or not progress.has_called_agent
+    if (saved := progress.resume_dispatch()) is not None:
+        position = _Position(deque(saved[0]), *saved[1:])
+    else:
+        members = () if pool["asks_first"] else (f"{family}[{index}]" for index in range(1, size + 1))
+        position = _Position(deque(members), size)
+    source = _from(items, position.taken)
+    replies: list[tuple[int, Message[Any]]] = []
+    while True:
+        while position.free:
+            member, item = position.free.popleft(), await anext(source, _END)
+            if item is _END:
+                await ctx.send(member, pool["stop"])
+                position.active -= 1
+            else:
+                await ctx.send(member, pool["item"], item)
+                position.holding[member] = position.taken
+                position.taken += 1
+        if not position.active:
+            return [message for _, message in sorted(replies, key=lambda reply: reply[0])]
+        for header, body in await batches.receive(instance, family, "available"):
+            sender = header["from"]
+            if header.get("content_type") and sender in position.holding:
+                message: Message[Any] = Message(sender, header["label"], header["content_type"], body, type)
+                replies.append((position.holding[sender], message))
+            if header.get("ready"):
+                position.free.append(sender)
+        if may_save and not replies:
+            progress.dispatching = (list(position.free), position.active, position.taken, position.holding)
+            try:
+                await ctx.checkpoint(None if state is ... else state)
+            finally:
+                progress.dispatching = None
+
+
+async def _from(items: Iterable[Any] | AsyncIterable[Any], skipped: int) -> AsyncIterator[Any]:
+    if isinstance(items, AsyncIterable):
+        async for item in items:
+            if skipped:
+                skipped -= 1
+            else:
+                yield item
+    else:
+        for item in islice(items, skipped, None):
+            yield item

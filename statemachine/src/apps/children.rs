@@ -1,0 +1,161 @@
+//! Sessions that a role starts. To the parent, a child's start and end are timers that fire with an outcome.
+//!
+//! A report only requests a child. A later `Wake` of the parent starts it, because each session takes its generation from an entry of
+//! its own. The child's id follows from the parent's and from the role's key, so it starts once however often the role replays.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::command::{AppEffect, AppReply, Refusal, Start};
+use super::journal::{ChildOutcome, ChildRequest};
+use super::payload::{Payload, truncated};
+use super::session::{AppSession, Timer};
+use super::summary::Status;
+use super::{ApplyContext, limits, scheduling};
+use crate::ids::{EntryTime, Generation, SessionId};
+
+/// The label of a child that names its parent.
+const PARENT_LABEL: &str = "parent";
+
+/// An unfinished child, as its parent has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Child {
+    role: RoleId,
+    /// Without its input once the child has started.
+    request: ChildRequest,
+    generation: Option<Generation>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Parent {
+    generation: Generation,
+    /// Of the child; 1 if the parent has no parent.
+    depth: u16,
+}
+
+impl AppSession {
+    /// Children that are requested and not started. Each takes one `Wake`.
+    pub fn requested_children(&self) -> usize {
+        self.children.iter().filter(|child| child.generation.is_none()).count()
+    }
+
+    /// A replaying role repeats the requests that are still unanswered.
+    pub(super) fn request_child(&mut self, role: RoleId, request: &ChildRequest) {
+        let is_known = self.children.iter().any(|child| child.role == role && child.request.id == request.id)
+            || self.timers.iter().any(|timer| timer.role == role && request.keys().any(|key| *key == timer.key));
+        if !is_known {
+            self.bytes += request.input.size() as u64;
+            self.children.push(Child { role, request: request.clone(), generation: None });
+        }
+    }
+
+    /// The role no longer waits for this key.
+    pub(super) fn ignore_child(&mut self, role: RoleId, key: &str) {
+        for child in self.children.iter_mut().filter(|child| child.role == role) {
+            child.request.on_start.take_if(|own| own == key);
+            child.request.on_finish.take_if(|own| own == key);
+        }
+    }
+
+    fn answer(&mut self, role: RoleId, key: Option<String>, outcome: ChildOutcome, now: EntryTime) {
+        self.bytes += outcome.result.size() as u64;
+        let outcome = Some(Box::new(outcome));
+        self.timers.extend(key.map(|key| Timer { role, key, due: now, fired: true, outcome }));
+    }
+}
+
+/// Starts the oldest requested child of a session, if it has one.
+pub(super) fn start_next(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
+    let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let Some(at) = parent.children.iter().position(|child| child.generation.is_none()) else { return Ok(()) };
+    let request = &parent.children[at].request;
+    let seed = blake3::Hasher::new().update(&parent.seed).update(request.id.0.as_bytes()).finalize();
+    let start = Start {
+        app: request.app.clone(),
+        id: request.id.clone(),
+        input: request.input.clone(),
+        timeout_ms: request.timeout_ms,
+        delay_ms: 0,
+        labels: BTreeMap::from([(PARENT_LABEL.to_owned(), parent.id.0.clone())]),
+        seed: seed.as_bytes().first_chunk().copied().unwrap_or_default(),
+        host: None,
+        network: None,
+    };
+    let depth = parent.parent.map_or(1, |parent| parent.depth + 1);
+    let started = if depth > limits::CHILD_DEPTH {
+        Err(Refusal::Limit(format!("child sessions nest at most {} deep", limits::CHILD_DEPTH)))
+    } else {
+        scheduling::start(context, &start).and_then(|reply| match reply {
+            AppReply::Started { created: true } => Ok(Generation(context.entry)),
+            _ => Err(Refusal::Invalid(format!("a session `{}` already exists", start.id))),
+        })
+    };
+    if let Ok(child) = started {
+        context.change(child, |child, _, _| child.parent = Some(Parent { generation, depth }))?;
+    }
+    let now = context.now;
+    context.change(generation, |parent, _, effects| {
+        let child = &mut parent.children[at];
+        (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
+        let (role, on_start, detached) = (child.role, child.request.on_start.take(), child.request.detached);
+        let (status, reason) = match &started {
+            Ok(_) => (Status::Queued, String::new()),
+            Err(refusal) => (Status::Failed, truncated(format!("it could not start: {refusal}"))),
+        };
+        let outcome = ChildOutcome { id: start.id, status, reason, result: Payload::default() };
+        let must_notify = on_start.is_some() || started.is_err();
+        parent.answer(role, on_start, outcome.clone(), now);
+        if detached || started.is_err() {
+            let on_finish = parent.children.remove(at).request.on_finish;
+            parent.answer(role, on_finish, outcome, now);
+        }
+        if must_notify {
+            parent.notify(effects);
+        }
+    })
+}
+
+/// A session has left the state: its parent gets the outcome, and its children are cancelled unless it completed.
+pub(super) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, outcome: ChildOutcome) {
+    let (now, completed) = (context.now, outcome.status == Status::Completed);
+    let tell = |parent: &mut AppSession, effects: &mut Vec<AppEffect>| {
+        let Some(at) = parent.children.iter().position(|child| child.generation == Some(session.generation)) else {
+            return;
+        };
+        let Child { role, request, .. } = parent.children.remove(at);
+        if request.on_finish.is_some() {
+            parent.answer(role, request.on_finish, outcome, now);
+            parent.notify(effects);
+        }
+    };
+    if let Some(parent) = session.parent {
+        // The parent may have finished first.
+        drop(context.change(parent.generation, |parent, _, effects| tell(parent, effects)));
+    }
+    if !completed {
+        cancel(context, &session.id, &session.children);
+    }
+}
+
+/// Cancels the children that a stopping session had when it began to stop. Those that its cleanup starts run on.
+pub(super) fn follow_stop(context: &mut ApplyContext<'_>, generation: Generation) {
+    let is_due = |session: &AppSession| session.stop.as_ref().is_some_and(|stop| !stop.reached_children);
+    if !context.state.session(generation).is_some_and(is_due) {
+        return;
+    }
+    let taken = context.change(generation, |session, _, _| {
+        session.stop.iter_mut().for_each(|stop| stop.reached_children = true);
+        (session.id.clone(), std::mem::take(&mut session.children))
+    });
+    if let Ok((id, children)) = taken {
+        cancel(context, &id, &children);
+    }
+}
+
+fn cancel(context: &mut ApplyContext<'_>, parent: &SessionId, children: &[Child]) {
+    for child in children.iter().filter_map(|child| child.generation) {
+        scheduling::cancel(context, child, format!("its parent `{parent}` stopped"));
+    }
+}

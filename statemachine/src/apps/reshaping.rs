@@ -1,0 +1,106 @@
+//! Moves a session to other family sizes or another revision.
+//!
+//! A session that has run changes at the head of a loop: its agent holds each role there, commits its checkpoint, and releases the
+//! session. The change is that one record, so a crash leaves the session either before it, with the request still pending, or after it.
+//!
+//! Invariant: a role keeps its id for the life of the session. A member that is removed stays, with nothing to do.
+
+use rekindle_protocol::network::{Cursor, Network};
+
+use super::command::{AppReply, Refusal};
+use super::journal::{Checkpoint, Journal, Progress};
+use super::payload::Payload;
+use super::revision::{self, RevisionId, RevisionSpec};
+use super::session::{AppSession, Reshape, RoleState};
+use super::{ApplyContext, roles};
+use crate::ids::Generation;
+use crate::shared::Shared;
+
+pub(super) fn request(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    revision: RevisionId,
+    network: &Shared<Network>,
+) -> Result<AppReply, Refusal> {
+    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let (spec, id) = (context.state.spec_of(session), &session.id);
+    let target = context.state.revision(revision).filter(|it| it.spec.app == spec.app).ok_or(Refusal::Stale)?;
+    roles::check(&target.spec.roles, network)?;
+    let current = session.network(spec);
+    let changes_kind = |name: &&str| {
+        let kinds = spec.settings(name).zip(target.spec.settings(name));
+        kinds.is_some_and(|(old, new)| {
+            (old.hosting == roles::Hosting::External) != (new.hosting == roles::Hosting::External)
+        })
+    };
+    if let Some(role) = network.declared().into_iter().find(changes_kind) {
+        return Err(Refusal::Invalid(format!("role `{role}` is external in only one of the two revisions")));
+    }
+    let has_run = session.epoch.0 > 0;
+    let network = if has_run { Shared::new(network.renumbered(current)) } else { network.clone() };
+    let is_same = *network == **current;
+    let at_once = !has_run || (is_same && (session.host().is_none() || revision == session.revision));
+    if !at_once && borders(current, &network).next().is_none() {
+        return Err(Refusal::Invalid(if is_same {
+            format!("session `{id}` is running\nhint: pause it, upgrade it, then resume it")
+        } else {
+            format!(
+                "session `{id}` cannot change to another protocol or size: that needs a `rec` loop, with the same label before and \
+                 after, whose head all roles pass together\nhint: let it finish; new sessions can have any size"
+            )
+        }));
+    }
+    let own = (*network != *target.spec.network).then(|| network.clone());
+    let before = session.revisions();
+    context.change(generation, |session, _, effects| {
+        session.reshape = None;
+        if at_once {
+            session.roles.resize_with(network.roles.len(), RoleState::default);
+            (session.revision, session.network) = (revision, own);
+        } else {
+            session.reshape = Some(Box::new(Reshape { number: session.version + 1, revision, network }));
+        }
+        session.notify(effects);
+    })?;
+    before.into_iter().flatten().for_each(|old| revision::collect(context, old));
+    Ok(AppReply::Done)
+}
+
+/// The labels of the loops at whose head a session can change from one network to the other.
+pub fn borders<'a>(from: &'a Network, to: &'a Network) -> impl Iterator<Item = &'a String> {
+    let labels = |network: &'a Network| network.roles.iter().map(|role| &role.loops).find(|loops| !loops.is_empty());
+    let other = labels(to);
+    labels(from).into_iter().flat_map(|loops| loops.keys()).filter(move |it| other.is_some_and(|o| o.contains_key(*it)))
+}
+
+/// The agent has released the session with every role at the head of the loop `border`.
+pub(super) fn complete(session: &mut AppSession, spec: &RevisionSpec, number: u64, border: &str) {
+    let Some(reshape) = session.reshape.take_if(|reshape| reshape.number == number) else { return };
+    let old = session.network(spec).clone();
+    let checkpoints = session.roles.iter().filter_map(|role| role.journal.checkpoint.as_ref());
+    let now = checkpoints.map(|checkpoint| checkpoint.progress.now).max().unwrap_or(session.not_before);
+    session.roles.resize_with(reshape.network.roles.len(), RoleState::default);
+    for (at, (role, new)) in session.roles.iter_mut().zip(&reshape.network.roles).enumerate() {
+        let cursor = Cursor::at(new.loops.get(border).copied().unwrap_or(new.initial));
+        let was_active = old.roles.get(at).is_some_and(|old| old.loops.contains_key(border));
+        let journal = &mut role.journal;
+        if was_active && new.loops.contains_key(border) {
+            // A role with events after its checkpoint has the same machine in both networks, and replays them.
+            if let Some(checkpoint) = journal.checkpoint.as_mut().filter(|_| old.roles[at] != *new) {
+                checkpoint.progress.cursor = cursor;
+            }
+            continue;
+        }
+        let fresh = || Progress::start(cursor.clone(), now);
+        let mut progress = journal.checkpoint.take().map_or_else(fresh, |checkpoint| checkpoint.progress);
+        (progress.cursor, progress.now, progress.down) = (cursor, now, !new.loops.contains_key(border));
+        progress.joined = number;
+        *journal = Journal {
+            checkpoint: Some(Box::new(Checkpoint { progress, state: Payload::default() })),
+            ..Journal::default()
+        };
+        role.question = None;
+    }
+    (session.revision, session.network) = (reshape.revision, Some(reshape.network));
+    session.measure();
+}

@@ -1,0 +1,102 @@
+//! The settings of an app's roles, and the protocol source from which a revision is compiled at other sizes.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::diagnostics::Report;
+use rekindle_protocol::network::{Network, Participant};
+use rekindle_protocol::program::{Program, load};
+use serde::{Deserialize, Serialize};
+
+use super::command::Refusal;
+use super::limits;
+use crate::bytes;
+
+/// Of a role, or of all members of a family. The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleSettings {
+    pub name: String,
+    pub hosting: Hosting,
+    /// The time between checkpoints, if not the default.
+    pub checkpoint_interval_ms: Option<u64>,
+    /// Loaded processes that wait to replace one of the role's.
+    pub standby: u16,
+    /// Copies that vote, if there are several.
+    pub replicas: Option<u16>,
+    pub restart_every_ms: Option<u64>,
+    pub restart_every_sessions: Option<u64>,
+    pub restart_above_bytes: Option<u64>,
+    /// Roles whose services it uses outside the protocol.
+    pub relies_on: Vec<String>,
+    /// Starts its workers; the app's command if empty.
+    pub command: Vec<String>,
+    /// The container image in which its workers run.
+    pub image: Option<String>,
+    /// Counted resources that each instance holds.
+    pub resources: BTreeMap<String, u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hosting {
+    /// Instances share a pool on each agent. Without `processes`, its size follows that of the role's family.
+    Shared { processes: Option<u16> },
+    /// Each instance has a process of its own.
+    Process,
+    /// Clients send its messages as signals.
+    External,
+}
+
+impl Default for Hosting {
+    fn default() -> Self {
+        Hosting::Shared { processes: None }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProtocolSource {
+    pub main: String,
+    pub include: Vec<String>,
+    /// By path.
+    pub files: BTreeMap<String, String>,
+    pub global_protocol: Option<String>,
+}
+
+impl ProtocolSource {
+    pub fn load(&self) -> Result<Program, Report> {
+        load(&self.main, &self.include, &mut |path| self.files.get(path).cloned())
+    }
+}
+
+/// Verifies that roles with these settings can run a network.
+pub(super) fn check(roles: &[RoleSettings], network: &Network) -> Result<(), Refusal> {
+    if !roles.iter().map(|role| role.name.as_str()).eq(network.declared()) {
+        return Err(Refusal::Invalid("the manifest must list exactly the roles of the protocol".to_owned()));
+    }
+    if network.roles.len() > limits::ROLES || bytes::encode(network).len() > limits::NETWORK_BYTES {
+        let (roles, size) = (limits::ROLES, limits::NETWORK_BYTES);
+        return Err(Refusal::Limit(format!(
+            "a protocol has at most {roles} roles and {size} bytes once it is compiled; use smaller families"
+        )));
+    }
+    let is_external = |role: &Participant| {
+        let declared = rekindle_protocol::network::declared_name(&role.name);
+        roles.iter().any(|settings| settings.name == declared && settings.hosting == Hosting::External)
+    };
+    network.roles.iter().filter(|role| !is_external(role)).try_for_each(check_fallbacks)
+}
+
+/// Code cannot jump: after a branch that the runtime takes, its role must have ended or be back where it has been before.
+fn check_fallbacks(role: &Participant) -> Result<(), Refusal> {
+    let choices = (0..).map(rekindle_protocol::image::StateId).zip(&role.nodes);
+    for (choice, fallback) in choices.flat_map(|(id, node)| node.fallbacks.iter().map(move |it| (id, it))) {
+        let always_passed = !role.reaches(role.initial, choice, Some(fallback.to));
+        if !role.node(fallback.to).is_final() && !always_passed {
+            let label = fallback.sends.first().map_or("", |send| &send.label);
+            return Err(Refusal::Invalid(format!(
+                "role `{}` has code, which cannot continue after the runtime has sent `{label}` for it\n\
+                 hint: let that branch end the role or `continue` its loop, or make the role external",
+                role.name
+            )));
+        }
+    }
+    Ok(())
+}
