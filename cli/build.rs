@@ -1,10 +1,11 @@
-//! Sets `REKINDLE_VERSION`, the text of `--version`: the release and, if it is known, the commit.
+//! Sets `REKINDLE_VERSION`, the text of `--version`: the release and, if it is known, the commit. Lists the files that
+//! `src/embedded.rs` includes.
 //!
 //! Only this crate is recompiled after a commit. A build without git can pass the commit in `REKINDLE_COMMIT`.
 
-use std::env;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::{env, fs};
 
 fn main() {
     println!("cargo::rerun-if-env-changed=REKINDLE_COMMIT");
@@ -13,6 +14,50 @@ fn main() {
         Some(commit) => println!("cargo::rustc-env=REKINDLE_VERSION={release} ({commit})"),
         None => println!("cargo::rustc-env=REKINDLE_VERSION={release}"),
     }
+
+    println!("cargo::rerun-if-changed=templates");
+    let template = |path: &PathBuf| format!("({:?}, {}),", name(path), embed(path, path));
+    let templates: String = children(Path::new("templates")).iter().filter(|it| it.is_dir()).map(template).collect();
+    write("templates.rs", &format!("&[{templates}]"));
+    write("python_package.rs", &embed(Path::new("../clients/python"), Path::new("../clients/python/rekindle")));
+}
+
+/// An expression for the files below `directory`, with their paths from `root`.
+fn embed(root: &Path, directory: &Path) -> String {
+    let row = |file: &PathBuf| {
+        // Not the directory, where bytecode appears. A new module changes the file that imports it.
+        println!("cargo::rerun-if-changed={}", file.display());
+        let relative = file.strip_prefix(root).expect("below the root").to_string_lossy();
+        let path = format!("/{}", file.display());
+        format!("({relative:?}, include_bytes!(concat!(env!(\"CARGO_MANIFEST_DIR\"), {path:?}))),\n")
+    };
+    format!("&[{}]", files(directory).iter().map(row).collect::<String>())
+}
+
+fn files(path: &Path) -> Vec<PathBuf> {
+    if !path.is_dir() {
+        return vec![path.to_owned()];
+    }
+    let is_source = |child: &PathBuf| {
+        let name = name(child);
+        name == ".gitignore" || !(name.starts_with('.') || name == "__pycache__" || name == "node_modules")
+    };
+    children(path).into_iter().filter(is_source).flat_map(|child| files(&child)).collect()
+}
+
+fn children(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).expect("the whole repository is checked out");
+    let mut children: Vec<_> = entries.map(|entry| entry.expect("readable").path()).collect();
+    children.sort();
+    children
+}
+
+fn name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+fn write(name: &str, text: &str) {
+    fs::write(Path::new(&env::var_os("OUT_DIR").expect("set by cargo")).join(name), text).expect("writable");
 }
 
 fn checked_out_commit() -> Option<String> {

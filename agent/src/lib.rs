@@ -10,6 +10,7 @@
 //! * `worker`: worker processes, the keeper that starts and stops them (`rekindle-keeper`), and their [`signals`].
 //! * `channel`: the streams that carry messages between agents.
 //! * `blobs`: checkpoints that are too large for the log.
+//! * [`python`], [`cache`]: interpreters, dependencies and unpacked code of apps.
 //! * `store`: what is kept on disk of sessions with retention `durable`.
 //! * [`log`]: worker logs, forwarded to a sink and archived.
 //!
@@ -19,12 +20,14 @@ pub mod agent;
 mod apps;
 mod blobs;
 mod blocking;
+pub mod cache;
 mod channel;
 mod error;
 mod inbox;
 mod link;
 mod local_event;
 pub mod log;
+pub mod python;
 mod session;
 mod store;
 mod worker;

@@ -13,6 +13,7 @@ mod recovery;
 mod run;
 mod session;
 pub(crate) mod settings;
+pub(crate) mod starter;
 pub(crate) mod test;
 mod tls;
 
@@ -113,6 +114,10 @@ pub(crate) struct TlsFlags {
 /// The verbs.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
+    /// Watch a job survive two crashes and the loss of the cluster's leader; needs only this binary
+    Demo(starter::Demo),
+    /// Create a project with an app, its protocol and a test
+    Init(starter::Init),
     /// Run one session of an app or a deployment file on an embedded cluster of three nodes and an agent
     Run(Run),
     /// Serve an app on an embedded cluster with the web UI and the HTTP API, and redeploy it on each save

@@ -3,6 +3,7 @@
 mod args;
 mod commands;
 mod descriptors;
+mod embedded;
 mod join_token;
 mod monitoring;
 mod preflight;
@@ -69,7 +70,10 @@ fn start_log(global: &Global) -> anyhow::Result<()> {
 fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     let Cli { global, command, settings } = cli;
     refuse_other_formats(global.output, &command)?;
+    rekindle_agent::python::carry(embedded::PYTHON_PACKAGE);
     match command {
+        Command::Demo(demo) => commands::demo::run(&demo, &global, output),
+        Command::Init(init) => commands::init::run(&init, output),
         Command::Run(run) => commands::run::run(run, &global, output),
         Command::Dev(dev) => commands::apps::dev::run(&dev, &global, output),
         Command::Deploy(deploy) => commands::apps::deploy(&deploy, &global, output),

@@ -135,7 +135,7 @@ impl Actor {
             match effect {
                 Effect::Write(process, frame) => writes.entry(process).or_default().push(frame),
                 Effect::Spawn { process, revision, spec } => {
-                    let new = || Arc::new(CodeDir::new(spec, self.environment.code_dir.clone()));
+                    let new = || Arc::new(CodeDir::new(spec, Arc::clone(&self.environment.code)));
                     let code = Arc::clone(self.code.entry(revision).or_insert_with(new));
                     let (environment, events) = (Arc::clone(&self.environment), self.events.0.clone());
                     self.processes.insert(process, process::spawn(process, code, environment, events, &self.tasks));

@@ -1,86 +1,163 @@
-//! The directory in which a revision's workers run. A bundle is unpacked once, and removed with its last user.
+//! What a revision's workers need on this host: the code, an interpreter and the dependencies.
+//!
+//! They are prepared once, in the agent's cache, and stay there while the revision is in use.
 
-use std::io::{self, Read};
+mod archive;
+
+use std::collections::HashMap;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
 
-use flate2::read::GzDecoder;
+use rekindle_keeper::lookup::Places;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
-use tempfile::TempDir;
-use tokio::sync::OnceCell;
+use rekindle_statemachine::ids::{Incarnation, SessionId};
+use tokio::sync::oneshot;
 
-use crate::blocking::blocking;
+use crate::cache::{Cache, Entry};
+use crate::log::{LogSink, WorkerLog};
+use crate::python::{self, Dependencies, Interpreter, Variables};
 
-const UNPACKED_BYTES: u64 = 512 << 20;
+/// Workers that start this soon after a failed preparation fail with the same cause, instead of repeating it one after the other.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The agent's cache, which is created with the first revision.
+pub(super) struct CodeStore {
+    root: Option<PathBuf>,
+    cache: OnceLock<Cache>,
+    log: LogSink,
+}
+
+impl CodeStore {
+    /// Without a `root`, the cache is temporary.
+    pub(super) fn new(root: Option<PathBuf>, log: LogSink) -> Arc<Self> {
+        Arc::new(CodeStore { root, cache: OnceLock::new(), log })
+    }
+
+    fn cache(&self) -> io::Result<&Cache> {
+        if let Some(cache) = self.cache.get() {
+            return Ok(cache);
+        }
+        let cache = Cache::open(self.root.as_deref());
+        let cache = cache.map_err(|error| io::Error::other(format!("cannot create the code cache: {error}")))?;
+        Ok(self.cache.get_or_init(|| cache))
+    }
+}
+
+/// How to start a worker.
+pub(super) struct Launch {
+    pub(super) command: Vec<String>,
+    pub(super) directory: PathBuf,
+    pub(super) environment: Variables,
+}
 
 pub(super) struct CodeDir {
     pub(super) spec: Arc<RevisionSpec>,
-    parent: Option<PathBuf>,
-    unpacked: OnceCell<TempDir>,
+    store: Arc<CodeStore>,
+    /// Locked only by threads that may block.
+    prepared: Mutex<Prepared>,
+}
+
+#[derive(Default)]
+struct Prepared {
+    /// The unpacked bundle, with its hash.
+    bundle: Option<(Entry, String)>,
+    /// By the program that the command names.
+    interpreters: HashMap<String, Interpreter>,
+    failures: HashMap<Vec<String>, (Instant, String)>,
 }
 
 impl CodeDir {
-    pub(super) fn new(spec: Arc<RevisionSpec>, parent: Option<PathBuf>) -> Self {
-        CodeDir { spec, parent, unpacked: OnceCell::new() }
+    pub(super) fn new(spec: Arc<RevisionSpec>, store: Arc<CodeStore>) -> Self {
+        CodeDir { spec, store, prepared: Mutex::default() }
     }
 
-    pub(super) async fn path(&self) -> Result<&Path, String> {
-        let bundle = match &self.spec.code {
-            Code::Directory(path) => return Ok(Path::new(path)),
-            Code::Bundle(bundle) => bundle.clone(),
-        };
-        let parent = self.parent.clone().unwrap_or_else(std::env::temp_dir);
-        let unpacked = self.unpacked.get_or_try_init(|| blocking(move || unpack(&bundle, &parent))).await;
-        unpacked.map(TempDir::path).map_err(|error| format!("its code bundle cannot be unpacked: {error}"))
+    /// An installation continues if the caller stops waiting, and does not delay the agent's exit.
+    pub(super) async fn launch(self: &Arc<Self>, command: Vec<String>) -> Result<Launch, String> {
+        let (this, (sender, launch)) = (Arc::clone(self), oneshot::channel());
+        let thread = std::thread::Builder::new().name("code".to_owned());
+        thread.spawn(move || drop(sender.send(this.launch_blocking(command)))).map_err(|error| error.to_string())?;
+        launch.await.map_err(|error| error.to_string())?
     }
-}
 
-/// `tar` refuses entries that would be written outside the directory.
-fn unpack(bundle: &[u8], parent: &Path) -> io::Result<TempDir> {
-    std::fs::create_dir_all(parent)?;
-    let directory = tempfile::Builder::new().prefix("rekindle-app-").tempdir_in(parent)?;
-    let mut archive = tar::Archive::new(GzDecoder::new(bundle).take(UNPACKED_BYTES));
-    let unpacked = archive.unpack(directory.path());
-    if archive.into_inner().limit() == 0 {
-        return Err(io::Error::other(format!("it holds more than {UNPACKED_BYTES} bytes")));
-    }
-    unpacked.map(|()| directory)
-}
-
-#[cfg(test)]
-mod tests {
-    use flate2::Compression;
-    use flate2::write::GzEncoder;
-
-    use super::*;
-
-    /// Writes the names as they are, which `tar::Builder::append_data` refuses to do for bad ones.
-    fn bundle(entries: &[(&str, Option<&Path>)]) -> Vec<u8> {
-        let mut builder = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::fast()));
-        for (name, link) in entries {
-            let mut header = tar::Header::new_old();
-            header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
-            header.set_size(0);
-            header.set_mode(0o644);
-            if let Some(target) = link {
-                header.set_entry_type(tar::EntryType::Symlink);
-                header.set_link_name(target).expect("a short path");
-            }
-            header.set_cksum();
-            builder.append(&header, io::empty()).expect("memory");
+    fn launch_blocking(&self, command: Vec<String>) -> Result<Launch, String> {
+        let mut prepared = self.prepared.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, cause)) = prepared.failures.get(&command).filter(|(at, _)| at.elapsed() < FAILURE_TIMEOUT) {
+            return Err(cause.clone());
         }
-        builder.into_inner().and_then(GzEncoder::finish).expect("memory")
+        self.prepare(&mut prepared, command.clone()).map_err(|error| {
+            prepared.failures.insert(command, (Instant::now(), error.to_string()));
+            error.to_string()
+        })
     }
 
-    #[test]
-    fn a_bundle_writes_nothing_outside_its_directory() {
-        let root = tempfile::tempdir().expect("a directory");
-        let parent = root.path().join("code");
-        let unpacked = unpack(&bundle(&[("app.py", None), ("../../escaped", None)]), &parent).expect("unpacked");
-        assert!(unpacked.path().join("app.py").exists());
-        assert!(unpack(&bundle(&[("up", Some(root.path())), ("up/escaped", None)]), &parent).is_err());
-        assert!(!root.path().join("escaped").exists());
-        drop(unpacked);
-        assert_eq!(std::fs::read_dir(parent).expect("readable").count(), 0);
+    fn prepare(&self, prepared: &mut Prepared, mut command: Vec<String>) -> io::Result<Launch> {
+        let directory = self.directory(prepared)?;
+        let mut environment = self.spec.environment.clone();
+        let Some((program, arguments)) = command.split_first_mut() else {
+            return Err(io::Error::other("its command is empty"));
+        };
+        if arguments.iter().take(2).eq(["-m", "rekindle"].iter()) {
+            // The deployer's virtual environment may be deleted with the source.
+            if !prepared.interpreters.get(program).is_some_and(|interpreter| interpreter.program().exists()) {
+                let digest = prepared.bundle.as_ref().map(|(_, digest)| digest.as_str());
+                prepared.interpreters.insert(program.clone(), self.interpreter(program, &directory, digest)?);
+            }
+            let interpreter = &prepared.interpreters[program];
+            environment.extend(interpreter.variables(&self.spec.environment));
+            *program = interpreter.program().to_string_lossy().into_owned();
+        } else if Path::new(program).is_absolute() && !Path::new(program).exists() {
+            *program = file_name(program).to_owned();
+        }
+        Ok(Launch { command, directory, environment })
     }
+
+    fn directory(&self, prepared: &mut Prepared) -> io::Result<PathBuf> {
+        let bundle = match (&self.spec.code, &prepared.bundle) {
+            (Code::Directory(path), _) => return Ok(path.into()),
+            (_, Some((entry, _))) => return Ok(entry.path().to_owned()),
+            (Code::Bundle(bundle), None) => bundle.as_ref(),
+        };
+        let (cache, digest) = (self.store.cache()?, blake3::hash(bundle).to_hex()[..32].to_owned());
+        let name = (&*format!("bundles-{}", self.spec.app), digest.as_str());
+        let entry = cache.entry(name, |it| archive::is_unpacked(bundle, it), |it, _| archive::unpack(bundle, it));
+        let entry = entry.map_err(|error| io::Error::other(format!("its code bundle cannot be unpacked: {error}")))?;
+        Ok(prepared.bundle.insert((entry, digest)).0.path().to_owned())
+    }
+
+    /// The interpreter that deployed the app may be somewhere else on this host. Only a bundle has a `digest`.
+    fn interpreter(&self, program: &str, directory: &Path, digest: Option<&str>) -> io::Result<Interpreter> {
+        let (cache, variables) = (self.store.cache()?, &self.spec.environment);
+        let path = python::variable("PATH", variables).unwrap_or_default();
+        let places = Places::new(directory, Some(path.as_ref()));
+        let mut found = Err(io::Error::other("this host has no Python\nhint: install Python 3.10 or later"));
+        for program in [program, file_name(program), "python3"].iter().filter_map(|name| places.find(name).ok()) {
+            found = found.or_else(|_| Interpreter::probe(&program, variables, cache));
+        }
+        let interpreter = found?;
+        let Some(digest) = digest else { return Ok(interpreter) };
+        let Some(dependencies) = Dependencies::read(directory, variables)? else { return Ok(interpreter) };
+        let session = SessionId(self.spec.app.clone());
+        let mut log = |text: &str| {
+            (self.store.log)(&WorkerLog { session: &session, role: "install", incarnation: Incarnation(0), text });
+        };
+        interpreter.with(&dependencies, (&self.spec.app, digest), variables, cache, &mut log)
+    }
+}
+
+impl Drop for CodeDir {
+    fn drop(&mut self) {
+        let prepared = std::mem::take(self.prepared.get_mut().unwrap_or_else(PoisonError::into_inner));
+        let Some(cache) = self.store.cache.get().cloned().filter(|_| prepared.bundle.is_some()) else { return };
+        // If there is no thread, the next revision's collection makes up for this one.
+        drop(std::thread::Builder::new().name("code".to_owned()).spawn(move || {
+            drop(prepared);
+            cache.collect();
+        }));
+    }
+}
+
+fn file_name(program: &str) -> &str {
+    program.rsplit('/').next().unwrap_or(program)
 }

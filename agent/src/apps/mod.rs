@@ -7,7 +7,7 @@ mod code;
 mod link;
 mod process;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
 
 use self::actor::Actor;
+use self::code::CodeStore;
 use crate::log::LogSink;
 use crate::worker::keeper::Keeper;
 
@@ -31,8 +32,7 @@ struct Environment {
     keeper: Keeper,
     log: LogSink,
     limits: Limits,
-    /// Where code bundles are unpacked; the system's temporary directory if `None`.
-    code_dir: Option<PathBuf>,
+    code: Arc<CodeStore>,
 }
 
 /// The way to the leader that has granted the lease.
@@ -57,12 +57,8 @@ struct Lease {
 
 impl Apps {
     pub(crate) fn new(keeper: Keeper, log: LogSink, limits: Limits, data_dir: Option<&Path>) -> Self {
-        let environment =
-            Environment { keeper, log, limits, code_dir: data_dir.map(|directory| directory.join("code")) };
-        if let Some(stale) = &environment.code_dir {
-            // What cannot be removed only takes space.
-            drop(std::fs::remove_dir_all(stale));
-        }
+        let code = CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log));
+        let environment = Environment { keeper, log, limits, code };
         let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
         Apps { environment: Arc::new(environment), lease: Mutex::default(), draining, sessions }
     }

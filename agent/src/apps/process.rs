@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +21,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use super::Environment;
-use super::code::CodeDir;
+use super::code::{CodeDir, Launch};
 use crate::log::rate_limit::Allowance;
 use crate::log::{LogLines, WorkerLog};
 use crate::worker::descriptors;
@@ -87,7 +86,8 @@ struct Attendant {
 impl Attendant {
     /// Returns how the process ended, or why it did not start.
     async fn run(&self, outgoing: mpsc::UnboundedReceiver<Vec<Frame<ToWorker>>>) -> Result<String, String> {
-        let program = self.program(self.code.path().await?);
+        let launch = self.kill.run_until_cancelled(self.code.launch(self.code.spec.command.clone())).await;
+        let program = self.program(launch.ok_or("it was stopped while its code was being installed")??);
         let socket = socket_pair().map_err(|error| error.to_string())?;
         let keeper = &self.environment.keeper;
         let number = keeper.number();
@@ -130,19 +130,8 @@ impl Attendant {
         Ok(if tail.is_empty() { cause } else { format!("{cause}; its standard error ends with:\n{tail}") })
     }
 
-    fn program(&self, directory: &Path) -> Program {
+    fn program(&self, Launch { command, directory, mut environment }: Launch) -> Program {
         let spec = &self.code.spec;
-        let mut command = spec.command.clone();
-        // The interpreter that deployed the app may be somewhere else on this host.
-        if let Some(program) = command.first_mut()
-            && let path = Path::new(program)
-            && path.is_absolute()
-            && !path.exists()
-            && let Some(name) = path.file_name().and_then(|name| name.to_str())
-        {
-            *program = name.to_owned();
-        }
-        let mut environment = spec.environment.clone();
         environment.insert("REKINDLE_WORKER_FD".to_owned(), "0".to_owned());
         Program {
             name: spec.app.clone(),

@@ -97,6 +97,7 @@ const ALLOWED: [(&str, &[&str]); 20] = [
             "rekindle-local",
             "rekindle-web",
             "rekindle-bench",
+            "rekindle-worker",
         ],
     ),
     ("rekindle-worker", &[]),

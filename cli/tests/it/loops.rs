@@ -20,6 +20,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("cli/src/commands/apps/dev.rs", "serve", &[For("changes of the app")]),
     ("cli/src/commands/apps/list.rs", "app_sessions", &[For("pages")]),
     ("cli/src/commands/apps/watch.rs", "follow", &[For("events of a session"), For("its last events")]),
+    ("cli/src/commands/demo/roles.rs", "shop", &[For("the time of the next order")]),
     ("client/src/apps/app_file.rs", "deploy", &[For("a new cluster to raise its feature level, with a deadline")]),
     ("proto/src/client/apps.rs", "persist", &[Retries("&mut backoff")]),
     ("proto/src/client/apps.rs", "read", &[Retries("&mut backoff")]),

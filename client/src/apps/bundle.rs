@@ -6,16 +6,18 @@ use std::io::{self, Cursor, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use rekindle_agent::python::{Dependencies, Variables};
 use rekindle_files::format_size;
 use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 
-use super::ignore::{self, Rule};
+use super::ignore::{self, Rule, Verdict};
 
 /// The first rules, which an ignore file can override: hidden files, build products and credentials.
-const DEFAULT_RULES: &str = ".*\n__pycache__/\nnode_modules/\ntarget/\n*.pyc\n*.env\n*.pem\n*.key\n*.token";
+const DEFAULT_RULES: &str = ".*\n__pycache__/\nnode_modules/\ntarget/\n*.pyc\n*.env\n*.pem\n*.key\n*.token\n*.p12\n*.pfx\n\
+                             id_rsa\nid_ecdsa\nid_ed25519\ncredentials.json\nsecrets.json\nsecrets.toml\nsecrets.yaml\nsecrets.yml";
 /// A directory with all files of one of these sets is a virtual environment, or holds the data or credentials of a cluster.
 const MARKERS: [&[&str]; 6] = [
     &["pyvenv.cfg"],
@@ -32,29 +34,34 @@ const MAX_FILES: usize = 50_000;
 const UNPACKED_BYTES: u64 = 500 << 20;
 const HINT: &str = "hint: list what the workers do not need in .rekindleignore, or give the app a directory of its own";
 
+type Escape = (PathBuf, PathBuf);
+
 /// A file of a bundle.
 pub struct Entry {
     /// From the app's directory.
     pub path: PathBuf,
     pub metadata: Metadata,
+    /// The link by which it is reached and that link's target, if that is outside and no rule includes it.
+    escape: Option<Escape>,
 }
 
-/// The files do not fit into a bundle.
+/// The files work where they are, but cannot be sent to another host.
 #[derive(Debug)]
-pub struct TooLarge(String);
+pub struct NotPortable(String);
 
-impl std::fmt::Display for TooLarge {
+impl std::fmt::Display for NotPortable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}\n{HINT}", self.0)
+        f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for TooLarge {}
+impl std::error::Error for NotPortable {}
 
 /// The files that belong into the bundle of a directory, sorted. Links are followed.
 pub fn files(directory: &Path) -> Result<Vec<Entry>> {
-    let mut walk = Walk { root: directory, rules: ignore::parse(DEFAULT_RULES, 0).collect(), files: Vec::new() };
-    walk.visit(Path::new(""), &[], &[])?;
+    let root = directory.canonicalize().with_context(|| format!("cannot read {}", directory.display()))?;
+    let mut walk = Walk { root: &root, rules: ignore::parse(DEFAULT_RULES, 0).collect(), files: Vec::new() };
+    walk.visit(Path::new(""), &[], &[], None)?;
     Ok(walk.files)
 }
 
@@ -66,7 +73,13 @@ struct Walk<'a> {
 
 impl Walk<'_> {
     /// `names` are the segments of `relative`. `ancestors` are the inodes above it, which a link must not lead back to.
-    fn visit(&mut self, relative: &Path, names: &[Vec<char>], ancestors: &[(u64, u64)]) -> Result<()> {
+    fn visit(
+        &mut self,
+        relative: &Path,
+        names: &[Vec<char>],
+        ancestors: &[(u64, u64)],
+        escape: Option<&Escape>,
+    ) -> Result<()> {
         let directory = self.root.join(relative);
         let unreadable = || format!("cannot read {}\n{HINT}", directory.display());
         let inode = fs::metadata(&directory).map(|it| (it.dev(), it.ino())).with_context(unreadable)?;
@@ -88,13 +101,17 @@ impl Walk<'_> {
             let Ok(metadata) = fs::metadata(&whole) else { continue };
             let names = [names, &[name.to_string_lossy().chars().collect::<Vec<_>>()]].concat();
             let is_marked = || MARKERS.iter().any(|markers| markers.iter().all(|marker| whole.join(marker).exists()));
-            if ignore::is_ignored(&self.rules, &names, metadata.is_dir()) {
+            let verdict = ignore::verdict(&self.rules, &names, metadata.is_dir());
+            if verdict == Some(Verdict::Ignored) {
                 continue;
             }
+            let target = (verdict.is_none() && whole.is_symlink()).then(|| whole.canonicalize().ok()).flatten();
+            let outside = target.filter(|target| !target.starts_with(self.root)).map(|target| (path.clone(), target));
+            let escape = escape.cloned().or(outside);
             if metadata.is_dir() && !is_marked() {
-                self.visit(&path, &names, &ancestors)?;
+                self.visit(&path, &names, &ancestors, escape.as_ref())?;
             } else if metadata.is_file() {
-                self.files.push(Entry { path, metadata });
+                self.files.push(Entry { path, metadata, escape });
                 let root = self.root.display();
                 ensure!(self.files.len() <= MAX_FILES, "{root} has more than {MAX_FILES} files\n{HINT}");
             }
@@ -104,8 +121,42 @@ impl Walk<'_> {
     }
 }
 
-/// Packs files of a directory. Fails with [`TooLarge`] as soon as they exceed the limit.
+/// Changes when a file changes to which the dependencies refer.
+pub(super) fn fingerprint(directory: &Path, dependencies: &Dependencies) -> Result<String> {
+    let paths: Vec<PathBuf> = dependencies.relative_paths().filter_map(|(_, inside)| inside).collect();
+    let files = if paths.is_empty() { Vec::new() } else { files(directory)? };
+    let named = files.iter().filter(|file| paths.iter().any(|path| file.path.starts_with(path)));
+    Ok(named.map(|file| format!("{:?}", (&file.path, file.metadata.len(), file.metadata.modified().ok()))).collect())
+}
+
+/// Refuses files that need something outside the bundle.
+fn check_contained(directory: &Path, files: &[Entry]) -> Result<()> {
+    if let Some((link, target)) = files.iter().find_map(|file| file.escape.as_ref()) {
+        let (link, target) = (link.display(), target.display());
+        bail!(NotPortable(format!(
+            "{link} is a link to {target}, outside the app's directory\n\
+             hint: in .rekindleignore, the line `!/{link}` uploads its content, and `/{link}` leaves it out"
+        )));
+    }
+    let Some(dependencies) = Dependencies::read(directory, &Variables::new())? else { return Ok(()) };
+    let source = dependencies.file();
+    if !files.iter().any(|file| file.path == Path::new(source)) {
+        return Ok(());
+    }
+    for (written, inside) in dependencies.relative_paths() {
+        let problem = match inside {
+            None => "outside the app's directory\nhint: copy it, or a wheel of it, into that directory",
+            Some(path) if files.iter().any(|file| file.path.starts_with(&path)) => continue,
+            Some(_) => "missing or ignored\nhint: a line `!PATH` in .rekindleignore includes an ignored path",
+        };
+        bail!(NotPortable(format!("{source} refers to {written}, which is {problem}")));
+    }
+    Ok(())
+}
+
+/// Packs files of a directory. Fails with [`NotPortable`] if they exceed the limit or reach outside it.
 pub fn pack(directory: &Path, files: &[Entry]) -> Result<Vec<u8>> {
+    check_contained(directory, files)?;
     if files.iter().map(|file| file.metadata.len() + 1024).sum::<u64>() > UNPACKED_BYTES {
         return Err(too_large(files, UNPACKED_BYTES, "before compression"));
     }
@@ -144,5 +195,6 @@ fn too_large(files: &[Entry], limit: u64, how: &str) -> anyhow::Error {
     largest.sort_by_key(|file| Reverse(file.metadata.len()));
     let name = |file: &&Entry| format!("{} ({})", file.path.display(), format_size(file.metadata.len()));
     let (limit, largest) = (format_size(limit), largest.iter().take(5).map(name).collect::<Vec<_>>().join(", "));
-    TooLarge(format!("the app's code exceeds the limit of {limit} ({how}); its largest files are {largest}")).into()
+    NotPortable(format!("the app's code exceeds the limit of {limit} ({how}); its largest files are {largest}\n{HINT}"))
+        .into()
 }

@@ -23,11 +23,17 @@ pub(super) fn parse(text: &str, depth: usize) -> impl Iterator<Item = Rule> + '_
     })
 }
 
-/// Whether the last rule that matches a path ignores it.
-pub(super) fn is_ignored(rules: &[Rule], path: &[Vec<char>], is_directory: bool) -> bool {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Ignored,
+    Included,
+}
+
+/// That of the last rule that matches a path.
+pub(super) fn verdict(rules: &[Rule], path: &[Vec<char>], is_directory: bool) -> Option<Verdict> {
     let applies =
         |rule: &&Rule| (is_directory || !rule.directories_only) && matches(&rule.segments, &path[rule.depth..]);
-    rules.iter().rev().find(applies).is_some_and(|rule| !rule.negated)
+    rules.iter().rev().find(applies).map(|rule| if rule.negated { Verdict::Included } else { Verdict::Ignored })
 }
 
 fn matches(segments: &[Vec<char>], path: &[Vec<char>]) -> bool {
@@ -70,7 +76,7 @@ mod tests {
         let rules: Vec<_> = parse("# x\n*.py[cod]\n/top\nbuild/\ndocs/**/a?\nout/**\n*.log\n!keep.log\n", 0).collect();
         let ignored = |path: &str, is_directory| {
             let path: Vec<Vec<char>> = path.split('/').map(|name| name.chars().collect()).collect();
-            is_ignored(&rules, &path, is_directory)
+            verdict(&rules, &path, is_directory) == Some(Verdict::Ignored)
         };
         for path in ["a.pyc", "x/a.pyd", "top", "docs/ab", "docs/x/y/ab", "out/a", "x/y.log"] {
             assert!(ignored(path, false), "{path}");

@@ -4,15 +4,23 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf, absolute};
 use std::process::Stdio;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
+use rekindle_agent::cache::Cache;
+use rekindle_agent::python::{Dependencies, Interpreter, Variables};
 use tokio::process::Command;
 
-use crate::terminal::output::shell_word;
+use super::bundle;
+use crate::terminal::output::{shell_word, shown};
+use crate::terminal::stderr_log::say;
 
 const CHOOSE: &str = "activate a virtual environment, or set REKINDLE_PYTHON to the interpreter";
 
 /// The interpreter for the files of one directory.
-pub struct Python(PathBuf);
+pub struct Python {
+    interpreter: Interpreter,
+    directory: PathBuf,
+    cache: Cache,
+}
 
 impl Python {
     /// `$REKINDLE_PYTHON`, else the active virtual environment, else `.venv` beside the file, else `python3`.
@@ -22,17 +30,23 @@ impl Python {
         let found = || environments.map(|directory| directory.join("bin/python")).find(|python| python.exists());
         let program = variable("REKINDLE_PYTHON").or_else(found).unwrap_or_else(|| "python3".into());
         // Links stay unresolved: a virtual environment's interpreter is a link to the system's.
-        Ok(Python(if program.components().count() > 1 { absolute(program)? } else { program }))
+        let program = if program.components().count() > 1 { absolute(program)? } else { program };
+        let cache = Cache::of_user().context("cannot create a cache directory")?;
+        let interpreter = Interpreter::probe(&program, &Variables::new(), &cache);
+        let interpreter = interpreter.map_err(|error| anyhow!("{error}\nhint: {CHOOSE}"))?;
+        let directory = absolute(file)?.parent().context("it is not a file")?.to_owned();
+        Ok(Python { interpreter, directory, cache })
     }
 
     /// `python -m rekindle ARGUMENTS`, which calls this executable to read protocols.
     pub fn command(&self, arguments: &[&OsStr]) -> Result<Command> {
         let executable = std::env::current_exe().context("cannot find this executable")?;
-        let mut command = Command::new(&self.0);
+        let mut command = Command::new(self.interpreter.program());
         // Cached bytecode would hide a second save of the same size within one second.
         command
             .args(["-m", "rekindle"])
             .args(arguments)
+            .envs(self.interpreter.variables(&Variables::new()))
             .env("REKINDLE", executable)
             .env("PYTHONDONTWRITEBYTECODE", "1");
         command.kill_on_drop(true);
@@ -40,24 +54,38 @@ impl Python {
     }
 
     /// Runs a command and returns its standard output. If it fails, the error is its standard error.
+    ///
+    /// If a module is missing and the directory declares dependencies, it runs again in a cached environment that has them.
     pub async fn output(&self, mut command: Command) -> Result<Vec<u8>> {
-        let python = shell_word(&self.0);
-        let output = command.stdin(Stdio::null()).output().await;
-        let output = output.with_context(|| format!("cannot run {python}\nhint: {CHOOSE}"))?;
-        if output.status.success() {
-            return Ok(output.stdout);
-        }
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        if stderr.contains(": No module named rekindle") {
-            bail!(
-                "the `rekindle` package is not installed for {python}\n\
-                 hint: run `{python} -m pip install ./clients/python` in Rekindle's source directory\n\
-                 hint: to use another Python, {CHOOSE}"
-            );
-        }
-        match stderr.trim().trim_start_matches("error: ") {
-            "" => bail!("{python} failed ({})", output.status),
-            message => bail!("{message}"),
-        }
+        let error = match run(&mut command).await {
+            Err(error) if error.to_string().contains("ModuleNotFoundError") => error,
+            outcome => return outcome,
+        };
+        let none = Variables::new();
+        let Some(dependencies) = Dependencies::read(&self.directory, &none)? else {
+            let python = shell_word(self.interpreter.program());
+            bail!("{error}\nhint: list the package in requirements.txt beside the app, or install it for {python}");
+        };
+        let app = blake3::hash(self.directory.as_os_str().as_encoded_bytes()).to_hex();
+        let name = (&app[..16], &*bundle::fingerprint(&self.directory, &dependencies)?);
+        let installed =
+            self.interpreter.with(&dependencies, name, &none, &self.cache, &mut |line| say(&shown(line)))?;
+        let (first, mut second) = (command.as_std(), Command::new(installed.program()));
+        second.args(first.get_args()).envs(first.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        second.envs(installed.variables(&none)).current_dir(first.get_current_dir().unwrap_or(Path::new(".")));
+        run(second.kill_on_drop(true)).await
+    }
+}
+
+async fn run(command: &mut Command) -> Result<Vec<u8>> {
+    let python = shell_word(command.as_std().get_program().as_ref());
+    let output = command.stdin(Stdio::null()).output().await;
+    let output = output.with_context(|| format!("cannot run {python}\nhint: {CHOOSE}"))?;
+    if output.status.success() {
+        return Ok(output.stdout);
+    }
+    match String::from_utf8_lossy(&output.stderr).trim().trim_start_matches("error: ") {
+        "" => bail!("{python} failed ({})", output.status),
+        message => bail!("{message}"),
     }
 }

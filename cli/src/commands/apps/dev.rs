@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
+use rekindle_agent::python::INSTALL_VARIABLE;
 use rekindle_client::apps::app_file::AppFile;
-use rekindle_client::apps::bundle::{self, TooLarge};
+use rekindle_client::apps::bundle::{self, NotPortable};
 use rekindle_client::exit;
 use rekindle_client::terminal::output::{Output, Tone, shown};
 use rekindle_client::terminal::stderr_log::say;
@@ -106,9 +107,11 @@ impl Server<'_> {
     /// Workers run a copy of the code, so that a broken save reaches neither running sessions nor new ones.
     async fn deploy(&self, mut app: AppFile) -> Result<v1::DeployReply> {
         app.add_environment(&self.args.app.env)?;
+        // The interpreter that has just imported the app is on this host.
+        app.add_environment(&[(INSTALL_VARIABLE.to_owned(), "0".to_owned())])?;
         embedded::allow_debugging(&mut app, self.data_dir)?;
         let request = match app.bundled() {
-            Err(error) if error.is::<TooLarge>() => {
+            Err(error) if error.is::<NotPortable>() => {
                 let warning = self.output.paint_error(Tone::Change, "warning:");
                 let problem = printable::lines(&error.to_string(), ERROR_CHARS);
                 say(&format!("{warning} workers run in place, and `rekindle deploy` would fail: {problem}"));

@@ -4,7 +4,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from pathlib import Path
 
 import dev_cluster
@@ -56,9 +55,7 @@ def test_run_refuses_wrong_usage(tmp_path, flags, message):
 
 def test_an_app_that_cannot_be_loaded_says_why(tmp_path):
     file = write_app(tmp_path / "app")
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", file.parent / ".venv"], check=True)
-    bare = {"REKINDLE_PYTHON": "", "VIRTUAL_ENV": "", "PYTHONPATH": ""}
-    assert "the `rekindle` package is not installed for" in cli("run", file, status=1, **bare).stderr
+    assert "cannot run /no/python" in cli("run", file, status=1, REKINDLE_PYTHON="/no/python").stderr
     file.with_suffix(".scr").write_text("global protocol Shop(role shop) { charge() from shop to bank; }")
     assert "shop.scr:1:" in cli("run", file, status=1).stderr
     file.write_text("1 / 0")

@@ -1,0 +1,179 @@
+"""Code and dependencies travel to an agent that has neither, and that runs as another user if the tests run as root."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import zipfile
+from pathlib import Path
+
+import pytest
+from cluster import free_endpoints
+from dev_cluster import DEADLINE, binary, cli, eventually
+
+NOBODY = 65534
+APP = """
+import os, sys
+import rekindle
+import greeting
+
+app = rekindle.App("{name}", protocol="hello.scr", max_restarts=0)
+
+@app.role("a")
+async def a(ctx):
+    await ctx.send("b", "go")
+    return {{"text": greeting.TEXT, "user": os.getuid(), "environment": sys.prefix, "directory": os.getcwd()}}
+
+app.external("b")
+"""
+
+
+def write_wheel(directory, name="greeting", requires=()):
+    directory.mkdir(exist_ok=True)
+    info = f"{name}-1.0.dist-info"
+    metadata = f"Metadata-Version: 2.1\nName: {name}\nVersion: 1.0\n"
+    files = {
+        f"{name}.py": "TEXT = 'hello from a wheel'",
+        f"{info}/METADATA": metadata + "".join(f"Requires-Dist: {other}\n" for other in requires),
+        f"{info}/WHEEL": "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+    }
+    files[f"{info}/RECORD"] = "".join(f"{path},,\n" for path in [*files, f"{info}/RECORD"])
+    with zipfile.ZipFile(directory / f"{name}-1.0-py3-none-any.whl", "w") as wheel:
+        for path, text in files.items():
+            wheel.writestr(path, text)
+
+
+def write_app(directory, name, requirements="--no-index\n--find-links wheels\ngreeting==1.0\n"):
+    directory.mkdir(mode=0o700)
+    (directory / "hello.scr").write_text("global protocol Hello(role a, role b) { go() from a to b; }")
+    (directory / "hello.py").write_text(APP.format(name=name))
+    (directory / "requirements.txt").write_text(requirements)
+    # No index has the `rekindle` that it requires.
+    write_wheel(directory / "wheels", requires=["rekindle"])
+    return directory / "hello.py"
+
+
+class Host:
+    """A node, and an agent that has the system's Python and uv."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.endpoint = free_endpoints(1)[0]
+        self.user = NOBODY if os.getuid() == 0 else os.getuid()
+        self.processes = {}
+        for name in ("bin", "uv"):
+            (directory / name).mkdir(mode=0o755)
+        shutil.copy(binary(), directory / "bin/rekindle")
+        shutil.copy(shutil.which("uv", path=Path(sys.executable).parent), directory / "uv/uv")
+        os.chown(directory, self.user, -1)
+
+    def start(self, name, *arguments):
+        other = {"user": NOBODY, "group": NOBODY, "extra_groups": []} if self.user == NOBODY else {}
+        command = [self.directory / "bin/rekindle", name, "start", "--data-dir", name, *arguments]
+        env = {"PATH": f"{self.directory}/uv:/usr/bin:/bin", "REKINDLE_ENDPOINTS": self.endpoint}
+        with open(self.directory / f"{name}.log", "a") as log:
+            self.processes[name] = subprocess.Popen(command, cwd=self.directory, env=env, stderr=log, **other)
+
+    def start_agent(self):
+        self.start("agent", "--name", "agent", "--listen", "127.0.0.1:0")
+
+    def stop(self, name):
+        process = self.processes.pop(name)
+        process.terminate()
+        process.wait(DEADLINE)
+
+    def cli(self, *arguments, **options):
+        cache = str(self.directory / "deployer-cache")
+        return cli(*arguments, REKINDLE_ENDPOINTS=self.endpoint, XDG_CACHE_HOME=cache, **options)
+
+    def result(self, app):
+        return json.loads(self.cli("session", "start", "--app", app, "--wait").stdout)
+
+    def installations(self):
+        return (self.directory / "agent.log").read_text().count("installing the dependencies")
+
+
+@pytest.fixture(scope="module")
+def host():
+    # Other users cannot enter pytest's directories.
+    with tempfile.TemporaryDirectory() as directory:
+        host = Host(Path(directory))
+        try:
+            host.start("node", "--id", "1", "--peers", f"1={host.endpoint}", "--lease-ttl", "60s")
+            host.start_agent()
+            yield host
+        finally:
+            for name in reversed(list(host.processes)):
+                host.stop(name)
+
+
+def test_an_app_runs_with_its_dependency_after_its_source_is_deleted(host, tmp_path):
+    file = write_app(tmp_path / "source", "travels")
+    before = host.installations()
+    host.cli("deploy", file)
+    shutil.rmtree(file.parent)
+    shutil.rmtree(host.directory / "deployer-cache")
+    first = host.result("travels")
+    assert (first["text"], first["user"]) == ("hello from a wheel", host.user)
+    assert Path(first["environment"]).is_relative_to(host.directory / "agent")
+
+    host.stop("agent")
+    Path(first["directory"], "hello.py").write_text("damaged")
+    host.start_agent()
+    assert host.result("travels") == first
+    assert host.installations() == before + 1
+
+
+def test_revisions_share_an_environment_and_old_code_is_collected(host, tmp_path):
+    write_wheel(host.directory / "wheels")
+    (host.directory / "wheels").chmod(0o755)
+    next((host.directory / "wheels").iterdir()).chmod(0o644)
+    file = write_app(tmp_path / "source", "changes")
+    (file.parent / "requirements.txt").unlink()
+    project = "[project]\nname = 'x'\nversion = '{}'\ndependencies = ['greeting']\n"
+    results = []
+    while not results or Path(results[0]["directory"]).exists():
+        assert len(results) < 20, "the first revision's code is still there"
+        (file.parent / "pyproject.toml").write_text(
+            f"{project.format(len(results))}[tool.uv]\nno-index = true\nfind-links = ['{host.directory}/wheels']"
+        )
+        host.cli("deploy", file)
+        results.append(host.result("changes"))
+    assert len({result["environment"] for result in results}) == 1
+    assert Path(results[-1]["directory"]).exists()
+
+
+def test_pip_installs_where_there_is_no_uv(host, tmp_path):
+    host.cli("deploy", write_app(tmp_path / "source", "pip"), "--env", "PATH=/usr/bin:/bin")
+    assert host.result("pip")["text"] == "hello from a wheel"
+
+
+def test_a_failed_installation_is_reported_with_its_cause(host, tmp_path):
+    file = write_app(tmp_path / "source", "broken", "--no-index\nno-such-package\n")
+    error = host.cli("deploy", file, status=1).stderr
+    assert "cannot install the dependencies of requirements.txt" in error and "no-such-package" in error
+
+    # Now the deployer can import the app, so only the agent finds out.
+    (file.parent / "greeting.py").write_text("TEXT = ''")
+    host.cli("deploy", file)
+    host.cli("session", "start", "--app", "broken", "--session", "broken")
+    eventually(lambda: json.loads(host.cli("session", "show", "broken", "-o", "json").stdout)["status"] == "paused")
+    shown = host.cli("session", "show", "broken").stdout
+    assert "cannot install the dependencies of requirements.txt" in shown and "no-such-package" in shown
+
+    host.cli("deploy", file, "--env", "REKINDLE_INSTALL_DEPENDENCIES=0")
+    assert host.result("broken")["text"] == ""
+
+
+def test_deploy_refuses_what_reaches_outside_the_directory(host, tmp_path):
+    file = write_app(tmp_path / "source", "escapes", "-e ../library\n")
+    (tmp_path / "shared.py").write_text("TEXT = 'shared'")
+    (file.parent / "greeting.py").symlink_to("../shared.py")
+    assert "greeting.py is a link to" in host.cli("deploy", file, status=1).stderr
+    (file.parent / ".rekindleignore").write_text("!/greeting.py\n")
+    assert "refers to ../library, which is outside" in host.cli("deploy", file, status=1).stderr
+    (file.parent / "requirements.txt").write_text("rekindle\n")
+    host.cli("deploy", file)
+    assert host.result("escapes")["text"] == "shared"

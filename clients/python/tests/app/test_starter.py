@@ -1,0 +1,43 @@
+"""`rekindle demo` and `rekindle init`, with nothing installed but the binary."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from dev_cluster import binary, cli, environment
+
+TEMPLATES = Path(__file__).resolve().parents[4] / "cli/templates"
+
+
+def test_the_demo_recovers_without_python(tmp_path):
+    summary = json.loads(cli("demo", "-o", "json", PATH="/nonexistent", TMPDIR=str(tmp_path)).stdout)
+    assert summary["outcome"] == "completed"
+    assert [output["data"] for output in summary["outputs"]] == [{"orders": 24, "revenue": 3000}]
+    restarted = {role for recovery in summary["recoveries"] for role in recovery["restarted"]}
+    assert {"warehouse", "bank"} <= restarted and "shop" not in restarted
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("template", sorted(file.parent.name for file in TEMPLATES.glob("*/app.py")))
+def test_a_new_project_runs_without_the_package_and_passes_its_tests(tmp_path, template):
+    project = tmp_path / "My Shop!"
+    created = json.loads(cli("init", project, "--template", template, "-o", "json").stdout)
+    assert created["app"] == "my-shop" and '"my-shop"' in (project / "app.py").read_text()
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", project / ".venv"], check=True)
+    bare = {"REKINDLE_PYTHON": "", "VIRTUAL_ENV": "", "PYTHONPATH": "", "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    assert json.loads(cli("run", created["file"], **bare).stdout)
+    pytest_command = [sys.executable, "-m", "pytest", project]
+    tested = subprocess.run(pytest_command, env=environment(REKINDLE=binary()), capture_output=True, text=True)
+    assert tested.returncode == 0, tested.stdout
+
+
+def test_init_overwrites_nothing(tmp_path):
+    (tmp_path / ".gitignore").write_text("mine")
+    (tmp_path / "test_app.py").write_text("mine")
+    assert "test_app.py exists already" in cli("init", tmp_path, status=1).stderr
+    assert sorted(file.name for file in tmp_path.iterdir()) == [".gitignore", "test_app.py"]
+    (tmp_path / "test_app.py").unlink()
+    cli("init", tmp_path)
+    assert (tmp_path / ".gitignore").read_text() == "mine"
