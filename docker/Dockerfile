@@ -3,9 +3,11 @@
 ARG RUST_IMAGE=rust:1.95-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
-# With nft, for experiments with the network.
+# With Python for apps, and nft for experiments with the network.
 FROM ${RUNTIME_IMAGE} AS runtime
-RUN command -v nft || { apt-get update && apt-get install -y --no-install-recommends nftables && rm -rf /var/lib/apt/lists/*; }
+ARG PACKAGES="nftables python3 python3-venv ca-certificates"
+RUN dpkg -s $PACKAGES > /dev/null 2>&1 \
+ || { apt-get update && apt-get install -y --no-install-recommends $PACKAGES && rm -rf /var/lib/apt/lists/*; }
 
 FROM runtime AS prebuilt
 COPY docker/bin/ /usr/local/bin/

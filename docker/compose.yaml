@@ -48,16 +48,16 @@ services:
     depends_on: [node1]
   east:
     <<: *rekindle
-    command: [agent, start, --name, east, --listen, "0.0.0.0:7201", --advertise, "east:7201", --data-dir, /data/agent, --metrics, "0.0.0.0:9101", --insecure]
+    command: [agent, start, --name, east, --listen, "0.0.0.0:7201", --advertise, "east:7201", --data-dir, /data/agent, --blobs, "file:///blobs", --metrics, "0.0.0.0:9101", --insecure]
     environment: {REKINDLE_ENDPOINTS: "node1:7101,node2:7102,node3:7103"}
-    volumes: ["east:/data"]
+    volumes: ["east:/data", "blobs:/blobs"]
     healthcheck: {<<: *health, test: [CMD, rekindle, health, --agent, east, --timeout, 3s]}
     depends_on: [node1, node2, node3]
   west:
     <<: *rekindle
-    command: [agent, start, --name, west, --listen, "0.0.0.0:7202", --advertise, "west:7202", --data-dir, /data/agent, --metrics, "0.0.0.0:9101", --insecure]
+    command: [agent, start, --name, west, --listen, "0.0.0.0:7202", --advertise, "west:7202", --data-dir, /data/agent, --blobs, "file:///blobs", --metrics, "0.0.0.0:9101", --insecure]
     environment: {REKINDLE_ENDPOINTS: "node1:7101,node2:7102,node3:7103"}
-    volumes: ["west:/data"]
+    volumes: ["west:/data", "blobs:/blobs"]
     healthcheck: {<<: *health, test: [CMD, rekindle, health, --agent, west, --timeout, 3s]}
     depends_on: [node1, node2, node3]
   # `run --rm validate` crawls on the cluster, and exits with 0 if that completes.
@@ -96,3 +96,4 @@ volumes:
   node3: {}
   east: {}
   west: {}
+  blobs: {}

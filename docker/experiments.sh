@@ -32,6 +32,11 @@ say "the cluster is validated"
 compose run --rm -T validate > /dev/null 2>&1
 echo "completed"
 
+say "a Python app is deployed"
+rekindle init /tmp/hello > /dev/null
+rekindle deploy /tmp/hello/app.py
+rekindle session start --app hello --wait 2> /dev/null | grep "paid 42"
+
 say "the leader hears nobody"
 lead=$(leader)
 faults() { VICTIM="node$lead" compose run --rm -T --no-deps faults "$@" > /dev/null 2>&1; }

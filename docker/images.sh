@@ -4,17 +4,6 @@
 set -euo pipefail
 binaries=$(realpath "$1")
 cd "$(dirname "$0")"
-base=debian:bookworm-slim
-
-if ! docker image inspect "$base" > /dev/null 2>&1 && ! docker pull -q "$base" 2> /dev/null; then
-    base=rekindle-base
-    if ! docker image inspect "$base" > /dev/null 2>&1; then
-        command -v debootstrap > /dev/null || { apt-get update -qq && apt-get install -y -qq debootstrap > /dev/null; }
-        system=$(mktemp -d)
-        trap 'rm -rf "$system"' EXIT
-        debootstrap --variant=minbase --include=nftables bookworm "$system" > /dev/null
-        tar -C "$system" -c . | docker import - "$base" > /dev/null
-    fi
-fi
+base=$(./base-image.sh)
 cp "$binaries/rekindle" "$binaries/rekindle-crawler" bin/
 RUNTIME_IMAGE=$base REKINDLE_TARGET=prebuilt ${COMPOSE:-docker-compose} -f compose.yaml build > /dev/null

@@ -19,7 +19,7 @@ EXPECTED = {
         "the manager rejected the order",
         "refunded the receipt for lamp",
     ],
-    "docs/tutorials/quickstart.md": ["same index"],
+    "docs/tutorials/quickstart.md": ['"book: paid 42"', "same index"],
     "docs/tutorials/python-workers.md": [
         "reader: 4 lines, {'one': 1, 'fish': 8, 'two': 1, 'red': 1, 'blue': 2, 'black': 1, 'old': 1, 'new': 1}"
     ],

@@ -1,0 +1,89 @@
+image:
+  # Required: where you pushed the image of `make dist`.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# A Secret with the keys `secret`, `ca.crt`, `tls.crt` and `tls.key`. Without one, the chart creates it and keeps it across upgrades.
+# Set it if you deploy with `helm template`, as Argo CD does: each rendering would create a new one.
+# The certificate must be valid for clients and servers, and name *.NAME-node.NAMESPACE.svc and *.NAME-agent.NAMESPACE.svc.
+existingSecret: ""
+# Further names in the certificate that the chart creates, for clients outside Kubernetes.
+extraHosts: []
+
+log: info
+
+nodes:
+  # To change it after the installation, also set `join`.
+  replicas: 3
+  # Nodes join the existing cluster instead of founding one. Set it, for good, to add a node or to replace a lost volume.
+  join: false
+  storage:
+    size: 20Gi
+    storageClassName: ""
+  # Keep it below the storage's size.
+  historyBudget: 16GiB
+  # Longer than the binary's defaults, because pods share their CPUs.
+  heartbeat: 100ms
+  electionTimeout: 500ms
+  leaseTtl: 10s
+  extraArgs: []
+  resources:
+    requests: {cpu: 250m, memory: 512Mi}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  # Default: nodes prefer different hosts.
+  affinity: {}
+
+agents:
+  # `null` leaves the number to an autoscaler or to `kubectl scale`.
+  replicas: 2
+  # Overrides keys of `image`, for an image that is built from it and has your system libraries.
+  image: {}
+  # How long a terminating agent waits for running steps and hands over its sessions.
+  drainSeconds: 60
+  # The code cache and worker logs. Only deployment files with retention `durable` need them to be persistent.
+  storage:
+    persistent: false
+    size: 20Gi
+    storageClassName: ""
+  # The store for large values, which all agents share: s3://BUCKET/PREFIX with credentials in `envFrom`, or a ReadWriteMany claim.
+  blobs:
+    url: ""
+    existingClaim: ""
+  # Workers inherit the environment and see the mounts. Pass your apps' secrets here.
+  env: []
+  envFrom: []
+  volumes: []
+  volumeMounts: []
+  # Default: a pod has no access to the Kubernetes API. Name an account for cloud credentials.
+  serviceAccountName: ""
+  extraArgs: []
+  resources:
+    requests: {cpu: 500m, memory: 512Mi}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  # Otherwise each restart would make private files readable by the group.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
