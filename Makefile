@@ -13,7 +13,7 @@ RUNS ?= 1000000
 
 .PHONY: run build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image setup venv
-.PHONY: test-conformance lint-javascript setup-node
+.PHONY: test-typescript test-conformance lint-javascript setup-node
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
 # `--workspace` selects the same features as `make test`, which can then reuse the compiled dependencies.
@@ -31,7 +31,7 @@ quick:
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
 	$(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests
 
-test: test-rust test-python test-conformance test-docs compat
+test: test-rust test-python test-typescript test-conformance test-docs compat
 
 # The `crowd` tests run alone, because they starve the tests beside them.
 test-rust: setup venv
@@ -41,6 +41,9 @@ test-rust: setup venv
 test-python: build venv
 	cd clients/python && $(IN_VENV) python -m pytest tests
 	cd bench/apps && $(IN_VENV) python -m pytest tests
+
+test-typescript: setup-node
+	cd clients/typescript && rm -rf build && tsc -p test && node --test build/test/*.test.js
 
 # The same scenarios for every SDK; see conformance/README.md.
 test-conformance: build venv setup-node

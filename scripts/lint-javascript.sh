@@ -12,7 +12,7 @@ status=0
 
 if [ -f tsconfig.json ]; then
     tsc -p tsconfig.json --noEmit false --outDir "$emitted/typescript" --rootDir . --removeComments || status=1
-    (cd "$emitted" && eslint --format unix --no-eslintrc --config "$OLDPWD/.eslintrc.json" --env node .) || status=1
+    (cd "$emitted" && eslint --format unix --no-eslintrc --config "$OLDPWD/.eslintrc.json" --rule "no-var: off" .) || status=1
 fi
 
 # tsc also reports on the exempt files, which the others import.

@@ -1,0 +1,86 @@
+/**
+ * Usage: node prepare.js FILE OUT
+ *
+ * Writes the manifest of an app file to OUT. The `rekindle` binary unpacks this package and runs this script in the
+ * app's directory. It installs the package there if it is missing, and compiles TypeScript into `.rekindle/`.
+ */
+
+const { spawnSync } = require("node:child_process");
+const { createHash } = require("node:crypto");
+const fs = require("node:fs");
+const path = require("node:path");
+
+const { compile } = require("./compiler.js");
+const { dependencyFiles, filesBelow, findUpwards } = require("./packages.js");
+
+const PACKAGE = path.dirname(__dirname);
+/** Marks a copy that this script installed, and may therefore replace. */
+const STAMP = ".installed-by-rekindle";
+/** Child processes must not inherit the agent's socket as standard input, and Node cannot move a descriptor. */
+const LAUNCH =
+  'node=$0; [ -x "$node" ] || node=node; ' +
+  'exec 3<&"$REKINDLE_WORKER_FD" </dev/null; REKINDLE_WORKER_FD=3 exec "$node" "$@"';
+
+/**
+ * Replaces a file in one step, because workers may be reading it.
+ * @param {string} file
+ * @param {string} text
+ */
+function write(file, text) {
+  if (fs.existsSync(file) && fs.readFileSync(file, "utf8") === text) return;
+  fs.mkdirSync(path.dirname(file), { recursive: true });
+  fs.writeFileSync(`${file}.${process.pid}`, text);
+  fs.renameSync(`${file}.${process.pid}`, file);
+}
+
+function installPackage() {
+  const sources = filesBelow(path.join(PACKAGE, "src"));
+  const stamp = sources.reduce((hash, file) => hash.update(fs.readFileSync(file)), createHash("sha256")).digest("hex");
+  const found = findUpwards(process.cwd(), "node_modules/rekindle/package.json");
+  const target = found === undefined ? path.resolve("node_modules/rekindle") : path.dirname(found);
+  const stampFile = path.join(target, STAMP);
+  if (found !== undefined && (!fs.existsSync(stampFile) || fs.readFileSync(stampFile, "utf8") === stamp)) return;
+  const options = { declaration: true, stripInternal: true, noLib: false, outDir: path.join(target, "dist") };
+  for (const { file, text } of compile(sources, options)) write(file, text);
+  // An interrupted installation has no package.json yet, or still has the old stamp.
+  write(stampFile, stamp);
+  write(path.join(target, "package.json"), fs.readFileSync(path.join(PACKAGE, "package.json"), "utf8"));
+}
+
+/**
+ * @param {string} file
+ * @param {string} out
+ */
+function prepare(file, out) {
+  installPackage();
+  const build = path.resolve(".rekindle", path.basename(file));
+  const launcher = path.resolve(".rekindle/main.cjs");
+  const outputs = /\.[cm]?ts$/.test(file) ? compile([file], { inlineSourceMap: true, outDir: build }, true) : [];
+  const entry = path.relative(".", outputs.find(({ source }) => source === file)?.file ?? file);
+  write(".rekindle/.gitignore", "*\n");
+  write(launcher, 'require("rekindle/main");\n');
+  for (const output of outputs) write(output.file, output.text);
+
+  const node = [process.execPath, "--enable-source-maps", path.relative(".", launcher)];
+  const command = ["sh", "-c", LAUNCH, ...node, "worker", entry];
+  const { status } = spawnSync(process.execPath, [...node.slice(1), "describe", entry, out, ...command], {
+    stdio: "inherit",
+  });
+  if (status !== 0) process.exit(1);
+  const manifest = fs.readFileSync(out, "utf8");
+  if (manifest === "") return;
+  const built = [launcher, ...outputs.map((output) => output.file)].map((source) => [
+    path.relative(".", source),
+    source,
+  ]);
+  const files = Object.fromEntries([...built, ...dependencyFiles(process.cwd())]);
+  fs.writeFileSync(out, JSON.stringify({ ...JSON.parse(manifest), files }));
+}
+
+try {
+  const [file = "", out = ""] = process.argv.slice(2);
+  prepare(path.resolve(file), out);
+} catch (error) {
+  console.error(`error: ${error instanceof Error ? error.message : String(error)}`);
+  process.exit(1);
+}

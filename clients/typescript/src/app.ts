@@ -1,0 +1,253 @@
+/** The declaration of an app: its protocol, roles and schedules. */
+
+import { JSON_TYPE } from "./codecs/envelope.js";
+import { BUILT_IN_ERRORS } from "./codecs/failures.js";
+import { encode } from "./codecs/plain.js";
+import type { Compensate, Context, Parser } from "./context.js";
+import { type Duration, milliseconds } from "./durations.js";
+import { AppError } from "./errors.js";
+import { type ErrorClass, isErrorClass } from "./retry.js";
+
+/** The code of a role. Any role may take the session's input. */
+export type RoleFunction<Input = unknown, Result = unknown> = (ctx: Context, input: Input) => Promise<Result>;
+
+/** Where the instances of a role run. */
+export interface HostingOptions {
+  /** "process" gives each instance its own process. Default: "shared". */
+  hosting?: "shared" | "process";
+  /** The size of a role's pool on each agent. Default: 1. */
+  processes?: number;
+}
+
+/** `hosting` and `processes` are the defaults for the app's roles. */
+export interface AppOptions extends HostingOptions {
+  /** The Scribble file, relative to the app's file. Default: the name plus `.scr`. */
+  protocol?: string;
+  /** Which global protocol of that file, if it has several. */
+  globalProtocol?: string;
+  /** The error classes that steps throw and roles catch. An error of another class comes back as `StepError`. */
+  errors?: readonly ErrorClass[];
+  /** Cancels a session that has not finished in this time. */
+  timeout?: Duration;
+  /** How long finished sessions are kept. Default: 7 days. */
+  keep?: Duration;
+  /** Further sessions are queued. */
+  maxConcurrent?: number;
+  /** Further starts are rejected with `QueueFull`. */
+  maxQueued?: number;
+  /** Restarts of a role without progress before the session pauses. */
+  maxRestarts?: number;
+  /** A session that waits this long for a timer or signal leaves its worker. 0: never. */
+  evictAfter?: Duration;
+  /** A worker that cannot stop an instance in this time is killed. */
+  abortTimeout?: Duration;
+  /** Store each message in the Raft log before it is delivered. */
+  durableMessages?: boolean;
+  /** Variables for the workers. */
+  environment?: Readonly<Record<string, string>>;
+}
+
+export interface RoleOptions<Input = unknown> extends HostingOptions {
+  /** Checks the session's input. If it throws, the session fails without a retry. */
+  input?: Parser<Input>;
+  /** Further sessions are queued. */
+  maxConcurrent?: number;
+  /** The size of a family. A start may give another. */
+  count?: number;
+  /** Also save at every n-th call of `ctx.checkpoint`, not only when one is due. */
+  checkpointEvery?: number;
+  /** The time after which a checkpoint is due. Default: one second. */
+  checkpointInterval?: Duration;
+}
+
+export interface ScheduleOptions {
+  /** An IANA name. Default: "UTC". */
+  timezone?: string;
+  /** The sessions' input; it must encode as JSON. */
+  input?: unknown;
+  /** Whether to skip a tick while the previous session has not finished. Default: "skip". */
+  overlap?: "skip" | "allow";
+  /** Identifies the schedule across revisions. Default: its position. */
+  name?: string;
+}
+
+/** @internal */
+export interface Role {
+  readonly run: RoleFunction;
+  readonly input: Parser<unknown> | undefined;
+  readonly checkpointEvery: number | undefined;
+}
+
+/**
+ * A protocol and the code of its roles. An app's file exports one.
+ *
+ * ```ts
+ * export const app = new App("greet", { protocol: "greet.scr" });
+ * app.role("host", async (ctx, name: string) => { ... });
+ * ```
+ */
+export class App {
+  /** @internal The roles that have code here. */
+  readonly roles = new Map<string, Role>();
+  /** @internal */
+  readonly errors = new Map<string, ErrorClass>();
+  /** @internal */
+  readonly compensations = new Map<string, Compensate<never>>();
+  readonly #settings: object;
+  readonly #hosting: HostingOptions;
+  readonly #roleSettings = new Map<string, object>();
+  readonly #includes: object[] = [];
+  readonly #schedules: object[] = [];
+
+  /** @param name 1 to 64 letters, digits, `-`, `_` or `.`. */
+  constructor(
+    readonly name: string,
+    options: AppOptions = {},
+  ) {
+    if (typeof name !== "string" || !/^[\w.-]{1,64}$/.test(name)) {
+      throw new AppError(
+        `${JSON.stringify(name)} is not an app name: use 1 to 64 letters, digits, \`-\`, \`_\` or \`.\``,
+      );
+    }
+    const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, ...limits } = options;
+    const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...rest } = limits;
+    rejectUnknown(`app \`${name}\``, rest);
+    this.#hosting = { hosting, processes };
+    this.#settings = {
+      protocol: protocol ?? `${name}.scr`,
+      global_protocol: globalProtocol,
+      timeout_ms: optionalMs(timeout),
+      keep_ms: optionalMs(keep),
+      evict_after_ms: optionalMs(evictAfter),
+      abort_timeout_ms: optionalMs(abortTimeout),
+      max_concurrent: integer("maxConcurrent", maxConcurrent),
+      max_queued: integer("maxQueued", maxQueued, 0),
+      max_restarts: integer("maxRestarts", maxRestarts, 0),
+      durable_messages: durableMessages,
+      environment,
+    };
+    for (const type of [...BUILT_IN_ERRORS, ...errors]) {
+      if (!isErrorClass(type) || (this.errors.get(type.name) ?? type) !== type) {
+        throw new AppError(`\`errors\` takes subclasses of Error with distinct names, but has ${String(type?.name)}`);
+      }
+      this.errors.set(type.name, type);
+    }
+  }
+
+  /**
+   * Declares the code of a role. The first declared role returns the session's result.
+   *
+   * Throwing `TerminalError` fails the session. Any other error restarts the role, and after `maxRestarts` pauses the
+   * session.
+   */
+  role<Input = unknown>(name: string, run: RoleFunction<Input>, options: RoleOptions<Input> = {}): this {
+    if (typeof run !== "function") {
+      throw new AppError(
+        `role \`${name}\` needs a function: write \`app.role("name", async (ctx, input) => …, options)\``,
+      );
+    }
+    const { hosting = this.#hosting.hosting, processes = this.#hosting.processes, ...others } = options;
+    const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, ...rest } = others;
+    rejectUnknown(`role \`${name}\``, rest);
+    this.#declare(name, {
+      hosting,
+      processes: integer("processes", processes),
+      max_concurrent: integer("maxConcurrent", maxConcurrent),
+      count: integer("count", count),
+      checkpoint_interval_ms: optionalMs(checkpointInterval),
+    });
+    integer("checkpointEvery", checkpointEvery);
+    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery });
+    return this;
+  }
+
+  /** Declares a role, or a family of `count` roles, without code. Clients send its messages with `signal`. */
+  external(name: string, { count }: { count?: number } = {}): this {
+    this.#declare(name, { external: true, count: integer("count", count) });
+    return this;
+  }
+
+  /**
+   * Takes roles from another app file or executable, which may be in another language.
+   *
+   * @param file Relative to the app's file.
+   * @param roles Default: all of its roles that this app does not declare.
+   */
+  include(file: string, roles?: readonly string[]): this {
+    this.#includes.push({ file, roles });
+    return this;
+  }
+
+  /**
+   * Starts a session at each tick.
+   *
+   * @param cron Five fields, or six with seconds first.
+   */
+  schedule(cron: string, options: ScheduleOptions = {}): this {
+    const { name = `schedule-${this.#schedules.length + 1}`, timezone, input, overlap, ...rest } = options;
+    rejectUnknown(`schedule "${cron}"`, rest);
+    const { contentType, body } = encode(input ?? null);
+    if (contentType !== JSON_TYPE) {
+      throw new AppError(`schedule "${cron}": the input must be JSON, without bytes, arrays or non-finite numbers`);
+    }
+    this.#schedules.push({
+      name,
+      cron,
+      timezone,
+      overlap,
+      input: (JSON.parse(body.toString()) as unknown) ?? undefined,
+    });
+    return this;
+  }
+
+  /** Names a compensation, so that a checkpoint can refer to it. Returns `compensate`, to pass to `ctx.step`. */
+  compensation<T>(name: string, compensate: Compensate<T>): Compensate<T> {
+    if (this.compensations.has(name))
+      throw new AppError(`app \`${this.name}\` declares the compensation \`${name}\` twice`);
+    this.compensations.set(name, compensate);
+    return compensate;
+  }
+
+  /** @internal The role whose return value is the session's result. */
+  get resultRole(): string | undefined {
+    return [...this.roles.keys()][0];
+  }
+
+  /** @internal Describes the app for the cluster. */
+  manifest(command: readonly string[]): object {
+    if (this.roles.size === 0 && this.#includes.length === 0) {
+      throw new AppError(`app \`${this.name}\` has no role: declare one with \`app.role("name", async (ctx) => …)\``);
+    }
+    return {
+      name: this.name,
+      command,
+      result_role: this.resultRole,
+      ...this.#settings,
+      roles: Object.fromEntries(this.#roleSettings),
+      include: this.#includes,
+      schedules: this.#schedules,
+    };
+  }
+
+  #declare(name: string, settings: object): void {
+    if (this.#roleSettings.has(name)) throw new AppError(`app \`${this.name}\` declares the role \`${name}\` twice`);
+    this.#roleSettings.set(name, settings);
+  }
+}
+
+/** Apps run without a type check, so a misspelt option would go unnoticed. */
+function rejectUnknown(owner: string, options: object): void {
+  const [unknown] = Object.keys(options);
+  if (unknown !== undefined) throw new AppError(`${owner} has no option \`${unknown}\`; \`tsc\` lists the valid ones`);
+}
+
+function optionalMs(duration: Duration | undefined): number | undefined {
+  return duration === undefined ? undefined : milliseconds(duration);
+}
+
+function integer(name: string, value: number | undefined, least = 1): number | undefined {
+  if (value !== undefined && !(Number.isSafeInteger(value) && value >= least)) {
+    throw new AppError(`\`${name}\` must be an integer of at least ${least}, but is ${String(value)}`);
+  }
+  return value;
+}

@@ -1,0 +1,124 @@
+import { randomUUID } from "node:crypto";
+
+import type { App } from "../app.js";
+import { type Duration, milliseconds } from "../durations.js";
+import { Handle } from "./handle.js";
+import { sessionInfo, sizeEntries, statusNumber, toPayload } from "./messages.js";
+import type { SessionInfo, Status } from "./models.js";
+import { type Fields, mapEntries } from "./protobuf.js";
+import { Router } from "./router.js";
+import { resolveSettings } from "./settings.js";
+
+const PAGE_SIZE = 200;
+
+/** Each option defaults to the CLI's environment variable, such as `REKINDLE_ENDPOINTS` or `REKINDLE_TOKEN_FILE`. */
+export interface ClientOptions {
+  /** `host:port` of some or all nodes, as a list or separated by commas. */
+  endpoints?: string | readonly string[];
+  /** How long a call is retried while no leader answers. Default: 30 s. */
+  timeout?: Duration;
+  token?: string;
+  tokenFile?: string;
+  secretFile?: string;
+  /** Holds `ca.pem`, `cert.pem` and `key.pem`. */
+  tlsDir?: string;
+}
+
+export interface StartOptions {
+  /** Up to 256 bytes. Default: a random UUID. */
+  id?: string;
+  /** Cancels the session if it has not finished in this time, counted from the end of `delay`. */
+  timeout?: Duration;
+  delay?: Duration;
+  /** By family, where they differ from the app's `count`. */
+  sizes?: Readonly<Record<string, number>>;
+  /** For `list`. */
+  labels?: Readonly<Record<string, string>>;
+}
+
+export interface ListOptions {
+  app?: App | string;
+  /** Any of these. */
+  status?: Status | readonly Status[];
+  /** All of these. */
+  labels?: Readonly<Record<string, string>>;
+  /** The earliest start, as a time or an age. */
+  since?: Date | Duration;
+}
+
+/**
+ * Starts and finds sessions. Calls move to another node when one fails, and a retry never has a second effect.
+ *
+ * ```ts
+ * const handle = await new Client().start<Receipt>("checkout", order, { id: "order-17" });
+ * const receipt = await handle.result({ timeout: "30s" });
+ * ```
+ *
+ * Calls throw a subclass of `ClientError` if the cluster rejects them or cannot be reached.
+ */
+export class Client {
+  readonly #router: Router;
+
+  constructor(options: ClientOptions = {}) {
+    this.#router = new Router(resolveSettings(options));
+  }
+
+  /** Starts a session, or returns the one that already has this id, running or finished. */
+  async start<Result = unknown>(
+    app: App | string,
+    input?: unknown,
+    options: StartOptions = {},
+  ): Promise<Handle<Result>> {
+    const id = String(options.id ?? randomUUID());
+    const reply = await this.#router.unary("Start", {
+      1: appName(app),
+      2: id,
+      3: toPayload(input, "the input"),
+      4: options.timeout === undefined ? 0 : Math.max(1, milliseconds(options.timeout)),
+      5: milliseconds(options.delay ?? 0),
+      6: labelEntries(options.labels),
+      15: sizeEntries(options.sizes),
+    });
+    return new Handle(this.#router, id, reply.boolean(1));
+  }
+
+  /** Returns the handle of a session without contacting the cluster. */
+  session<Result = unknown>(id: string): Handle<Result> {
+    return new Handle(this.#router, String(id), false);
+  }
+
+  /** Yields the sessions that match all filters, newest first. Pages are fetched on demand. */
+  async *list({ app = "", status = [], labels, since }: ListOptions = {}): AsyncGenerator<
+    SessionInfo,
+    void,
+    undefined
+  > {
+    const sinceMs =
+      since === undefined ? 0 : since instanceof Date ? since.getTime() : Date.now() - milliseconds(since);
+    const filters = {
+      1: appName(app),
+      2: [status].flat().map(statusNumber),
+      3: labelEntries(labels),
+      4: milliseconds(sinceMs),
+    };
+    let pageToken = "";
+    do {
+      const page = await this.#router.unary("List", { ...filters, 5: PAGE_SIZE, 6: pageToken });
+      yield* page.messages(1).map(sessionInfo);
+      pageToken = page.string(2);
+    } while (pageToken !== "");
+  }
+
+  /** Closes the connections. Sessions continue. A client without pending calls does not keep the process alive. */
+  close(): void {
+    this.#router.close();
+  }
+}
+
+function appName(app: App | string): string {
+  return typeof app === "string" ? app : app.name;
+}
+
+function labelEntries(labels: StartOptions["labels"] = {}): Fields[] {
+  return mapEntries(Object.fromEntries(Object.entries(labels).map(([name, value]) => [name, String(value)])));
+}

@@ -1,0 +1,196 @@
+import { randomBytes } from "node:crypto";
+
+import type { Parser } from "../context.js";
+import { type Duration, after, milliseconds } from "../durations.js";
+import { Timeout } from "../errors.js";
+import { fromPayload, sessionInfo, sessionResult, sizeEntries, toPayload } from "./messages.js";
+import type { LogLine, Question, SessionInfo, StreamEvent } from "./models.js";
+import type { Router } from "./router.js";
+
+/** `AppAction`. */
+const ACTIONS = { cancel: 1, terminate: 2, pause: 3, resume: 4, upgrade: 5, delete: 6, resize: 7 };
+
+export interface FollowOptions<T> {
+  /** Checks each value. */
+  parse?: Parser<T>;
+  /** Ends the call and rejects with the signal's reason. The session continues. */
+  signal?: AbortSignal;
+}
+
+export interface ResultOptions<T> extends FollowOptions<T> {
+  /** Default: none. 0 only looks. */
+  timeout?: Duration;
+  /** Also end the wait, with `SessionPaused`, if the session pauses. */
+  orPaused?: boolean;
+}
+
+export interface OutputOptions<T> extends FollowOptions<T> {
+  /** Continue until the session has finished. Default: true. */
+  follow?: boolean;
+  /** How many outputs to skip. */
+  after?: number;
+}
+
+/** One session. `Client` creates handles. */
+export class Handle<Result = unknown> {
+  readonly id: string;
+  /** Whether `start` created the session, and did not find it. */
+  readonly created: boolean;
+  readonly #router: Router;
+
+  /** @internal */
+  constructor(router: Router, id: string, created: boolean) {
+    this.#router = router;
+    this.id = id;
+    this.created = created;
+  }
+
+  /**
+   * Waits until the session has finished, and returns its result. The cluster pushes it.
+   *
+   * @throws SessionError if the session has no result: `SessionFailed`, `SessionCancelled` and so on.
+   * @throws Timeout if `timeout` passes. The session continues.
+   */
+  async result<T = Result>({ timeout, orPaused, parse, signal }: ResultOptions<T> = {}): Promise<T> {
+    const ms = timeout === undefined ? undefined : milliseconds(timeout);
+    if (ms === 0) return sessionResult(await this.#router.unary("Get", { 1: this.id }, { signal }), parse);
+    if (signal?.aborted) throw signal.reason;
+    const wait = new AbortController();
+    const forward = (): void => wait.abort(signal?.reason);
+    const expire = (): void => wait.abort(new Timeout(`session \`${this.id}\` did not finish within ${String(ms)} ms`));
+    const clearTimer = ms === undefined ? undefined : after(ms, expire);
+    signal?.addEventListener("abort", forward);
+    try {
+      return sessionResult(
+        await this.#router.unary("Wait", { 1: this.id, 2: orPaused }, { waits: true, signal: wait.signal }),
+        parse,
+      );
+    } finally {
+      clearTimer?.();
+      signal?.removeEventListener("abort", forward);
+    }
+  }
+
+  /** Returns the session's state, with its steps, recoveries and open questions. */
+  async status(): Promise<SessionInfo> {
+    return sessionInfo(await this.#router.unary("Get", { 1: this.id }));
+  }
+
+  /** Sends a message as an external role. Without `question`, it is buffered until the protocol allows it. */
+  async signal(
+    role: string,
+    label: string,
+    payload?: unknown,
+    { question }: { question?: Question | number } = {},
+  ): Promise<void> {
+    const number = typeof question === "object" ? question.number : question;
+    await this.#router.unary("Signal", {
+      1: randomBytes(16),
+      2: this.id,
+      3: role,
+      4: label,
+      5: toPayload(payload, "the signal"),
+      6: number,
+    });
+  }
+
+  /**
+   * Yields a role's outputs, each exactly once.
+   *
+   * @param role Default: the role that returns the result.
+   */
+  async *outputs<T = unknown>(
+    role?: string,
+    { follow = true, after: skip = 0, parse, signal }: OutputOptions<T> = {},
+  ): AsyncGenerator<T, void, undefined> {
+    let last = skip;
+    for await (const output of this.#router.stream("Outputs", () => ({ 1: this.id, 2: role, 3: last, 4: follow }), {
+      waits: true,
+      signal,
+    })) {
+      if (output.number(1) <= last) continue;
+      last = output.number(1);
+      yield fromPayload(output.message(2), parse);
+    }
+  }
+
+  /** Yields the provisional output of a role, or of all roles, and its retractions until the session has finished. */
+  async *stream<T = unknown>(
+    role?: string,
+    { parse, signal }: FollowOptions<T> = {},
+  ): AsyncGenerator<StreamEvent<T>, void, undefined> {
+    const lengths = new Map<string, number>();
+    let cursor = 0n;
+    for await (const event of this.#router.stream("Stream", () => ({ 1: this.id, 2: role, 3: cursor }), {
+      waits: true,
+      signal,
+    })) {
+      cursor = event.bigint(1);
+      const place = { role: event.string(2), scope: event.string(3), index: event.number(4) };
+      const key = `${place.role}\0${place.scope}`;
+      // A value that replaces earlier ones, as after a change of leader, follows their retraction.
+      if (place.index < (lengths.get(key) ?? 0)) {
+        lengths.set(key, place.index);
+        yield { ...place, retracted: true };
+      }
+      if (event.boolean(6)) continue;
+      lengths.set(key, place.index + 1);
+      yield { ...place, retracted: false, value: fromPayload(event.message(5), parse) };
+    }
+  }
+
+  /** Yields the session's log; with `follow`, until the session has finished. */
+  async *logs({ follow, signal }: { follow?: boolean; signal?: AbortSignal } = {}): AsyncGenerator<
+    LogLine,
+    void,
+    undefined
+  > {
+    let last = 0;
+    for await (const line of this.#router.stream("Logs", () => ({ 1: this.id, 2: last, 3: follow }), {
+      waits: true,
+      signal,
+    })) {
+      last = line.number(1);
+      yield { time: new Date(line.number(2)), role: line.string(3), level: line.string(4), text: line.string(5) };
+    }
+  }
+
+  /** Rejects the pending calls of every role with `CancelledError`, then compensates. Does not wait for that. */
+  cancel(reason?: string): Promise<void> {
+    return this.#control("cancel", reason);
+  }
+
+  /** Stops the session at once, without cleanup or compensations. */
+  terminate(reason?: string): Promise<void> {
+    return this.#control("terminate", reason);
+  }
+
+  /** Stops running the session until `resume`. */
+  pause(reason?: string): Promise<void> {
+    return this.#control("pause", reason);
+  }
+
+  /** Continues a paused session. */
+  resume(): Promise<void> {
+    return this.#control("resume");
+  }
+
+  /** Changes the sizes of families at the head of the session's next loop. */
+  async resize(sizes: Readonly<Record<string, number>>): Promise<void> {
+    await this.#router.unary("Control", { 1: randomBytes(16), 2: this.id, 3: ACTIONS.resize, 5: sizeEntries(sizes) });
+  }
+
+  /** Moves the session to the latest revision: at once if it is not running, otherwise at the head of its next loop. */
+  upgrade(): Promise<void> {
+    return this.#control("upgrade");
+  }
+
+  /** Removes a finished session from the history, which frees its id. */
+  delete(): Promise<void> {
+    return this.#control("delete");
+  }
+
+  async #control(action: keyof typeof ACTIONS, reason?: string): Promise<void> {
+    await this.#router.unary("Control", { 1: randomBytes(16), 2: this.id, 3: ACTIONS[action], 4: reason });
+  }
+}

@@ -1,0 +1,115 @@
+/** Chooses the node and the connection for each attempt of a call, and decides whether to retry. */
+
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { after } from "../durations.js";
+import { Unavailable, UsageError } from "../errors.js";
+import { Channel } from "./channel.js";
+import { type Fields, type Reply, encodeMessage } from "./protobuf.js";
+import { Rejection } from "./rejection.js";
+import type { Settings } from "./settings.js";
+
+/** A node allows 1,024 streams per connection, and each wait holds one. */
+const CALLS_PER_CHANNEL = 900;
+const ATTEMPT_TIMEOUT_MS = 10_000;
+/** A large request gets the time that it needs at this rate. */
+const SLOW_BYTES_PER_MS = 1000;
+const MAX_BACKOFF_MS = 500;
+
+export interface CallOptions {
+  /** The call waits for a session, so it has no time limit while the cluster is reachable. */
+  waits?: boolean;
+  signal?: AbortSignal | undefined;
+}
+
+/** The connections of one client. */
+export class Router {
+  readonly #channels = new Map<string, Channel[]>();
+  #endpoint: string;
+  #next = 0;
+  #closed = false;
+
+  constructor(private readonly settings: Settings) {
+    this.#endpoint = settings.endpoints[0];
+  }
+
+  async unary(method: string, request: Fields, options: CallOptions = {}): Promise<Reply> {
+    let last: Reply | undefined;
+    for await (const reply of this.stream(method, () => request, options)) last = reply;
+    if (last === undefined) throw new Unavailable(`the node sent no reply to ${method}`);
+    return last;
+  }
+
+  /** Each attempt calls `request` again, so that it can continue where the last one ended. */
+  async *stream(method: string, request: () => Fields, { waits, signal }: CallOptions): AsyncGenerator<Reply> {
+    const { timeoutMs, endpoints } = this.settings;
+    let reachedAt = performance.now();
+    for (let failures = 1; ; failures += 1) {
+      if (signal?.aborted) throw signal.reason;
+      const endpoint = this.#endpoint;
+      const channel = this.#channel(endpoint);
+      const startedAt = performance.now();
+      const attempt = new AbortController();
+      const abort = (): void => attempt.abort(new Error(`${endpoint} did not answer in time`));
+      const body = encodeMessage(request());
+      const limitMs = Math.min(reachedAt + timeoutMs - startedAt, ATTEMPT_TIMEOUT_MS) + body.length / SLOW_BYTES_PER_MS;
+      const clearTimer = waits ? undefined : after(limitMs, abort);
+      signal?.addEventListener("abort", abort);
+      let rejection: Rejection;
+      try {
+        for await (const reply of channel.call(method, body, attempt.signal)) {
+          yield reply;
+          if (waits) [reachedAt, failures] = [performance.now(), 1];
+        }
+        return;
+      } catch (error) {
+        if (signal?.aborted) throw signal.reason;
+        if (!(error instanceof Rejection)) throw error;
+        rejection = error;
+      } finally {
+        clearTimer?.();
+        signal?.removeEventListener("abort", abort);
+      }
+      if (!rejection.isTransient) throw rejection.toError();
+      if (waits && performance.now() - startedAt > ATTEMPT_TIMEOUT_MS / 2) reachedAt = performance.now();
+      if (!rejection.isThrottled) this.#leave(endpoint, rejection.leader);
+      const remainingMs = reachedAt + timeoutMs - performance.now();
+      const backoffMs = Math.min(5 * 2 ** failures, MAX_BACKOFF_MS) * (0.5 + Math.random() / 2);
+      const waitMs = Math.max(backoffMs, rejection.retryAfterMs ?? 0);
+      if (waitMs < remainingMs) {
+        await sleep(waitMs, undefined, { signal }).catch(() => undefined);
+        continue;
+      }
+      if (rejection.isThrottled) throw rejection.toError();
+      throw new Unavailable(
+        `no leader answered at ${endpoints.join(", ")} within ${timeoutMs / 1000} s: ${rejection.message}; ` +
+          "check REKINDLE_ENDPOINTS, the TLS settings, and that the cluster is running",
+      );
+    }
+  }
+
+  close(): void {
+    this.#closed = true;
+    for (const channel of [...this.#channels.values()].flat()) channel.close();
+  }
+
+  #channel(endpoint: string): Channel {
+    if (this.#closed) throw new UsageError("the client is closed");
+    const open = (this.#channels.get(endpoint) ?? []).filter((channel) => channel.isOpen);
+    const channel = open.find(({ calls }) => calls < CALLS_PER_CHANNEL) ?? new Channel(endpoint, this.settings);
+    this.#channels.set(endpoint, [...new Set([...open, channel])]);
+    return channel;
+  }
+
+  /** Moves away from a node that failed a call, unless another call has done so. */
+  #leave(endpoint: string, leader: string | undefined): void {
+    if (this.#endpoint !== endpoint) return;
+    if (leader && leader !== endpoint) {
+      this.#endpoint = leader;
+      return;
+    }
+    const { endpoints } = this.settings;
+    this.#next = (this.#next + 1) % endpoints.length;
+    this.#endpoint = endpoints[this.#next] ?? endpoints[0];
+  }
+}

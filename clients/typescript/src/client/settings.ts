@@ -1,0 +1,80 @@
+/** Where the cluster is and how to authenticate, from options or the environment variables of the CLI. */
+
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+
+import { milliseconds } from "../durations.js";
+import { InvalidRequest } from "../errors.js";
+import type { ClientOptions } from "./client.js";
+
+const DEFAULT_ENDPOINTS = "127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103";
+
+export interface Settings {
+  readonly endpoints: readonly [string, ...string[]];
+  readonly timeoutMs: number;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly tls: { ca: Buffer; cert: Buffer; key: Buffer } | undefined;
+}
+
+/** Options take precedence over the environment. */
+export function resolveSettings(options: ClientOptions): Settings {
+  const listed = String(options.endpoints ?? variable("ENDPOINTS") ?? DEFAULT_ENDPOINTS);
+  const [first, ...others] = listed
+    .split(",")
+    .map((it) => it.trim().replace(/^\w+:\/\//, ""))
+    .filter(Boolean);
+  if (first === undefined || ![first, ...others].every(isEndpoint)) {
+    throw new InvalidRequest(`"${listed}" are not endpoints: use host:port, separated by commas`);
+  }
+  // The CLI reads a bare number as seconds.
+  const timeout = options.timeout ?? variable("TIMEOUT")?.replace(/^[\d.]+$/, "$&s") ?? "30s";
+  return {
+    endpoints: [first, ...others],
+    timeoutMs: milliseconds(timeout),
+    headers: headers(options),
+    tls: tls(options),
+  };
+}
+
+function isEndpoint(text: string): boolean {
+  const port = /^(?:[\w.-]+|\[[\da-f:.]+\]):(\d+)$/i.exec(text)?.[1];
+  return Number(port) < 65536;
+}
+
+function headers(options: ClientOptions): Settings["headers"] {
+  if (options.token) return { authorization: `Bearer ${credential(options.token, "`token`")}` };
+  const fromEnvironment = { tokenFile: variable("TOKEN_FILE"), secretFile: variable("SECRET_FILE") };
+  const { tokenFile, secretFile } = options.tokenFile || options.secretFile ? options : fromEnvironment;
+  if (tokenFile) return { authorization: `Bearer ${credential(read(tokenFile).toString(), tokenFile)}` };
+  return secretFile ? { "rekindle-secret": credential(read(secretFile).toString(), secretFile) } : {};
+}
+
+function tls({ tlsDir = variable("TLS_DIR") }: ClientOptions): Settings["tls"] {
+  const file = (name: string): string | undefined =>
+    variable(`TLS_${name.toUpperCase()}`) ?? (tlsDir && join(tlsDir, `${name}.pem`));
+  const [ca, cert, key] = ["ca", "cert", "key"].map(file);
+  if (ca && cert && key) return { ca: read(ca), cert: read(cert), key: read(key) };
+  if (!ca && !cert && !key) return undefined;
+  throw new InvalidRequest(
+    "TLS needs REKINDLE_TLS_DIR, or all of REKINDLE_TLS_CA, REKINDLE_TLS_CERT and REKINDLE_TLS_KEY",
+  );
+}
+
+function credential(text: string, source: string): string {
+  if (/^[ -~]+$/.test(text.trim())) return text.trim();
+  throw new InvalidRequest(
+    `${source} does not hold a token or secret: create one with \`rekindle cluster token create\``,
+  );
+}
+
+function variable(name: string): string | undefined {
+  return process.env[`REKINDLE_${name}`] || undefined;
+}
+
+function read(file: string): Buffer {
+  try {
+    return readFileSync(file);
+  } catch (error) {
+    throw new InvalidRequest(`cannot read ${file}: ${(error as Error).message}`);
+  }
+}

@@ -1,0 +1,215 @@
+/** The calls that a role makes. */
+
+import type { App } from "./app.js";
+import type { Duration } from "./durations.js";
+import type { Retry } from "./retry.js";
+
+/** Checks a decoded value and gives it a type: a function that throws, or a schema with `parse`, such as Zod's. */
+export type Parser<T> = ((value: unknown) => T) | { parse(value: unknown): T };
+
+/** A message from another role. */
+export interface Message<T = unknown> {
+  readonly sender: string;
+  /** The sender's index, from 1, if it is a member of a family. */
+  readonly index: number | undefined;
+  /** Its label in the protocol. */
+  readonly label: string;
+  /** `undefined` if the message has none. */
+  readonly payload: T;
+}
+
+/** The payload of an `on failure` branch. */
+export interface Failure {
+  readonly role: string;
+  readonly error: string;
+  readonly attempts: number;
+  /** What the role was handling. Its `payload` is null unless it was JSON of at most 1 MiB. */
+  readonly message: { readonly sender: string; readonly label: string; readonly payload: unknown } | null;
+}
+
+export interface ParseOptions<T> {
+  /** Checks the payload or result. It is not applied to a message without a payload. */
+  parse?: Parser<T>;
+}
+
+export interface WaitOptions {
+  /** Ends the wait and rejects with the signal's reason. Use it for the losers of a `Promise.race`. */
+  signal?: AbortSignal;
+}
+
+export interface ReceiveOptions<T> extends ParseOptions<T>, WaitOptions {
+  /** A durable limit on the wait. */
+  timeout?: Duration;
+}
+
+export interface DispatchOptions<T> extends ParseOptions<T> {
+  /**
+   * `dispatch` checkpoints by itself if it is the role's first call. Otherwise pass the state with which the role
+   * returns to this call, as to `checkpoint`.
+   */
+  state?: unknown;
+}
+
+export interface ChildOptions<T> extends ParseOptions<T> {
+  /** Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly. */
+  key?: string | number;
+  /** Cancels the child if it has not finished in this time. */
+  timeout?: Duration;
+}
+
+/** A session that `ctx.start` has started. */
+export interface Child<T = unknown> {
+  readonly id: string;
+  /** @throws SessionError if it failed, timed out, or was cancelled or terminated. */
+  result(): Promise<T>;
+}
+
+/** The argument of a step's function. */
+export interface Attempt {
+  /** A UUID to pass to an external system. It is the same in every attempt and after every crash. */
+  readonly idempotencyKey: string;
+  /** Counted from 1. */
+  readonly attempt: number;
+  /** Aborts when the attempt times out or the role is stopped without cleanup. */
+  readonly signal: AbortSignal;
+}
+
+export type StepFunction<T> = (attempt: Attempt) => T | PromiseLike<T>;
+
+/** Undoes a step, given its result. It must be idempotent. */
+export type Compensate<T> = (result: T, attempt: Attempt) => unknown;
+
+export interface StepOptions<T> {
+  /** A policy, or a number of attempts. Default: one attempt. */
+  retry?: Retry | number;
+  /** Fails an attempt with `StepTimeout` and aborts its signal. A later result is ignored. */
+  timeout?: Duration;
+  /** If a crash interrupts the step, run it again. */
+  idempotent?: boolean;
+  /** If a crash interrupts the step, call this and use its result. */
+  unknown?: StepFunction<T>;
+  /** Runs if the session is cancelled, times out or fails. A role with checkpoints needs `app.compensation`. */
+  compensate?: Compensate<T>;
+}
+
+/**
+ * A role's connection to its session.
+ *
+ * After a crash the role's function runs again and gets the recorded answers to these calls, in the recorded order, so
+ * `Promise.all` and `Promise.race` resolve the same way. Everything else in it must be deterministic: put I/O, timers,
+ * clocks and randomness into `step`, or use `sleep`, `now`, `random` and `uuid`. `console` writes to the session's log.
+ *
+ * When the session is cancelled, pending calls reject with `CancelledError`. When the role is evicted, paused or
+ * terminated, they never settle, so no `catch` or `finally` runs.
+ */
+export interface Context {
+  /** The session's id. */
+  readonly session: string;
+  /** The role's name, such as `shop` or `trainer[3]`. */
+  readonly role: string;
+  /** The role's index in its family, from 1. Reading it in another role throws `UsageError`. */
+  readonly index: number;
+  /** Whether a resize or upgrade added the role. It then starts at the head of the loop, without state. */
+  readonly joined: boolean;
+  /** Increases each time the role restarts. For diagnostics only: it differs on replay. */
+  readonly incarnation: number;
+  /** The state of the checkpoint from which the role resumes, or `undefined`. */
+  readonly restored: unknown;
+
+  /** The number of members of a family, by default of the role's own. After a resize the roles restart with it. */
+  size(family?: string): number;
+
+  /**
+   * Sends a message to a role, to a member such as `trainer[3]`, or to all of `trainer[*]`. Waits only if the receiver
+   * is far behind.
+   *
+   * @throws PayloadError if the payload cannot be encoded or exceeds 256 MiB.
+   */
+  send(to: string, label: string, payload?: unknown): Promise<void>;
+
+  /**
+   * Returns the next message. A call that is aborted or times out loses no message.
+   *
+   * @param from The sender, or a family as `trainer[*]`. Default: any role that the protocol allows.
+   * @throws Timeout if no message arrives within `timeout`.
+   */
+  receive<T = unknown>(from?: string, options?: ReceiveOptions<T>): Promise<Message<T>>;
+
+  /**
+   * Returns one message from each member of a family, in the order of their indices, so that sums are reproducible.
+   * Where the protocol has a quorum, returns the first messages that make it up; the others are discarded.
+   */
+  gather<T = unknown>(family: string, options?: ParseOptions<T>): Promise<Message<T>[]>;
+
+  /**
+   * Sends each item to whichever member of a pool is free, then tells all members to stop.
+   *
+   * @param family The pool. The protocol supplies the labels.
+   * @param items Must yield the same items on replay. After a checkpoint, those already sent are skipped.
+   * @returns The replies that have a payload, in the order of the items. It saves no checkpoint once it has one.
+   */
+  dispatch<T = unknown>(
+    family: string,
+    items: Iterable<unknown> | AsyncIterable<unknown>,
+    options?: DispatchOptions<T>,
+  ): Promise<Message<T>[]>;
+
+  /** Yields the messages of a family's members as they arrive, up to and including the last one of each lane. */
+  collect<T = unknown>(family: string, options?: ParseOptions<T>): AsyncGenerator<Message<T>, void, undefined>;
+
+  /**
+   * Runs a session of a deployed app, once however often this role restarts, and returns its result.
+   *
+   * @throws SessionError if the child could not start, failed, timed out, or was cancelled or terminated.
+   */
+  call<T = unknown>(app: App | string, input?: unknown, options?: ChildOptions<T>): Promise<T>;
+
+  /**
+   * Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished. With
+   * `detach`, the child is not cancelled with its parent, returns no result, and delays no checkpoint.
+   */
+  start<T = unknown>(
+    app: App | string,
+    input?: unknown,
+    options?: ChildOptions<T> & { detach?: boolean },
+  ): Promise<Child<T>>;
+
+  /**
+   * Runs a side effect and records its result or error. A replay returns the record instead.
+   *
+   * @param key Names the step. It may be used repeatedly.
+   * @throws OutcomeUnknown if a crash interrupted the step, and neither `idempotent` nor `unknown` is given.
+   * @throws StepError in place of an error whose class the app's `errors` does not list.
+   * @throws PayloadError if the result would not come back equal and of the same type.
+   */
+  step<T>(key: string, fn: StepFunction<T>, options?: StepOptions<T>): Promise<T>;
+
+  /** Waits for a duration or until a time. The cluster holds the timer, so it survives crashes. */
+  sleep(duration: Duration | Date, options?: WaitOptions): Promise<void>;
+
+  /** The role's logical time. It advances with steps, timers and signals, and is the same on replay. */
+  now(): Date;
+
+  /** A number from 0 to below 1, which is the same on replay. Not for secrets. */
+  random(): number;
+
+  /** A new UUID, which is the same on replay. */
+  uuid(): string;
+
+  /** Emits a value exactly once. Clients see it when no failure can undo it. */
+  output(value: unknown): Promise<void>;
+
+  /** Emits a provisional value at once, also from inside a step. Readers learn if a recovery or retry retracts it. */
+  stream(value: unknown): Promise<void>;
+
+  /**
+   * Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
+   *
+   * A role that resumes here starts from its first line with `restored` set, and must reach this call without repeating
+   * earlier steps or messages.
+   *
+   * @param state Any value that a step could return.
+   * @throws PayloadError if the state or a registered compensation cannot be saved.
+   */
+  checkpoint(state?: unknown): Promise<void>;
+}

@@ -1,0 +1,15 @@
+/** Write the roles of a Rekindle app, and start and control its sessions. */
+
+export { App } from "./app.js";
+export type { AppOptions, HostingOptions, RoleFunction, RoleOptions, ScheduleOptions } from "./app.js";
+export { Client } from "./client/client.js";
+export type { ClientOptions, ListOptions, StartOptions } from "./client/client.js";
+export { Handle } from "./client/handle.js";
+export type { FollowOptions, OutputOptions, ResultOptions } from "./client/handle.js";
+export type { LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent } from "./client/models.js";
+export { NdArray } from "./codecs/arrays.js";
+export * from "./context.js";
+export type { Duration } from "./durations.js";
+export * from "./errors.js";
+export type { ErrorClass, Retry } from "./retry.js";
+export * as typed from "./typed.js";

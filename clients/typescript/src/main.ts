@@ -1,0 +1,36 @@
+/** The commands that the `rekindle` binary and agents run for a compiled app file. */
+
+import { writeFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { pathToFileURL } from "node:url";
+
+import { App } from "./app.js";
+import { traceback } from "./describe.js";
+import { AppError, RekindleError, UsageError } from "./errors.js";
+import { serve } from "./worker/process.js";
+
+async function load(file: string): Promise<App> {
+  const module = (await import(pathToFileURL(resolve(file)).href)) as { default?: object };
+  // The exports of a CommonJS module are its default export.
+  const exported: unknown[] = [...Object.values(module), ...Object.values(module.default ?? {})];
+  const [app, other] = new Set(exported.filter((value): value is App => value instanceof App));
+  if (app === undefined) throw new AppError('the file exports no app: add `export const app = new App("name")`');
+  if (other !== undefined)
+    throw new AppError(`the file exports the apps ${app.name} and ${other.name}: give each its own file`);
+  return app;
+}
+
+async function main([command, file, out, ...worker]: string[]): Promise<void> {
+  if (command === "worker" && file !== undefined) return serve(await load(file));
+  if (command !== "describe" || file === undefined || out === undefined) {
+    throw new UsageError("usage: main.js worker FILE | describe FILE OUT COMMAND...");
+  }
+  writeFileSync(out, JSON.stringify((await load(file)).manifest(worker)));
+  // The app may have opened connections while it loaded.
+  process.exit(0);
+}
+
+main(process.argv.slice(2)).catch((error: unknown) => {
+  console.error(`error: ${error instanceof RekindleError ? error.message : traceback(error)}`);
+  process.exit(1);
+});

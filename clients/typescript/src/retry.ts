@@ -1,0 +1,59 @@
+import { type Duration, milliseconds } from "./durations.js";
+import { TerminalError, UsageError } from "./errors.js";
+
+/** A subclass of `Error`. */
+export type ErrorClass = abstract new (...parameters: never[]) => Error;
+
+/** When and how often a step is attempted again. The waits between attempts are durable timers. */
+export interface Retry {
+  /** The errors to retry: classes, or a predicate. Default: all. `TerminalError` is never retried. */
+  on?: ErrorClass | readonly ErrorClass[] | ((error: unknown) => boolean);
+  /** The most attempts, including the first; `Infinity` for no limit. Default: 10. */
+  attempts?: number;
+  /** The wait after the first attempt. Default: 100 ms. */
+  initial?: Duration;
+  /** The longest wait. Default: one minute. */
+  max?: Duration;
+  /** Multiplies the wait after each attempt. Default: 2. */
+  factor?: number;
+}
+
+/** @internal A validated `Retry`. */
+export class RetryPolicy {
+  readonly #on: Retry["on"];
+  readonly #attempts: number;
+  readonly #initialMs: number;
+  readonly #maxMs: number;
+  readonly #factor: number;
+
+  constructor(retry: Retry | number) {
+    const settings: Retry = typeof retry === "number" ? { attempts: retry } : retry;
+    this.#on = settings.on;
+    this.#attempts = settings.attempts ?? 10;
+    this.#initialMs = milliseconds(settings.initial ?? 100);
+    this.#maxMs = milliseconds(settings.max ?? 60_000);
+    this.#factor = settings.factor ?? 2;
+    if (!(this.#attempts >= 1 && this.#factor >= 1)) {
+      throw new UsageError("`retry`: `attempts` and `factor` must be at least 1");
+    }
+  }
+
+  /** Whether another attempt follows after number `attempt`, counted from 1, threw `error`. */
+  allows(error: unknown, attempt: number): boolean {
+    const on = this.#on;
+    if (error instanceof TerminalError || attempt >= this.#attempts) return false;
+    if (on === undefined) return true;
+    if (typeof on !== "function") return on.some((type) => error instanceof type);
+    return isErrorClass(on) ? error instanceof on : Boolean(on(error));
+  }
+
+  /** The wait after attempt number `attempt`. */
+  delayMs(attempt: number): number {
+    return this.#initialMs && Math.round(Math.min(this.#initialMs * this.#factor ** (attempt - 1), this.#maxMs));
+  }
+}
+
+/** @internal */
+export function isErrorClass(value: unknown): value is ErrorClass {
+  return value === Error || (typeof value === "function" && value.prototype instanceof Error);
+}

@@ -1,0 +1,51 @@
+/** Promises that frames settle, and the point at which all their continuations have run. */
+
+/** The outcome of a call that waits for the agent. The first way to end it wins. */
+export class Answer<T> {
+  readonly promise: Promise<T>;
+  /** Whether the role no longer waits for it. */
+  done = false;
+  #resolve!: (value: T) => void;
+  #reject!: (error: unknown) => void;
+
+  constructor() {
+    this.promise = new Promise((resolve, reject) => {
+      this.#resolve = resolve;
+      this.#reject = reject;
+    });
+    // A role may start several calls before it awaits the first.
+    this.promise.catch(() => undefined);
+  }
+
+  resolve(value: T): void {
+    if (!this.done) this.#resolve(value);
+    this.done = true;
+  }
+
+  reject(error: unknown): void {
+    if (!this.done) this.#reject(error);
+    this.done = true;
+  }
+
+  /** Leaves the promise pending for ever. */
+  abandon(): void {
+    this.done = true;
+  }
+
+  /** Rejects when the signal aborts. */
+  rejectOn(signal: AbortSignal | undefined): void {
+    if (signal === undefined) return;
+    const abort = (): void => this.reject(signal.reason);
+    const release = (): void => signal.removeEventListener("abort", abort);
+    signal.addEventListener("abort", abort);
+    this.promise.then(release, release);
+  }
+}
+
+/** An `Answer` of any type, for those who only end it. */
+export type Pending = Pick<Answer<never>, "done" | "reject" | "abandon">;
+
+/** Calls back once every promise continuation has run. Node empties the microtask queue before it returns to ticks. */
+export function whenBlocked(callback: () => void): void {
+  void Promise.resolve().then(() => process.nextTick(callback));
+}

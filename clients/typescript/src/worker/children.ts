@@ -1,0 +1,79 @@
+/** Sessions that a role starts. */
+
+import type { App } from "../app.js";
+import { type Payload, checkSize } from "../codecs/envelope.js";
+import { decode, encode } from "../codecs/plain.js";
+import type { Child, ChildOptions, Parser } from "../context.js";
+import { milliseconds } from "../durations.js";
+import { SessionCancelled, SessionFailed, SessionTerminated, SessionTimedOut, UsageError } from "../errors.js";
+import { Answer } from "./answer.js";
+import type { ChildFrame } from "./frames.js";
+import type { Instance } from "./instance.js";
+
+const NAME_CHARACTERS = 200;
+const ENDINGS = new Map([
+  ["cancelled", { type: SessionCancelled, what: "was cancelled" }],
+  ["timed_out", { type: SessionTimedOut, what: "timed out" }],
+  ["terminated", { type: SessionTerminated, what: "was terminated" }],
+]);
+
+/** A `child` frame. */
+export type ChildNews = ChildFrame & { payload: Payload };
+
+export async function callChild<T>(instance: Instance, app: App | string, input: unknown, options: ChildOptions<T>) {
+  const end = new Answer<ChildNews>();
+  request(instance, app, input, options, { end });
+  return outcome(await end.promise, options.parse);
+}
+
+export async function startChild<T>(
+  instance: Instance,
+  app: App | string,
+  input: unknown,
+  options: ChildOptions<T> & { detach?: boolean },
+): Promise<Child<T>> {
+  const start = new Answer<ChildNews>();
+  const end = options.detach ? undefined : new Answer<ChildNews>();
+  request(instance, app, input, options, { start, end });
+  const news = await start.promise;
+  if (news.status !== "queued") end?.abandon();
+  outcome(news, undefined);
+  return {
+    id: news.id,
+    async result() {
+      if (end !== undefined) return outcome(await end.promise, options.parse);
+      throw new UsageError(`session \`${news.id}\` was started with \`detach\`; read its result with a client`);
+    },
+  };
+}
+
+function request(
+  instance: Instance,
+  app: App | string,
+  input: unknown,
+  options: ChildOptions<unknown>,
+  answers: { start?: Answer<ChildNews>; end?: Answer<ChildNews> },
+): void {
+  const payload = checkSize(encode(input), "the input of a child session");
+  const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
+  const appName = typeof app === "string" ? app : String(app.name);
+  const stem = String(options.key ?? appName).slice(0, NAME_CHARACTERS);
+  const key = instance.progress.key(`call/${stem}`);
+  // The first use of a key before any checkpoint names the child as it is.
+  const suffix = key.replace(/\/.*\//s, ".");
+  const name = suffix === "0.1" ? stem : `${stem}~${suffix}`;
+  const [started, ended] = [answers.start, answers.end].map((answer) => {
+    if (answer === undefined) return undefined;
+    const number = instance.nextRequest();
+    instance.children.set(number, answer);
+    return number;
+  });
+  instance.write({ type: "call", started, request: ended, key, name, app: appName, timeout_ms: timeoutMs }, payload);
+}
+
+/** Returns the value in a `child` frame, or throws the reason why it has none. */
+function outcome<T>({ id, status, reason, payload }: ChildNews, parse: Parser<T> | undefined): T {
+  if (status === "queued" || status === "completed") return decode(payload, parse);
+  const { type, what } = ENDINGS.get(status) ?? { type: SessionFailed, what: "failed" };
+  throw new type(`child session \`${id}\` ${what}: ${reason}`, reason);
+}

@@ -1,0 +1,77 @@
+/** Frames on the socket to the agent. */
+
+import type { Duplex } from "node:stream";
+
+import { NO_VALUE } from "../codecs/envelope.js";
+import { whenBlocked } from "./answer.js";
+import type { Receive, ToWorker, Write } from "./frames.js";
+
+const PREFIX_BYTES = 16;
+const LARGE_BYTES = 64 << 10;
+/** A role that computes between its sends may not block for a long time. */
+const MAX_BATCH_MS = 5;
+
+/** Calls `receive` for each frame. */
+export function readFrames(socket: Duplex, receive: Receive): void {
+  let chunks: Buffer[] = [];
+  let buffered = 0;
+  let needed = PREFIX_BYTES;
+  socket.on("data", (chunk: Buffer) => {
+    chunks.push(chunk);
+    buffered += chunk.length;
+    if (buffered < needed) return;
+    let data = chunks.length === 1 ? chunk : Buffer.concat(chunks);
+    for (;;) {
+      needed = PREFIX_BYTES;
+      if (data.length < needed) break;
+      const bodyStart = PREFIX_BYTES + data.readUInt32BE(8);
+      needed = bodyStart + data.readUInt32BE(12);
+      if (data.length < needed) break;
+      const header = JSON.parse(data.toString("utf8", PREFIX_BYTES, bodyStart)) as ToWorker & { content_type?: string };
+      const payload = { contentType: header.content_type ?? "", body: data.subarray(bodyStart, needed) };
+      receive(data.readBigUInt64BE(0), header, payload);
+      data = data.subarray(needed);
+    }
+    chunks = data.length > 0 ? [data] : [];
+    buffered = data.length;
+  });
+}
+
+/** Returns a function that queues a frame. The queue is written at once when all roles are blocked. */
+export function frameWriter(socket: Duplex): Write {
+  let batch: Buffer[] = [];
+  let deadline = 0;
+  const flush = (): void => {
+    if (batch.length > 0) socket.write(Buffer.concat(batch));
+    batch = [];
+  };
+  return (instance, header, { contentType, body } = NO_VALUE) => {
+    if (batch.length === 0) {
+      deadline = performance.now() + MAX_BATCH_MS;
+      whenBlocked(flush);
+    }
+    const json = stringify(contentType === "" ? header : { ...header, content_type: contentType });
+    const head = Buffer.allocUnsafe(PREFIX_BYTES + Buffer.byteLength(json));
+    head.writeBigUInt64BE(instance, 0);
+    head.writeUInt32BE(head.length - PREFIX_BYTES, 8);
+    head.writeUInt32BE(body.length, 12);
+    head.write(json, PREFIX_BYTES);
+    batch.push(head);
+    if (body.length >= LARGE_BYTES) {
+      flush();
+      socket.write(body);
+      return;
+    }
+    batch.push(body);
+    if (performance.now() > deadline) flush();
+  };
+}
+
+/** The agent rejects lone surrogates, so they are replaced. */
+function stringify(header: object): string {
+  const json = JSON.stringify(header);
+  if (!json.includes("\\ud")) return json;
+  return JSON.stringify(header, (_key, value: unknown) =>
+    typeof value === "string" ? Buffer.from(value).toString() : value,
+  );
+}

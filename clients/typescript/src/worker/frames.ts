@@ -1,0 +1,77 @@
+/** The headers of worker protocol 2. */
+
+import type { Payload } from "../codecs/envelope.js";
+
+export type Outcome = "ok" | "error" | "unknown";
+
+export interface Start {
+  type: "start";
+  session: string;
+  generation: number;
+  role: string;
+  incarnation: number;
+  seed: string;
+  now: number;
+  stopping?: boolean;
+  joined?: boolean;
+  families?: Record<string, { size: number; pool?: { item: string; stop: string; asks_first?: boolean } }>;
+}
+
+export interface MessageFrame {
+  type: "message";
+  request: number;
+  from: string;
+  label: string;
+  now: number;
+  taken?: number;
+  more?: boolean;
+  ready?: boolean;
+  last?: boolean;
+}
+
+export interface ChildFrame {
+  type: "child";
+  request: number;
+  id: string;
+  status: string;
+  reason: string;
+  now: number;
+}
+
+export type Take = "each" | "available";
+
+export type StepFrame =
+  | { type: "run"; request: number; unknown?: boolean }
+  | { type: "result"; request: number; outcome: Outcome; order: number; now: number }
+  | { type: "fired"; request: number; now: number };
+
+export type ToWorker =
+  | Start
+  | StepFrame
+  | MessageFrame
+  | ChildFrame
+  | { type: "credit"; bytes: number }
+  | { type: "cancel"; reason?: string }
+  | { type: "restore" | "due" | "abort" };
+
+/** The frames that the agent answers, without their `request`. */
+export type Request =
+  | { type: "receive"; from: string | undefined; take?: Take }
+  | { type: "step"; key: string; name: string; attempt: number; begin: boolean; compensates: number | undefined }
+  | { type: "sleep"; key: string; ms: number };
+
+export type FromWorker =
+  | (Request & { request: number })
+  | { type: "hello"; protocol: 2 }
+  | { type: "send"; to: string; label: string }
+  | { type: "call"; started?: number; request?: number; key: string; name: string; app: string; timeout_ms?: number }
+  | { type: "complete"; request: number; outcome: Outcome; error: string | undefined }
+  | { type: "stream"; step: number | undefined }
+  | { type: "log"; level: string; text: string }
+  | { type: "idle"; seen: number }
+  | { type: "done"; compensations: boolean; error?: string }
+  | { type: "failed"; error: string; traceback: string }
+  | { type: "output" | "checkpoint" | "cancelled" | "aborted" };
+
+export type Write = (instance: bigint, header: FromWorker, payload?: Payload) => void;
+export type Receive = (instance: bigint, header: ToWorker, payload: Payload) => void;

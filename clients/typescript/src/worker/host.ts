@@ -1,0 +1,89 @@
+/** Routes the agent's frames to the instances of one process. */
+
+import type { App } from "../app.js";
+import type { Payload } from "../codecs/envelope.js";
+import { whenBlocked } from "./answer.js";
+import type { FromWorker, ToWorker, Write } from "./frames.js";
+import { Instance } from "./instance.js";
+
+const REMEMBERED_FAILURES = 1024;
+const IDLE_SWEEP_MS = 100;
+
+export class Host {
+  readonly #instances = new Map<bigint, Instance>();
+  readonly #checkpoints = new Map<bigint, Payload>();
+  readonly #failures = new Map<bigint, FromWorker>();
+  /** The instances that have queued frames. */
+  readonly #ready = new Set<Instance>();
+  /** The instances that were active since the last sweep. */
+  readonly #active = new Set<Instance>();
+  #isDelivering = false;
+  #isSweeping = false;
+
+  constructor(
+    readonly app: App,
+    readonly write: Write,
+  ) {}
+
+  /** Handles a frame from the agent. */
+  receive(id: bigint, header: ToWorker, payload: Payload): void {
+    const instance = this.#instances.get(id);
+    if (instance !== undefined) {
+      this.watch(instance);
+      this.#ready.add(instance);
+      this.#deliverWhenBlocked();
+      instance.receive(header, payload);
+    } else if (header.type === "start") {
+      const started = new Instance(this, id, header);
+      this.#instances.set(id, started);
+      started.run(payload, this.#checkpoints.get(id));
+      this.#checkpoints.delete(id);
+    } else if (header.type === "restore") {
+      this.#checkpoints.set(id, payload);
+    } else if (header.type === "abort") {
+      this.#checkpoints.delete(id);
+      this.write(id, { type: "aborted" });
+    } else if (header.type === "cancel") {
+      // The instance's last frame crossed `cancel`, and the agent drops what precedes the confirmation.
+      this.write(id, { type: "cancelled" });
+      this.write(id, this.#failures.get(id) ?? { type: "done", compensations: false });
+    }
+  }
+
+  /** Forgets an instance that ended, with `failure` if it failed, before it handled the frames in `unread`. */
+  remove(instance: Instance, failure: FromWorker | undefined, unread: readonly [ToWorker, Payload][]): void {
+    this.#instances.delete(instance.id);
+    this.#active.delete(instance);
+    if (failure !== undefined) this.#failures.set(instance.id, failure);
+    for (const oldest of this.#failures.keys()) {
+      if (this.#failures.size <= REMEMBERED_FAILURES) break;
+      this.#failures.delete(oldest);
+    }
+    for (const [header, payload] of unread) this.receive(instance.id, header, payload);
+  }
+
+  /** Notes activity of an instance, after which it may be idle. No timer runs while there is none. */
+  watch(instance: Instance): void {
+    this.#active.add(instance);
+    if (this.#isSweeping) return;
+    this.#isSweeping = true;
+    setTimeout(() => {
+      this.#isSweeping = false;
+      for (const active of this.#active) active.reportIfIdle();
+      this.#active.clear();
+    }, IDLE_SWEEP_MS).unref();
+  }
+
+  /** Each instance gets one frame at a time and runs until it blocks, so that races resolve the same way on replay. */
+  #deliverWhenBlocked(): void {
+    if (this.#isDelivering) return;
+    this.#isDelivering = true;
+    whenBlocked(() => {
+      this.#isDelivering = false;
+      for (const instance of this.#ready) {
+        if (!instance.deliverNext()) this.#ready.delete(instance);
+      }
+      if (this.#ready.size > 0) this.#deliverWhenBlocked();
+    });
+  }
+}

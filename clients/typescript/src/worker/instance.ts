@@ -1,0 +1,280 @@
+/** One incarnation of one role of one session: its requests and how it ends. */
+
+import type { App } from "../app.js";
+import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
+import * as plain from "../codecs/plain.js";
+import { summary, traceback } from "../describe.js";
+import { AppError, CancelledError, StepError, TerminalError } from "../errors.js";
+import { Answer, type Pending, whenBlocked } from "./answer.js";
+import { RoleContext } from "./calls.js";
+import type { ChildNews } from "./children.js";
+import { type Compensation, undoingStep } from "./compensations.js";
+import type { FromWorker, Request, Start, Take, ToWorker } from "./frames.js";
+import type { Host } from "./host.js";
+import { type Delivery, Mailbox } from "./mailbox.js";
+import { declaredName } from "./names.js";
+import { Outbox } from "./outbox.js";
+import { Progress } from "./progress.js";
+import { scope } from "./scope.js";
+import { type RunningAttempt, Step, type StepPlan } from "./steps.js";
+
+const LOG_CHARACTERS = 16_000;
+
+/** Runs a role's function and exchanges frames with the agent on its behalf. */
+export class Instance {
+  readonly app: App;
+  readonly progress: Progress;
+  readonly mailbox = new Mailbox();
+  readonly outbox = new Outbox((header, payload) => this.write(header, payload));
+  readonly timers = new Map<number, Answer<void>>();
+  /** The requests that the start or the end of a child session answers. */
+  readonly children = new Map<number, Answer<ChildNews>>();
+  /** By the request of their current attempt or backoff. */
+  readonly steps = new Map<number, Step>();
+  readonly running = new Set<RunningAttempt>();
+  compensations: Compensation[] = [];
+  nowMs: number;
+  checkpointDue = false;
+  /** Set by `cancel`. */
+  cancellation: CancelledError | undefined;
+  /** Whether `cancel` found no pending call to reject, so that the next call must throw. */
+  owesCancellation = false;
+  /** The role's code may no longer call the agent, because the role has failed or ended. */
+  closed = false;
+  #aborted = false;
+  #gone = false;
+  #seen = 0;
+  #requests = 0;
+  readonly #inbox: [ToWorker, Payload][] = [];
+  /** Ends the role, as if its function had thrown. */
+  readonly #interruption = new Answer<never>();
+  #wake: (() => void) | undefined;
+
+  constructor(
+    private readonly host: Host,
+    readonly id: bigint,
+    readonly start: Start,
+  ) {
+    this.app = host.app;
+    this.progress = new Progress(start);
+    this.nowMs = start.now;
+  }
+
+  run(input: Payload, checkpoint: Payload | undefined): void {
+    this.#seen = checkpoint === undefined ? 1 : 2;
+    scope.run({ instance: this }, () => this.#live(input, checkpoint)).catch((error: unknown) => this.#fail(error));
+  }
+
+  /** Sends a frame, unless the agent has given up on the instance. */
+  write(header: FromWorker, payload?: Payload): void {
+    if (!this.#aborted && !this.#gone) this.host.write(this.id, header, payload);
+  }
+
+  /** Sends a request and returns its number. */
+  request(request: Request): number {
+    this.write({ ...request, request: this.nextRequest() });
+    return this.#requests;
+  }
+
+  /** Returns the number of a request that the caller is about to send. */
+  nextRequest(): number {
+    this.progress.noteCall();
+    this.host.watch(this);
+    return (this.#requests += 1);
+  }
+
+  /** Returns several messages from the members of a family. */
+  receiveBatch(family: string, take: Take): Promise<Delivery[]> {
+    return this.mailbox.receiveBatch(this.request({ type: "receive", from: family, take }));
+  }
+
+  /** Sends a frame that costs credit. */
+  emit(header: FromWorker, payload: Payload): Promise<void> {
+    this.host.watch(this);
+    return this.outbox.emit(header, payload);
+  }
+
+  step(plan: StepPlan): Promise<unknown> {
+    const step = new Step(this, plan);
+    step.beginAttempt();
+    return step.answer.promise;
+  }
+
+  /** Adds a line to the session's log. */
+  log(level: string, text: string): void {
+    this.write({ type: "log", level, text: text.slice(0, LOG_CHARACTERS) });
+  }
+
+  /** Handles a rejection of the role's code that nothing awaits. */
+  interrupt(error: unknown): void {
+    this.#interruption.reject(error);
+  }
+
+  /** Whether nothing is pending except abandoned timers, which a checkpoint drops. */
+  get canCheckpoint(): boolean {
+    const isQuiet = this.steps.size === 0 && this.mailbox.isEmpty && this.#answers().length === 0;
+    return isQuiet && this.cancellation === undefined;
+  }
+
+  /** Tells the agent if the instance can do nothing until a request is answered. */
+  reportIfIdle(): void {
+    const requests = this.steps.size + this.timers.size + this.children.size;
+    const waits = requests > 0 || this.mailbox.hasRequests || !this.outbox.isEmpty;
+    if (waits && this.running.size === 0 && this.#inbox.length === 0) this.write({ type: "idle", seen: this.#seen });
+  }
+
+  /** Queues a frame for `deliverNext`. */
+  receive(header: ToWorker, payload: Payload): void {
+    this.#seen += 1;
+    if (header.type === "abort") this.#abort();
+    else if (!this.#aborted) this.#inbox.push([header, payload]);
+  }
+
+  /** Hands over one queued frame. Returns whether more are queued. */
+  deliverNext(): boolean {
+    const next = this.#inbox.shift();
+    if (next === undefined) return false;
+    const [header, payload] = next;
+    if ("now" in header) this.nowMs = Math.max(this.nowMs, header.now);
+    switch (header.type) {
+      case "message":
+        this.progress.position.taken = header.taken ?? this.progress.position.taken;
+        this.mailbox.deliver(header, payload);
+        break;
+      case "child":
+        this.children.get(header.request)?.resolve({ ...header, payload });
+        this.children.delete(header.request);
+        break;
+      case "run":
+      case "result":
+      case "fired":
+        this.steps.get(header.request)?.receive(header, payload);
+        this.timers.get(header.request)?.resolve();
+        this.timers.delete(header.request);
+        break;
+      case "credit":
+        this.outbox.grant(header.bytes);
+        break;
+      case "due":
+        this.checkpointDue = true;
+        break;
+      case "cancel":
+        this.#cancel(header.reason || "the session was cancelled");
+        break;
+    }
+    this.notify();
+    return this.#inbox.length > 0;
+  }
+
+  /** Reacts to the end of a step attempt, or to a frame. */
+  notify(): void {
+    if (!this.#aborted) return this.#wake?.();
+    if (this.running.size === 0 && !this.#gone) {
+      this.host.write(this.id, { type: "aborted" });
+      this.#leave();
+    }
+  }
+
+  async #until(condition: () => boolean): Promise<void> {
+    while (!condition()) await new Promise<void>((resolve) => (this.#wake = resolve));
+  }
+
+  async #live(input: Payload, checkpoint: Payload | undefined): Promise<void> {
+    const { result, error } = await this.#play(input, checkpoint);
+    if (this.cancellation === undefined) {
+      this.write({ type: "done", compensations: this.compensations.length > 0, error }, result);
+      if (this.compensations.length > 0) await this.#until(() => this.cancellation !== undefined);
+    }
+    if (this.cancellation !== undefined) {
+      for (const compensation of this.compensations.reverse()) await this.step(undoingStep(compensation));
+      this.write({ type: "done", compensations: false });
+    }
+    if (!this.#aborted) this.#leave();
+  }
+
+  /** Runs the role until its steps have ended. Returns its result, or the error that fails the session. */
+  async #play(input: Payload, checkpoint: Payload | undefined): Promise<{ result?: Payload; error?: string }> {
+    const role = Promise.race([this.#callRole(input, checkpoint), this.#interruption.promise]);
+    const [ending] = await Promise.allSettled([role]);
+    // After `cancel`, `Promise.all` rejects while its other branches still run cleanup steps.
+    while (this.cancellation !== undefined) {
+      await new Promise<void>(whenBlocked);
+      if (this.steps.size === 0) break;
+      await this.#until(() => this.steps.size === 0);
+    }
+    this.closed = true;
+    for (const answer of this.#answers()) answer.abandon();
+    for (const step of this.steps.values()) step.abandon();
+    await this.#until(() => this.steps.size === 0 && this.outbox.isEmpty);
+    if (ending.status === "fulfilled") return { result: ending.value };
+    const error: unknown = ending.reason;
+    if (error === this.cancellation && error !== undefined) return {};
+    if (!(error instanceof TerminalError) && this.cancellation === undefined && !this.start.stopping) throw error;
+    this.log("error", traceback(error));
+    return error instanceof TerminalError ? { error: summary(error).replace(/^TerminalError: /, "") } : {};
+  }
+
+  async #callRole(input: Payload, checkpoint: Payload | undefined): Promise<Payload> {
+    const name = declaredName(this.start.role);
+    const role = this.app.roles.get(name);
+    if (role === undefined) throw new AppError(`app \`${this.app.name}\` has no code for the role \`${name}\``);
+    const value = terminal(`the input of role \`${name}\` does not decode`, () => plain.decode(input, role.input));
+    const result = await role.run(new RoleContext(this, role, checkpoint), value);
+    if (name !== this.app.resultRole) return NO_VALUE;
+    return terminal(`the result of role \`${name}\` cannot be saved`, () => checkSize(plain.encode(result), "it"));
+  }
+
+  #fail(error: unknown): void {
+    if (this.#aborted) return;
+    const type = error instanceof StepError ? error.type : undefined;
+    const hint = type === undefined ? "" : ` (to catch it by class, list ${type} in the app's \`errors\`)`;
+    const failure: FromWorker = { type: "failed", error: summary(error) + hint, traceback: traceback(error) };
+    this.write(failure);
+    this.#leave(failure);
+  }
+
+  #leave(failure?: FromWorker): void {
+    this.closed = this.#gone = true;
+    this.host.remove(this, failure, this.#inbox.splice(0));
+  }
+
+  /** The answers that the role still waits for. */
+  #answers(): Pending[] {
+    const steps = [...this.steps.values()].map((step) => step.answer);
+    const waits = [...this.timers.values(), ...this.children.values()];
+    return [...this.mailbox.answers(), ...waits, ...this.outbox.answers(), ...steps].filter((answer) => !answer.done);
+  }
+
+  #forgetRequests(): Pending[] {
+    const answers = this.#answers();
+    for (const requests of [this.mailbox, this.timers, this.children, this.outbox, this.steps]) requests.clear();
+    return answers;
+  }
+
+  #cancel(reason: string): void {
+    this.write({ type: "cancelled" });
+    if (this.cancellation !== undefined) return;
+    this.cancellation = new CancelledError(reason);
+    const answers = this.#forgetRequests();
+    this.owesCancellation = answers.length === 0;
+    for (const answer of answers) answer.reject(this.cancellation);
+  }
+
+  /** A function cannot be stopped from outside. It is never resumed instead, and running steps are waited for. */
+  #abort(): void {
+    this.closed = this.#aborted = true;
+    this.#inbox.length = 0;
+    for (const answer of this.#forgetRequests()) answer.abandon();
+    for (const { controller } of this.running) controller.abort(new CancelledError("the role was stopped"));
+    this.notify();
+  }
+}
+
+/** Runs a conversion whose failure a restart would only repeat. */
+function terminal<T>(problem: string, convert: () => T): T {
+  try {
+    return convert();
+  } catch (error) {
+    throw new TerminalError(`${problem}: ${(error as Error).message}`);
+  }
+}

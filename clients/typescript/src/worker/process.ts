@@ -1,0 +1,55 @@
+/** The life of a worker process. */
+
+import { Socket } from "node:net";
+import { format } from "node:util";
+
+import type { App } from "../app.js";
+import { traceback } from "../describe.js";
+import { CancelledError, UsageError } from "../errors.js";
+import { frameWriter, readFrames } from "./connection.js";
+import { Host } from "./host.js";
+import { scope } from "./scope.js";
+
+const LOG_LEVELS = [
+  ["debug", "debug"],
+  ["log", "info"],
+  ["info", "info"],
+  ["warn", "warning"],
+  ["error", "error"],
+] as const;
+
+/** Hosts the roles of an app until the agent closes the socket. */
+export function serve(app: App): void {
+  const fd = process.env["REKINDLE_WORKER_FD"];
+  if (!fd) throw new UsageError("only an agent can start a worker: use `rekindle run FILE` or `rekindle deploy FILE`");
+  delete process.env["REKINDLE_WORKER_FD"];
+  const socket = new Socket({ fd: Number(fd), readable: true, writable: true });
+  // A step's timers and connections must not keep the process alive.
+  socket.on("error", () => process.exit(0)).on("end", () => process.exit(0));
+  const host = new Host(app, frameWriter(socket));
+  readFrames(socket, (id, header, payload) => host.receive(id, header, payload));
+  routeConsole();
+  process.on("unhandledRejection", containRejection);
+  host.write(0n, { type: "hello", protocol: 2 });
+}
+
+/** Sends what roles and steps print to their session's log. */
+function routeConsole(): void {
+  for (const [method, level] of LOG_LEVELS) {
+    const print = console[method].bind(console);
+    console[method] = (...values: unknown[]): void => {
+      const instance = scope.getStore()?.instance;
+      if (instance === undefined) print(...values);
+      else instance.log(level, format(...values));
+    };
+  }
+}
+
+/** Node would end the process, and with it every other session. */
+function containRejection(error: unknown): void {
+  const current = scope.getStore();
+  if (error instanceof CancelledError) return;
+  if (current === undefined) throw error;
+  if (current.attempt === undefined) current.instance.interrupt(error);
+  else current.instance.log("error", `unhandled rejection in a step: ${traceback(error)}`);
+}

@@ -1,0 +1,75 @@
+/** Plays the agent's side of worker protocol 2 for one instance. */
+
+import { setImmediate } from "node:timers/promises";
+
+import { NO_VALUE, type Payload } from "../src/codecs/envelope.js";
+import { decode, encode } from "../src/codecs/plain.js";
+import { App, type RoleFunction, type RoleOptions } from "../src/index.js";
+import type { FromWorker, Start, ToWorker } from "../src/worker/frames.js";
+import { Host } from "../src/worker/host.js";
+
+export type Frame = FromWorker & { payload: Payload };
+
+export function appOf(run: RoleFunction, options?: RoleOptions): App {
+  return new App("test").role("a", run, options);
+}
+
+export class Agent {
+  readonly #host: Host;
+  #frames: Frame[] = [];
+  #order = 0;
+
+  constructor(app: App) {
+    this.#host = new Host(app, (_id, header, payload = NO_VALUE) => this.#frames.push({ ...header, payload }));
+  }
+
+  /** Sends frames as one read would, and returns what the instance wrote until it blocked. */
+  async send(...frames: (ToWorker & { payload?: Payload })[]): Promise<Frame[]> {
+    for (const frame of frames) this.#host.receive(1n, frame, frame.payload ?? NO_VALUE);
+    await setImmediate();
+    return this.#frames.splice(0);
+  }
+
+  start(fields: Partial<Start> & { payload?: Payload } = {}): Promise<Frame[]> {
+    return this.send({
+      type: "start",
+      session: "s",
+      generation: 1,
+      role: "a",
+      incarnation: 1,
+      seed: "ab",
+      now: 0,
+      ...fields,
+    });
+  }
+
+  /** Runs a step and confirms its outcome. */
+  async step(request: number): Promise<Frame[]> {
+    const { outcome, payload } = only(await this.send({ type: "run", request }), "complete");
+    return this.send({ type: "result", request, outcome, order: (this.#order += 1), now: 0, payload });
+  }
+}
+
+export function message(
+  request: number,
+  from: string,
+  value?: unknown,
+  flags: object = {},
+): ToWorker & { payload: Payload } {
+  return { type: "message", request, from, label: "m", now: 0, payload: encode(value), ...flags };
+}
+
+export function types(frames: readonly Frame[]): string[] {
+  return frames.map(({ type }) => type);
+}
+
+/** The one frame of a type. */
+export function only<Type extends Frame["type"]>(frames: readonly Frame[], type: Type): Frame & { type: Type } {
+  const [found, other] = frames.filter((frame): frame is Frame & { type: Type } => frame.type === type);
+  if (found === undefined || other !== undefined) throw new Error(`expected one ${type} in ${JSON.stringify(frames)}`);
+  return found;
+}
+
+export function resultOf(frames: readonly Frame[]): unknown {
+  return decode(only(frames, "done").payload);
+}

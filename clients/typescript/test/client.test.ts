@@ -1,0 +1,87 @@
+/** The client against nodes that fail in chosen ways. conformance/ runs it against a real cluster. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { type IncomingHttpHeaders, type ServerHttp2Stream, createServer } from "node:http2";
+import type { AddressInfo } from "node:net";
+import { test } from "node:test";
+
+import { type Fields, Reply, encodeMessage } from "../src/client/protobuf.js";
+import { Client, InvalidRequest, QueueFull, Timeout, Unavailable } from "../src/index.js";
+
+for (const name of Object.keys(process.env)) if (name.startsWith("REKINDLE_")) delete process.env[name];
+
+type Handler = (stream: ServerHttp2Stream, request: Reply, headers: IncomingHttpHeaders) => void;
+
+async function node(handle: Handler): Promise<string> {
+  const server = createServer().unref();
+  server.on("session", (session) => session.unref());
+  server.on("stream", (stream, headers) => {
+    stream.on("error", () => undefined);
+    const chunks: Buffer[] = [];
+    stream.on("data", (chunk: Buffer) => chunks.push(chunk));
+    stream.on("end", () => handle(stream, new Reply(Buffer.concat(chunks).subarray(5)), headers));
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+function reply(stream: ServerHttp2Stream, messages: Fields[], status = 0): void {
+  stream.respond({ ":status": 200 }, { waitForTrailers: true });
+  stream.on("wantTrailers", () => stream.sendTrailers({ "grpc-status": status }));
+  for (const body of messages.map(encodeMessage))
+    stream.write(Buffer.concat([Buffer.from([0, 0, 0, 0, body.length]), body]));
+  stream.end();
+}
+
+function reject(stream: ServerHttp2Stream, reason: string, leader?: string): void {
+  const info = {
+    1: "type.googleapis.com/google.rpc.ErrorInfo",
+    2: { 1: reason, 3: { 1: "leader_endpoint", 2: leader } },
+  };
+  const retry = { 1: "type.googleapis.com/google.rpc.RetryInfo", 2: { 1: { 2: 5_000_000 } } };
+  const details = encodeMessage({ 3: [info, retry] }).toString("base64");
+  stream.respond(
+    { "grpc-status": 9, "grpc-message": "caf%C3%A9", "grpc-status-details-bin": details },
+    { endStream: true },
+  );
+}
+
+test("a call passes a broken node and a follower, with one request id and its token", async () => {
+  const seen: string[] = [];
+  const recording = (handle: Handler): Promise<string> =>
+    node((stream, request, headers) => {
+      seen.push(`${headers.authorization} ${request.bytes(1).toString("hex")}`);
+      handle(stream, request, headers);
+    });
+  const leader = await recording((stream) => reply(stream, [{}]));
+  const broken = await recording((stream) => stream.session?.destroy());
+  const follower = await recording((stream) => reject(stream, "NOT_LEADER", leader));
+  await new Client({ endpoints: [broken, follower], token: "t0" }).session("s").signal("a", "b");
+  assert.match(seen[0] ?? "", /^Bearer t0 [\da-f]{32}$/);
+  assert.ok(seen.length > 1 && new Set(seen).size === 1);
+});
+
+test("outputs continue after the last one that a failed node sent", async () => {
+  const output = (number: number): Fields => ({ 1: number, 2: { 1: "application/json", 2: String(number) } });
+  const endpoints = await node((stream, request) => {
+    const after = request.number(3);
+    reply(stream, [output(after + 1), output(after + 2)], after === 0 ? 14 : 0);
+  });
+  const values = [];
+  for await (const value of new Client({ endpoints }).session("s").outputs()) values.push(value);
+  assert.deepEqual(values, [1, 2, 3, 4]);
+});
+
+test("errors are typed", async () => {
+  const full = new Client({ endpoints: await node((stream) => reject(stream, "QUEUE_FULL")) });
+  await assert.rejects(full.start("a"), QueueFull);
+  await assert.rejects(full.start("a"), { code: "QUEUE_FULL", message: "café", retryAfterMs: 5 });
+  const silent = new Client({ endpoints: await node(() => undefined), timeout: 20 });
+  await assert.rejects(silent.start("a"), Unavailable);
+  await assert.rejects(silent.session("s").result({ timeout: 20 }), Timeout);
+  silent.close();
+  await assert.rejects(silent.start("a"), /closed/);
+  assert.throws(() => new Client({ endpoints: "nowhere" }), InvalidRequest);
+  assert.throws(() => new Client({ token: "a\nb" }), /does not hold a token/);
+});
