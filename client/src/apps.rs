@@ -1,10 +1,11 @@
 //! Applications, as the CLI and the HTTP API share them.
 //!
-//! * [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
+//! * [`describe`], [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
 //! * [`payload`], [`views`]: values and sessions as JSON.
 
 pub mod app_file;
 pub mod bundle;
+pub mod describe;
 mod ignore;
 pub mod payload;
 pub mod python;

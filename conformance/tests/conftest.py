@@ -19,6 +19,7 @@ BINARY = Path(os.environ.get("REKINDLE") or shutil.which("rekindle") or "rekindl
 # The file that `rekindle deploy` takes for the app SUITE-LANGUAGE. `{}` stands for the suite.
 LANGUAGES = {
     "python": str(APPS / "{}.py"),
+    "typescript": str(APPS / "{}.ts"),
 }
 
 

@@ -16,6 +16,7 @@ mod names;
 mod python;
 mod rust;
 mod shapes;
+pub mod typescript;
 
 use crate::image::{Image, RoleId};
 use crate::recovery::policy::Mode;

@@ -144,13 +144,13 @@ pub(crate) struct ProtocolAnalyze {
 pub(crate) struct ProtocolCodegen {
     /// A deployment file (.toml), or a Scribble module
     pub(crate) file: PathBuf,
-    /// Which role; required except with `--lang python-app`
+    /// Which role; required with `--lang python` and `--lang rust`
     #[arg(long, required_if_eq_any = [("lang", "python"), ("lang", "rust")])]
     pub(crate) role: Option<String>,
     /// Python for mypy, Rust, or typed states for all roles of an app
     #[arg(long)]
     pub(crate) lang: CodeLanguage,
-    /// With `--lang python-app`: the module that defines the payload types
+    /// With `--lang python-app` or `typescript`: the module that defines the payload types
     #[arg(long, value_name = "MODULE", conflicts_with = "role")]
     pub(crate) types: Option<String>,
     /// Write a file named after protocol and role into this directory, not to standard output
@@ -176,6 +176,8 @@ pub(crate) enum CodeLanguage {
     Rust,
     /// For the `rekindle` Python package
     PythonApp,
+    /// For the `rekindle` TypeScript package
+    Typescript,
 }
 
 fn mode(text: &str) -> Result<Mode, String> {

@@ -14,7 +14,7 @@ const ANY_PORT: &str = "127.0.0.1:0";
 /// `run`
 #[derive(Args, Debug)]
 pub(crate) struct Run {
-    /// The app file (.py) or deployment file
+    /// The app file (.py, .ts, .js or an executable) or deployment file
     pub(crate) file: PathBuf,
     /// The input of an app's session, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]

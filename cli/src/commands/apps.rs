@@ -9,6 +9,7 @@ pub(super) mod recoveries;
 pub(super) mod run;
 pub(super) mod session;
 mod text;
+pub(super) mod typescript;
 mod watch;
 
 use std::io::Read;

@@ -54,7 +54,7 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
         return super::apps::run::run(&args, global, output);
     }
     if args.input.is_some() {
-        return Err(exit::usage("--input applies to app files (.py), not to deployment files"));
+        return Err(exit::usage("--input applies to app files, not to deployment files"));
     }
     check_session_name(args.session.as_deref())?;
     let mut prepared = prepare(&args.file, &args.env)?;

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use rekindle_agent::CrashAt;
-use rekindle_client::apps::app_file::is_app_file;
+use rekindle_client::apps::describe::Language;
 use rekindle_client::exit;
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::Output;
@@ -43,8 +43,14 @@ const LISTED: usize = 8;
 
 /// Tests the worker of one role.
 pub(crate) fn run(args: &Test, global: &Global, output: &Output) -> Result<ExitCode> {
-    if is_app_file(&args.file) {
-        return apps::python::test(args, output);
+    match Language::of(&args.file) {
+        Some(Language::Python) => return apps::python::test(args, output),
+        Some(Language::Node | Language::Executable) => {
+            return Err(exit::usage(
+                "`test` takes a Python app or a deployment file\nhint: `rekindle run` runs this app",
+            ));
+        }
+        None => {}
     }
     if args.role.is_none() {
         return Err(exit::usage("--role is required for a deployment file"));

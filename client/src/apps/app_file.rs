@@ -1,64 +1,49 @@
 //! From an app file to a revision.
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use rekindle_files::format_size;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
 use rekindle_protocol::program::load;
+use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::value::{RawValue, to_raw_value};
 
-use super::bundle;
-use super::python::Python;
+use super::bundle::{self, Entry};
+use super::describe::{Description, Language, Manifest, describe};
 use crate::protocols;
+use crate::terminal::output::shown;
+use crate::terminal::stderr_log::say;
 
 const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Whether a file is an app rather than a deployment file.
 pub fn is_app_file(file: &Path) -> bool {
-    rekindle_files::has_extension(file, "py")
+    Language::of(file).is_some()
 }
 
 /// An app whose protocol is valid.
 pub struct AppFile {
     /// An absolute path.
     pub directory: PathBuf,
-    file_name: PathBuf,
-    /// Raw values, so that the inputs of schedules keep their numbers.
-    manifest: BTreeMap<String, Box<RawValue>>,
+    manifest: Manifest,
+    /// These three are those of [`Description`].
+    entries: Vec<PathBuf>,
+    files: BTreeMap<PathBuf, PathBuf>,
+    executables: Vec<PathBuf>,
     /// The protocol's sources, by their path from `directory`.
     sources: BTreeMap<String, String>,
 }
 
 impl AppFile {
-    /// Imports the file in a Python process, and compiles its protocol.
+    /// Loads the file in a process of its language, and compiles its protocol.
     pub async fn read(file: &Path) -> Result<Self> {
-        let name = file.display();
-        ensure!(
-            is_app_file(file),
-            "{name} is not an app file: its name must end in .py\nhint: `rekindle session start` takes a deployment file"
-        );
-        ensure!(file.is_file(), "the app file {name} does not exist");
-        let path = std::path::absolute(file)?;
-        let directory = path.parent().unwrap_or(&path).canonicalize()?;
-        let file_name = PathBuf::from(path.file_name().unwrap_or_default());
-
-        let (python, out) = (Python::for_file(&path)?, tempfile::NamedTempFile::new()?);
-        let path = directory.join(&file_name);
-        let arguments = [OsStr::new("describe"), path.as_os_str(), OsStr::new("--out"), out.path().as_os_str()];
-        let mut command = python.command(&arguments)?;
-        command.current_dir(&directory);
-        python.output(command).await.with_context(|| format!("cannot load {name}"))?;
-        let manifest = serde_json::from_slice(&std::fs::read(out.path())?).with_context(|| {
-            format!("{name} exited while it was imported\nhint: put scripts under `if __name__ == \"__main__\":`")
-        })?;
-
-        let mut app = AppFile { directory, file_name, manifest, sources: BTreeMap::new() };
+        let Description { directory, manifest, entries, files, executables } = describe(file).await?;
+        let mut app = AppFile { directory, manifest, entries, files, executables, sources: BTreeMap::new() };
         app.sources = app.read_protocol()?;
         Ok(app)
     }
@@ -84,13 +69,12 @@ impl AppFile {
     }
 
     fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
-        serde_json::from_str(self.manifest.get(key)?.get()).ok()
+        self.manifest.get(key)
     }
 
     /// Overrides a key of the manifest.
     pub fn set(&mut self, key: &str, value: &impl Serialize) -> Result<()> {
-        self.manifest.insert(key.to_owned(), to_raw_value(value)?);
-        Ok(())
+        self.manifest.set(key, value)
     }
 
     /// Adds environment variables for the workers. They override the app's own.
@@ -100,30 +84,72 @@ impl AppFile {
         self.set("environment", &environment)
     }
 
-    pub fn protocol_files(&self) -> Vec<PathBuf> {
-        self.sources.keys().map(|path| self.directory.join(path)).collect()
+    /// The protocol's files and the executables, which may be outside the directory.
+    pub fn other_files(&self) -> Vec<PathBuf> {
+        self.sources.keys().map(|path| self.directory.join(path)).chain(self.executables.iter().cloned()).collect()
     }
 
     /// A revision whose workers run in the app's own directory.
     pub fn in_place(&self) -> Result<v1::DeployRequest> {
         let directory = self.directory.to_str().context("the path of the app's directory is not UTF-8")?;
-        Ok(v1::DeployRequest { directory: directory.to_owned(), ..self.without_code()? })
+        Ok(v1::DeployRequest { directory: directory.to_owned(), ..self.without_code(&self.manifest)? })
     }
 
     /// A revision with its own copy of the code.
     pub fn bundled(&self) -> Result<v1::DeployRequest> {
-        let files = bundle::files(&self.directory)?;
-        ensure!(
-            files.iter().any(|file| file.path == self.file_name),
-            "{} is excluded from its own code bundle\nhint: add the line `!{0}` to .rekindleignore",
-            self.file_name.display()
-        );
-        Ok(v1::DeployRequest { bundle: bundle::pack(&self.directory, &files)?.into(), ..self.without_code()? })
+        let mut files = bundle::files(&self.directory)?;
+        for entry in &self.entries {
+            ensure!(
+                files.iter().any(|file| file.path == *entry),
+                "{} is excluded from its own code bundle\nhint: add the line `!{0}` to .rekindleignore",
+                entry.display()
+            );
+        }
+        files.retain(|file| !self.files.contains_key(&file.path) && !self.executables.contains(&file.source));
+        for (path, source) in &self.files {
+            files.push(Entry::of(path.clone(), source)?);
+        }
+        let (count, mut manifest) = (files.len(), self.manifest.clone());
+        for (number, executable) in self.executables.iter().enumerate() {
+            let outside = Path::new(&format!(".rekindle/{number}")).join(executable.file_name().unwrap_or_default());
+            let path = executable.strip_prefix(&self.directory).map_or(outside, Path::to_owned);
+            manifest.replace_program(executable, &format!("./{}", path.display()))?;
+            files.push(Entry::of(path, executable)?);
+        }
+        let bundle = match bundle::pack(&self.directory, &files) {
+            Err(_) if count < files.len() => {
+                let bundle = bundle::pack(&self.directory, &files[..count])?;
+                manifest = self.with_executables_in_place(&files[count..])?;
+                bundle
+            }
+            bundle => bundle?,
+        };
+        Ok(v1::DeployRequest { bundle: bundle.into(), ..self.without_code(&manifest)? })
     }
 
-    fn without_code(&self) -> Result<v1::DeployRequest> {
+    /// The manifest for executables that are too large to travel, as debug builds are.
+    fn with_executables_in_place(&self, executables: &[Entry]) -> Result<Manifest> {
+        for Entry { source, metadata, .. } in executables {
+            say(&format!(
+                "warning: {} ({}) does not fit into a bundle of {}, so agents run it from that path, or by name from \
+                 their PATH\nhint: a stripped release build travels with the revision",
+                shown(&source.to_string_lossy()),
+                format_size(metadata.len()),
+                format_size(BUNDLE_BYTES as u64),
+            ));
+        }
+        // Another build must give another revision, and so new worker processes.
+        let builds: Vec<_> = executables.iter().map(|it| (it.metadata.len(), it.metadata.modified().ok())).collect();
+        let mut environment: BTreeMap<String, String> = self.get("environment").unwrap_or_default();
+        environment.insert("REKINDLE_BUILD".to_owned(), blake3::hash(format!("{builds:?}").as_bytes()).to_string());
+        let mut manifest = self.manifest.clone();
+        manifest.set("environment", &environment)?;
+        Ok(manifest)
+    }
+
+    fn without_code(&self, manifest: &Manifest) -> Result<v1::DeployRequest> {
         let sources = self.sources.clone().into_iter().collect();
-        Ok(v1::DeployRequest { manifest: serde_json::to_string(&self.manifest)?, sources, ..Default::default() })
+        Ok(v1::DeployRequest { manifest: serde_json::to_string(manifest)?, sources, ..Default::default() })
     }
 }
 

@@ -40,9 +40,19 @@ type Escape = (PathBuf, PathBuf);
 pub struct Entry {
     /// From the app's directory.
     pub path: PathBuf,
+    /// Where its content is.
+    pub(super) source: PathBuf,
     pub metadata: Metadata,
     /// The link by which it is reached and that link's target, if that is outside and no rule includes it.
     escape: Option<Escape>,
+}
+
+impl Entry {
+    /// A file that is bundled under another path than its own, or despite the ignore files.
+    pub(super) fn of(path: PathBuf, source: &Path) -> Result<Self> {
+        let metadata = fs::metadata(source).with_context(|| format!("cannot read {}", source.display()))?;
+        Ok(Entry { path, source: source.to_owned(), metadata, escape: None })
+    }
 }
 
 /// The files work where they are, but cannot be sent to another host.
@@ -111,7 +121,7 @@ impl Walk<'_> {
             if metadata.is_dir() && !is_marked() {
                 self.visit(&path, &names, &ancestors, escape.as_ref())?;
             } else if metadata.is_file() {
-                self.files.push(Entry { path, metadata, escape });
+                self.files.push(Entry { path, source: whole, metadata, escape });
                 let root = self.root.display();
                 ensure!(self.files.len() <= MAX_FILES, "{root} has more than {MAX_FILES} files\n{HINT}");
             }
@@ -174,10 +184,10 @@ pub fn pack(directory: &Path, files: &[Entry]) -> Result<Vec<u8>> {
 /// Returns the length of the archive.
 fn write(directory: &Path, files: &[Entry], buffer: &mut [u8]) -> io::Result<u64> {
     let mut archive = tar::Builder::new(GzEncoder::new(Cursor::new(buffer), Compression::default()));
-    for Entry { path, .. } in files {
+    for Entry { path, source, .. } in files {
         let mut content = Vec::new();
         let read =
-            File::open(directory.join(path)).and_then(|mut file| file.read_to_end(&mut content).and(file.metadata()));
+            File::open(directory.join(source)).and_then(|mut file| file.read_to_end(&mut content).and(file.metadata()));
         let metadata = read.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);

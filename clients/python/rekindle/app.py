@@ -7,7 +7,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import timedelta
 from functools import cached_property
 from types import SimpleNamespace
@@ -132,6 +132,7 @@ class App:
         self._role_defaults = _role_settings(hosting, processes, None)
         self._role_settings: dict[str, dict[str, Any]] = {}
         self._schedules: list[dict[str, Any]] = []
+        self._includes: list[dict[str, Any]] = []
 
     def role(
         self,
@@ -181,6 +182,16 @@ class App:
         self._declare(name, _present(external=True, count=_count("count", count)))
         self.externals.append(name)
 
+    def include(self, file: str | os.PathLike[str], roles: Iterable[str] | None = None) -> None:
+        """Takes roles from another app file or executable, which may be in another language.
+
+        Args:
+            file: Relative to the app's file.
+            roles: Default: all of its roles that this app does not declare.
+        """
+        names = [roles] if isinstance(roles, str) else None if roles is None else list(roles)
+        self._includes.append(_present(file=os.fspath(file), roles=names))
+
     def schedule(
         self,
         cron: str,
@@ -226,7 +237,8 @@ class App:
             "name": self.name,
             "protocol": os.path.relpath(self.protocol, directory),
             "command": [sys.executable, "-m", "rekindle", "worker", filename],
-            "result_role": self.first_role.name,
+            "result_role": self.first_role.name if self.roles or not self._includes else None,
+            **_present(include=self._includes or None),
             **self.settings,
             "roles": self._role_settings,
             "schedules": self._schedules,

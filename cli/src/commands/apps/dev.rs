@@ -29,7 +29,7 @@ use crate::commands::{Interrupts, block_on_beside_workers};
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// Other files, such as logs and databases, may change all the time.
-const WATCHED_EXTENSIONS: [&str; 5] = ["py", "scr", "toml", "yaml", "yml"];
+const WATCHED_EXTENSIONS: [&str; 11] = ["py", "ts", "mts", "cts", "js", "mjs", "cjs", "scr", "toml", "yaml", "yml"];
 const ERROR_CHARS: usize = 20_000;
 
 pub(crate) fn run(args: &Dev, global: &Global, output: &Output) -> Result<ExitCode> {
@@ -84,7 +84,7 @@ struct Server<'a> {
 impl Server<'_> {
     /// `loaded` is when the import of `app` began.
     async fn serve(&self, app: AppFile, loaded: SystemTime, web: TcpListener) -> Result<Infallible> {
-        let mut sources = Sources { directory: app.directory.clone(), protocols: app.protocol_files() };
+        let mut sources = Sources { directory: app.directory.clone(), others: app.other_files() };
         let mut seen = sources.scan();
         let deployed = self.deploy(app).await?;
         self.announce(&deployed, web)?;
@@ -97,7 +97,7 @@ impl Server<'_> {
             seen = sources.changed(&seen).await;
             let redeployed = async {
                 let app = AppFile::read(&self.args.app.file).await?;
-                sources.protocols = app.protocol_files();
+                sources.others = app.other_files();
                 self.deploy(app).await
             };
             self.report(redeployed.await)?;
@@ -166,8 +166,8 @@ impl Server<'_> {
 /// The files whose change causes a deployment.
 struct Sources {
     directory: PathBuf,
-    /// They may be outside the directory.
-    protocols: Vec<PathBuf>,
+    /// Protocols and executables, which may be outside the directory.
+    others: Vec<PathBuf>,
 }
 
 /// The size and modification time of each file.
@@ -180,7 +180,7 @@ impl Sources {
         let files = tokio::task::block_in_place(|| bundle::files(&self.directory)).unwrap_or_default();
         let files = files.into_iter().map(|file| self.directory.join(file.path)).filter(is_watched);
         let stat = |path: PathBuf| path.metadata().ok().map(|it| (path, it.len(), it.modified().ok()));
-        let mut scan: Scan = files.chain(self.protocols.iter().cloned()).filter_map(stat).collect();
+        let mut scan: Scan = files.chain(self.others.iter().cloned()).filter_map(stat).collect();
         scan.sort();
         scan.dedup();
         scan

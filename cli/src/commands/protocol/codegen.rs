@@ -34,6 +34,7 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
         CodeLanguage::Python => Language::Python,
         CodeLanguage::Rust => Language::Rust,
         CodeLanguage::PythonApp => return crate::commands::apps::python::codegen(args, output),
+        CodeLanguage::Typescript => return crate::commands::apps::typescript::codegen(args, output),
     };
     let name = args.role.as_deref().unwrap_or_default();
     let Source { image, types, modes } = if is_deployment(args) { from_deployment(args)? } else { from_module(args)? };

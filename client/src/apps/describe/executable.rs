@@ -1,0 +1,50 @@
+//! Apps that are programs: `FILE describe --out PATH` writes the manifest.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use tokio::process::Command;
+
+use super::{Description, run_beside};
+
+/// Judges by content, because some file systems mark every file as executable.
+pub(super) fn is_program(file: &Path) -> bool {
+    let mut magic = [0; 4];
+    // Opening a pipe would block, and reading it would consume a deployment file.
+    file.is_file()
+        && File::open(file).and_then(|mut file| file.read_exact(&mut magic)).is_ok()
+        && (magic == *b"\x7fELF" || magic.starts_with(b"#!"))
+}
+
+pub(super) async fn describe(file: &Path, out: &Path) -> Result<()> {
+    let mut command = Command::new(file);
+    run_beside(file, command.args(["describe", "--out"]).arg(out), "make it executable with `chmod +x`").await
+}
+
+/// An executable is built far from its sources, so the app's directory is where its protocol is, unless the manifest names one.
+pub(super) fn locate(app: &mut Description) -> Result<()> {
+    let home = app.directory.clone();
+    let protocol: PathBuf = app.manifest.get("protocol").context("the manifest names no protocol")?;
+    let directory = match app.manifest.take::<Option<PathBuf>>("directory")? {
+        Some(directory) => directory,
+        None if protocol.is_absolute() || protocol.starts_with("..") => protocol.with_file_name(""),
+        None => PathBuf::new(),
+    };
+    app.manifest.set("protocol", &protocol.strip_prefix(&directory).unwrap_or(&protocol))?;
+    let directory = home.join(directory);
+    app.directory = directory.canonicalize().with_context(|| {
+        format!("cannot find the app's directory {}\nhint: build the app on this host", directory.display())
+    })?;
+
+    let command: Vec<PathBuf> = app.manifest.get("command").unwrap_or_default();
+    if let Some(program) = command.first().filter(|program| program.components().count() > 1)
+        && let Some(found) = [&home, &app.directory].into_iter().find_map(|base| base.join(program).canonicalize().ok())
+        && found.starts_with(&home)
+    {
+        app.manifest.replace_program(program, found.to_str().context("the path of the executable is not UTF-8")?)?;
+        app.executables.push(found);
+    }
+    Ok(())
+}

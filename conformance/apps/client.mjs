@@ -1,0 +1,97 @@
+/** Drives the app `scenarios-typescript` with the TypeScript client. The argument is a scratch directory. */
+
+import assert from "node:assert/strict";
+import { mkdtempSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
+
+import * as rekindle from "rekindle";
+
+const client = new rekindle.Client();
+
+/**
+ * @param {string} scenario
+ * @param {unknown} value
+ * @param {rekindle.StartOptions} options
+ */
+async function start(scenario, value = null, options = {}) {
+  const directory = mkdtempSync(join(process.argv[2] ?? "", "job-"));
+  const handle = await client.start("scenarios-typescript", { scenario, directory, crash: "none", value }, options);
+  return { handle, directory };
+}
+
+/**
+ * @param {rekindle.Handle} handle
+ * @param {rekindle.Status} status
+ */
+async function reaches(handle, status) {
+  for (let info; ; await setTimeout(10)) if ((info = await handle.status()).status === status) return info;
+}
+
+/**
+ * @template T
+ * @param {AsyncIterable<T>} items
+ */
+async function all(items) {
+  const collected = [];
+  for await (const item of items) collected.push(item);
+  return collected;
+}
+
+async function history() {
+  const options = { id: "Order_17.a:é", labels: { client: "node" } };
+  const { handle } = await start("steps", null, options);
+  assert.deepEqual(await all(handle.outputs()), ["a", "b"]);
+  assert.deepEqual(await handle.result(), ["a", "b"]);
+  assert.deepEqual(await all(handle.outputs("main", { after: 1, follow: false })), ["b"]);
+  assert.deepEqual([handle.created, (await start("steps", null, options)).handle.created], [true, false]);
+  const { status, steps, labels, finished } = await client.session(options.id).status();
+  assert.deepEqual([status, steps.map(({ name }) => name), labels], ["completed", ["effect", "effect"], options.labels]);
+  assert.ok(finished instanceof Date);
+  const listed = await all(client.list({ labels, status: ["completed", "failed"], since: "1h" }));
+  assert.deepEqual(listed.map(({ id }) => id), [options.id]);
+  await assert.rejects(handle.signal("person", "answer"), rekindle.SessionEnded);
+  await handle.delete();
+  await assert.rejects(handle.result(), rekindle.UnknownSession);
+  await assert.rejects(client.start("missing"), rekindle.UnknownApp);
+}
+
+async function signals() {
+  const { handle } = await start("signals", { amount: 5 });
+  const [question] = (await reaches(handle, "waiting")).questions;
+  assert.deepEqual([question?.payload, question?.answers], [{ amount: 5 }, ["answer"]]);
+  for (const timeout of [0, 20]) await assert.rejects(handle.result({ timeout }), rekindle.Timeout);
+  await assert.rejects(handle.signal("person", "answer", "no", { question: 99 }), rekindle.StaleQuestion);
+  const answer = Buffer.alloc(300_000, "abc");
+  await handle.signal("person", "answer", answer, { question });
+  assert.deepEqual(await handle.result(), answer);
+}
+
+async function streams() {
+  const { handle, directory } = await start("streams");
+  const events = [];
+  for await (const { value, retracted } of handle.stream()) {
+    if (events.push(retracted || value) === 3) writeFileSync(join(directory, "finish"), "");
+  }
+  assert.deepEqual(events, ["token", true, "token"]);
+}
+
+async function control() {
+  const { handle } = await start("saga");
+  await reaches(handle, "waiting");
+  await handle.pause();
+  await assert.rejects(handle.result({ orPaused: true }), rekindle.SessionPaused);
+  await handle.resume();
+  await handle.cancel("changed my mind");
+  await assert.rejects(handle.result(), { name: "SessionCancelled", reason: /changed my mind/ });
+  const delayed = (await start("saga", null, { delay: "1h" })).handle;
+  await reaches(delayed, "delayed");
+  await delayed.terminate();
+  await assert.rejects(delayed.result(), rekindle.SessionTerminated);
+  const failed = (await start("saga", "fail")).handle;
+  await assert.rejects(failed.result(), rekindle.SessionFailed);
+  while (!(await all(failed.logs())).some(({ text }) => text.includes("out of stock"))) await setTimeout(10);
+}
+
+await Promise.all([history(), signals(), streams(), control()]);
+console.log("ok");

@@ -1,0 +1,138 @@
+"""What only the TypeScript SDK has: its client, its way from source to worker, and its generated types."""
+
+import json
+import shutil
+import subprocess
+
+import pytest
+from conftest import APPS, BINARY, TIMEOUT, result, until
+
+SHOP = """
+global protocol Shop(role shop, role bank) {
+  charge(Order) from shop to bank;
+  choice at bank { paid(int) from bank to shop; } or { declined() from bank to shop; }
+}
+"""
+
+TYPED_APP = """
+import { App } from "rekindle";
+import * as states from "./shop.states.js";
+
+export interface Order { cents: number }
+
+export const app = new App("shop");
+app.role("shop", states.shop(async (start, order: Order) => {
+  const reply = await (await start.sendCharge(order)).receive();
+  return reply.next.done(reply.label === "paid" ? reply.payload + 1 : null);
+}));
+app.role("bank", states.bank(async (start) => {
+  const { payload, next } = await start.receive();
+  return (await next.sendPaid(payload.cents)).done();
+}));
+"""
+
+
+def run(cluster, *command, cwd=None, status=0):
+    process = subprocess.run(command, cwd=cwd, env=cluster.environment, capture_output=True, text=True, timeout=TIMEOUT)
+    assert process.returncode == status, process.stdout + process.stderr
+    return process
+
+
+def write(directory, files):
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text if isinstance(text, str) else json.dumps(text))
+
+
+@pytest.fixture
+def project(cluster, tmp_path):
+    """A directory that has the SDK already, which saves compiling it again."""
+    cluster.deploy(str(APPS / "scenarios.ts"))
+    shutil.copytree(APPS / "node_modules", tmp_path / "project" / "node_modules")
+    write(tmp_path / "project", {"shop.scr": SHOP})
+    return tmp_path / "project"
+
+
+def test_the_client(cluster, tmp_path):
+    cluster.deploy(str(APPS / "scenarios.ts"))
+    assert run(cluster, "node", APPS / "client.mjs", tmp_path).stdout == "ok\n"
+
+
+def test_a_revision_carries_its_compiled_code_and_dependencies(cluster, project):
+    source = """
+        import { App } from "rekindle";
+        import outer from "outer";
+        import inner from "inner";
+        import { execFileSync } from "node:child_process";
+        const app = new App("carried", { protocol: "solo.scr" }).external("b");
+        export default app.role("a", async (ctx): Promise<string[]> => {
+          console.warn("%d packages", 2);
+          await ctx.send("b", "go");
+          const stdin = await ctx.step("cat", () => String(execFileSync("cat", { stdio: ["inherit", "pipe"] })));
+          return [outer, inner, stdin];
+        });
+    """
+    files = {
+        "package.json": {"type": "module", "dependencies": {"outer": "1", "inner": "1"}},
+        "node_modules/inner/package.json": {},
+        "node_modules/inner/index.js": "module.exports = 'inner 1'",
+        "node_modules/outer/package.json": {"dependencies": {"inner": "2"}},
+        "node_modules/outer/index.js": "module.exports = require('inner')",
+        "node_modules/outer/node_modules/inner/package.json": {},
+        "node_modules/outer/node_modules/inner/index.js": "module.exports = 'inner 2'",
+        "src/solo.scr": "global protocol Solo(role a, role b) { go() from a to b; }",
+        "src/app.ts": source,
+    }
+    write(project, files)
+    app = cluster.deploy(str(project / "src/app.ts"))
+    shutil.rmtree(project)
+    handle = cluster.client.start(app)
+    assert result(handle) == ["inner 2", "inner 1", ""]
+    assert until(lambda: [(line.level, line.text) for line in handle.logs()]) == [("warning", "2 packages")]
+
+
+def test_a_forgotten_rejection_restarts_only_its_role(cluster, project):
+    source = """
+        const { App } = require("rekindle");
+        exports.app = new App("forgetful", { protocol: "shop.scr" }).external("bank").role("shop", async (ctx) => {
+          if (!globalThis.rejected) globalThis.rejected = Promise.reject(new Error("forgotten"));
+          await ctx.send("bank", "charge");
+          await ctx.receive("bank");
+          return "survived";
+        });
+    """
+    write(project, {"app.js": source})
+    handle = cluster.client.start(cluster.deploy(str(project / "app.js")))
+    assert "Error: forgotten" in until(lambda: handle.status().recoveries)[0].cause
+    handle.signal("bank", "declined")
+    assert result(handle) == "survived"
+
+
+@pytest.mark.parametrize(
+    ("source", "complaint"),
+    [
+        ("let a: = 1;", "app.ts(1,8): error TS1110"),
+        ("export const a = 1;", "exports no app"),
+        ("\n\nthrow new RangeError('early');", "app.ts:3"),
+    ],
+)
+def test_a_broken_file_is_explained(cluster, project, source, complaint):
+    write(project, {"app.ts": source})
+    assert complaint in run(cluster, BINARY, "deploy", "app.ts", cwd=project, status=1).stderr
+
+
+def test_tsc_rejects_programs_that_break_the_protocol(cluster, project):
+    mistakes = {
+        "label": ("next.sendPaid(payload.cents)", "next.sendCharge(payload)"),
+        "payload": ("sendPaid(payload.cents)", "sendPaid(payload)"),
+        "early": ("(await next.sendPaid(payload.cents)).done()", "next.done()"),
+        "branch": ('reply.label === "paid" ? reply.payload + 1 : null', "reply.payload + 1"),
+    }
+    write(project, {"app.ts": TYPED_APP} | {f"{name}.ts": TYPED_APP.replace(*it) for name, it in mistakes.items()})
+    codegen = ["protocol", "codegen", "shop.scr", "--lang", "typescript", "--types", "./app.js", "-d", "."]
+    run(cluster, BINARY, *codegen, cwd=project)
+    options = {"strict": True, "noEmit": True, "target": "es2022", "module": "node16", "types": []}
+    write(project, {"tsconfig.json": {"compilerOptions": options | {"skipDefaultLibCheck": True}}})
+    errors = run(cluster, "tsc", cwd=project, status=2).stdout
+    assert {line.partition(".ts(")[0] for line in errors.splitlines() if ".ts(" in line} == set(mistakes)
+    assert result(cluster.client.start(cluster.deploy(str(project / "app.ts")), {"cents": 5})) == 6
