@@ -74,6 +74,40 @@ shapes!(SIZES:
 
 shapes!(SMALL_SIZES: wide_choice_in_a_loop);
 
+/// Members of a family; each size is twice the one before.
+const MEMBERS: [u16; 4] = [125, 250, 500, 1_000];
+
+/// Loads, checks and compiles for an app. Goal: below 2 s at 1,000 members.
+fn network(text: &str, size: u16) {
+    load(text).compile_network(None, &[("W".to_owned(), size)].into()).unwrap_or_else(|report| panic!("{report}"));
+}
+
+#[divan::bench(args = MEMBERS, sample_count = 3, sample_size = 1)]
+fn family_gather(size: u16) {
+    let text = "global protocol P(role A, role W[N]) {
+        rec X { choice at A { ask() from A to W[*]; answer() from W[*] to A; continue X; } or { stop() from A to W[*]; } }
+    }";
+    network(text, size);
+}
+
+#[divan::bench(args = MEMBERS, sample_count = 3, sample_size = 1)]
+fn family_pool(size: u16) {
+    let text = "global protocol P(role A, role W[N], role B) {
+        par i in W { rec X { choice at A {
+            item() from A to W[i];
+            choice at W[i] { row() from W[i] to B; ready() from W[i] to A; continue X; }
+            or on failure 3 { failed() from W[i] to B; ready() from W[i] to A; continue X; }
+        } or { stop() from A to W[i]; stop() from W[i] to B; } } }
+    }";
+    network(text, size);
+}
+
+/// Its members differ, so it is checked at its full size, in a time that grows with the square.
+#[divan::bench(args = MEMBERS, sample_count = 3, sample_size = 1)]
+fn family_chain(size: u16) {
+    network("global protocol P(role W[N]) { foreach i in 1..N-1 { token() from W[i] to W[i+1]; } }", size);
+}
+
 #[divan::bench(sample_count = 10, sample_size = 1)]
 fn twelve_independent_pairs() {
     check(&text::pairs(12, 3));

@@ -2,6 +2,7 @@
 //! finds something is the last one.
 
 mod avoidance;
+mod composition;
 mod connections;
 mod consistency;
 mod crashes;
@@ -17,18 +18,20 @@ mod wording;
 mod worst_case;
 
 use std::borrow::Cow;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use serde::Serialize;
 
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Report, Severity};
 use crate::global::inline::{self, CallBudget};
-use crate::global::{Feature, Global, Role};
+use crate::global::sizes::Sizing;
+use crate::global::{Feature, Global, Role, RoleInfo};
 use crate::local::Local;
 use crate::local::determinise::determinise;
 use crate::local::minimise::minimise;
 use crate::local::project::{Presence, project};
+use crate::network::Network;
 use crate::program::{Dialect, Program, ProtocolId};
 use implementability::{Answer, Implementability};
 use unused::Participation;
@@ -36,6 +39,11 @@ use wording::Wording;
 
 /// How many states all machines together have for it to be worth while to make them smaller first.
 const LARGE: usize = 2_000;
+
+type Stage = fn(&Program, &Global) -> Vec<Diagnostic>;
+
+/// What a protocol needs in order to run.
+const RUNNING: CheckOptions = CheckOptions { fair: true, complete: true };
 
 /// What to check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,7 +58,7 @@ pub struct CheckOptions {
 }
 
 /// How a protocol was found valid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Method {
     /// Each role was projected, branches kept apart, and the machines explored together.
@@ -66,6 +74,14 @@ pub struct Accepted {
     pub protocol: String,
     /// How.
     pub method: Method,
+    /// The sizes of its families in each instance that was checked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sizes: Vec<BTreeMap<String, u16>>,
+}
+
+/// `mapper=4 reducer=2`
+pub fn sizes_text(sizes: &BTreeMap<String, u16>) -> String {
+    sizes.iter().map(|(family, size)| format!("{family}={size}")).collect::<Vec<_>>().join(" ")
 }
 
 /// What the checks say of a source.
@@ -77,10 +93,12 @@ pub struct Verdict {
     pub accepted: Vec<Accepted>,
 }
 
-/// A protocol inlined and found valid, with the machine of each role.
+/// A protocol inlined and found valid, with what the checks have built on the way.
 pub(crate) struct Valid {
     pub(crate) global: Global,
-    pub(crate) machines: Vec<Local>,
+    /// See [`Program::machines`].
+    machines: Option<Vec<Local>>,
+    pub(crate) network: Option<Network>,
     method: Method,
 }
 
@@ -96,6 +114,9 @@ impl Program {
     /// Checks like [`Program::check`], warns too, and says how each valid protocol was found to be so.
     pub fn verdict(&self, options: CheckOptions) -> Verdict {
         let mut findings = self.warnings().diagnostics;
+        if let Err(finding) = Sizing::exact(&self.sizes).all_known(self, &self.main().protocols) {
+            return Verdict { report: self.report(vec![finding]), accepted: Vec::new() };
+        }
         let mut accepted = Vec::new();
         let participation = Participation::of(self);
         let mut budget = CallBudget::default();
@@ -105,11 +126,10 @@ impl Program {
                 findings.extend(participation.check(self, id));
                 continue;
             }
-            match self.checked(id, &participation, &mut budget, options) {
-                Ok(valid) => {
-                    let protocol = self.names.text(protocol.name.name).to_owned();
-                    accepted.push(Accepted { protocol, method: valid.method });
-                    findings.extend(valid.global.warnings);
+            match self.accepted(id, &participation, &mut budget, options) {
+                Ok((protocol, warnings)) => {
+                    accepted.push(protocol);
+                    findings.extend(warnings);
                 }
                 Err(found) => findings.extend(found),
             }
@@ -122,45 +142,100 @@ impl Program {
         Verdict { report: self.report(findings), accepted }
     }
 
-    /// One protocol, inlined and found valid for being run: it need only be implementable, and choices count as fair.
-    pub(crate) fn valid(&self, id: ProtocolId) -> Result<Valid, Report> {
-        let options = CheckOptions { fair: true, complete: true };
-        self.checked(id, &Participation::of(self), &mut CallBudget::default(), options)
+    /// One protocol, expanded at `sizes` and found valid for being run: it need only be implementable, and choices count as
+    /// fair.
+    pub(crate) fn valid(&self, id: ProtocolId, sizes: &BTreeMap<String, u16>) -> Result<Valid, Report> {
+        let sizing = Sizing::exact(sizes);
+        let known = sizing.all_known(self, std::slice::from_ref(self.protocol(id))).map_err(|finding| vec![finding]);
+        known
+            .and_then(|()| none(Participation::of(self).check(self, id)))
+            .and_then(|()| self.checked((id, sizing), &mut CallBudget::default(), RUNNING))
             .map_err(|findings| self.report(findings).errors())
+    }
+
+    /// The machines of a valid protocol, with multicasts and gathers in index order and the parts of a `par` interleaved.
+    pub(crate) fn machines(&self, valid: &mut Valid) -> Result<Vec<Local>, Report> {
+        let machines = match (valid.machines.take(), valid.method) {
+            (Some(machines), _) => Ok(machines),
+            (None, Method::Projection) if !valid.global.handles_crashes() => self.projected(&valid.global),
+            (None, _) => self.check_global(&valid.global, RUNNING).map(|(machines, _)| machines),
+        };
+        machines.map_err(|findings| self.report(self.concise(&valid.global, findings)).errors())
     }
 
     /// What is wrong with one protocol.
     pub(crate) fn findings(&self, id: ProtocolId, options: CheckOptions) -> Report {
-        let checked = self.checked(id, &Participation::of(self), &mut CallBudget::default(), options);
+        let checked = self.accepted(id, &Participation::of(self), &mut CallBudget::default(), options);
         checked.err().map(|findings| self.report(findings).errors()).unwrap_or_default()
     }
 
-    fn checked(
+    /// Checks one protocol at each of its [sizings](Program::sizings), up to the first at which it is invalid. Returns the
+    /// warnings too.
+    fn accepted(
         &self,
         id: ProtocolId,
         participation: &Participation,
         budget: &mut CallBudget,
         options: CheckOptions,
-    ) -> Result<Valid, Vec<Diagnostic>> {
+    ) -> Result<(Accepted, Vec<Diagnostic>), Vec<Diagnostic>> {
         none(participation.check(self, id))?;
-        self.if_wanted()?;
-        let global = inline::inline(self, id, budget).map_err(|finding| vec![finding])?;
-        self.if_wanted()?;
-        match self.check_global(&global, options) {
-            Ok((machines, method)) => Ok(Valid { global, machines, method }),
-            Err(mut findings) => {
-                if self.dialect() == Dialect::Lenient {
-                    one_for_each_cause(&mut findings);
+        let protocol = self.protocol(id);
+        let name = self.names.text(protocol.name.name).to_owned();
+        let mut accepted = Accepted { protocol: name, method: Method::Projection, sizes: Vec::new() };
+        let mut warnings = Vec::new();
+        for sizing in self.sizings(id, budget) {
+            let sizes = sizing.by_family(self, protocol).unwrap_or_default();
+            let valid = self.checked((id, sizing), budget, options).map_err(|mut findings| {
+                let needs_note = |finding: &&mut Diagnostic| finding.severity == Severity::Error && !sizes.is_empty();
+                for finding in findings.iter_mut().filter(needs_note).filter(|_| sizing.otherwise.is_some()) {
+                    finding.message = format!("{} (checked with {})", finding.message, sizes_text(&sizes));
                 }
-                findings.extend(global.warnings);
-                Err(findings)
-            }
+                findings
+            })?;
+            accepted.method = accepted.method.max(valid.method);
+            accepted.sizes.extend((!sizes.is_empty()).then_some(sizes));
+            warnings = valid.global.warnings;
+        }
+        Ok((accepted, warnings))
+    }
+
+    fn checked(
+        &self,
+        (id, sizing): (ProtocolId, Sizing<'_>),
+        budget: &mut CallBudget,
+        options: CheckOptions,
+    ) -> Result<Valid, Vec<Diagnostic>> {
+        self.if_wanted()?;
+        let global = inline::expand(self, id, sizing, budget).map_err(|finding| vec![finding])?;
+        self.if_wanted()?;
+        let checked = if global.is_extended() {
+            let connects = global.uses(Feature::Connections) || global.uses(Feature::Wrap);
+            self.composed((id, sizing), &global, budget, options)
+                .and_then(|method| Ok((None, (!connects).then(|| self.network(&global)).transpose()?, method)))
+        } else {
+            self.check_global(&global, options).map(|(machines, method)| (Some(machines), None, method))
+        };
+        match checked {
+            Ok((machines, network, method)) => Ok(Valid { global, machines, network, method }),
+            Err(findings) => Err(self.concise(&global, [findings, global.warnings.clone()].concat())),
         }
     }
 
+    /// Without findings that follow from others, or that repeat one for another member of a family.
+    pub(crate) fn concise(&self, global: &Global, mut findings: Vec<Diagnostic>) -> Vec<Diagnostic> {
+        if self.dialect() == Dialect::Lenient {
+            one_for_each_cause(&mut findings);
+        }
+        if global.uses(Feature::Family) {
+            let mut known = HashSet::new();
+            findings.retain(|finding| known.insert((finding.code, finding.span)));
+        }
+        findings
+    }
+
     fn check_global(&self, global: &Global, options: CheckOptions) -> Result<(Vec<Local>, Method), Vec<Diagnostic>> {
-        let untold = none(enabling::check(self, global)).and_then(|()| none(consistency::check(self, global)));
-        let rest = [connections::check, crashes::check, par::check];
+        let untold = none(enabling::check(global)).and_then(|()| none(consistency::check(global)));
+        let rest: [Stage; 3] = [|_, global| connections::check(global), crashes::check, par::check];
         if let Err(findings) = untold {
             let others = rest.iter().any(|stage| !stage(self, global).is_empty());
             return if others { Err(findings) } else { self.implemented_outright(global, findings, options) };
@@ -213,7 +288,7 @@ impl Program {
         for role in global.role_ids() {
             self.if_wanted()?;
             let presence = Presence::of(global, role);
-            sequences.look(self, global, &presence);
+            sequences.look(global, &presence);
             match project(&presence) {
                 Ok(local) => locals.push(local),
                 Err(_) => too_large.push(self.too_many_states(global, role)),
@@ -227,7 +302,7 @@ impl Program {
     /// Safety and progress of the machines together.
     fn behaviour(&self, global: &Global, locals: &[Local], options: CheckOptions) -> Result<(), Vec<Diagnostic>> {
         none(safety::check(self, global, &alike(locals)))?;
-        none(par::unproved(self, global))?;
+        none(par::unproved(global))?;
         self.order_of_senders(global, locals)?;
         self.worst_case(global, locals, options)
     }
@@ -255,7 +330,7 @@ impl Program {
     }
 
     fn overtaken(&self, global: &Global, role: Role) -> Diagnostic {
-        let (text, span) = (self.role_text(global, role), global.roles[usize::from(role)].span);
+        let (text, span) = (global.role_name(role), global.roles[usize::from(role)].span);
         let message = format!("`{text}` may hear the end of one branch before messages that were sent to it earlier");
         Diagnostic::new(Code::OrphanMessage, span, message)
             .label("it waits for several senders at once, and takes what comes first")
@@ -339,19 +414,14 @@ impl Program {
     /// The complete check met its bound.
     fn undecided(&self, global: &Global, role: Role) -> Diagnostic {
         let bound = implementability::MAX_STEPS;
-        let role = self.role_text(global, role);
+        let role = global.role_name(role);
         Wording { program: self, global }.not_proved(&format!("more than {bound} steps to see what `{role}` may know"))
     }
 
     pub(crate) fn too_many_states(&self, global: &Global, role: Role) -> Diagnostic {
-        let role = global.roles[usize::from(role)];
-        let text = self.names.text(role.name);
-        Diagnostic::new(Code::TooLarge, role.span, format!("the machine of `{text}` is too large"))
+        let RoleInfo { name: text, span, .. } = &global.roles[usize::from(role)];
+        Diagnostic::new(Code::TooLarge, *span, format!("the machine of `{text}` is too large"))
             .hint("use different labels for messages that begin different branches, and fewer parts in a `par`")
-    }
-
-    pub(crate) fn role_text(&self, global: &Global, role: Role) -> &str {
-        self.names.text(global.roles[usize::from(role)].name)
     }
 
     /// `label(Type, …)`

@@ -38,6 +38,10 @@ pub enum Code {
     ImportClash,
     /// No message signature of that name, in a module that declares some.
     UnknownMessage,
+    /// The size of a family is missing, zero or contradictory.
+    FamilySize,
+    /// An index or a quorum is missing, unknown or out of range.
+    Index,
     /// A declared role takes no part.
     UnusedRole,
     /// A role acts in a branch before it can know of the choice.
@@ -54,6 +58,10 @@ pub enum Code {
     CrashUnhandled,
     /// A role would send after it has crashed.
     CrashedActs,
+    /// The runtime cannot carry out a branch that it is to take.
+    RuntimeBranch,
+    /// An on-demand role would have to send before its first message.
+    OnDemand,
     /// A statement can never be reached, or what follows a loop cannot be told from it.
     Unreachable,
     /// A `continue` leads out of a part of a `par`.
@@ -84,7 +92,7 @@ pub enum Code {
 
 impl Code {
     /// Every code, in order.
-    pub const ALL: [Code; 38] = [
+    pub const ALL: [Code; 42] = [
         Code::Syntax,
         Code::TooDeep,
         Code::Unsupported,
@@ -102,6 +110,8 @@ impl Code {
         Code::ImportNotFound,
         Code::ImportClash,
         Code::UnknownMessage,
+        Code::FamilySize,
+        Code::Index,
         Code::UnusedRole,
         Code::NotEnabled,
         Code::InconsistentChoice,
@@ -110,6 +120,8 @@ impl Code {
         Code::CrashBranch,
         Code::CrashUnhandled,
         Code::CrashedActs,
+        Code::RuntimeBranch,
+        Code::OnDemand,
         Code::Unreachable,
         Code::LeavesPar,
         Code::AmbiguousPar,
@@ -145,6 +157,8 @@ impl Code {
             Code::ImportNotFound => "S019",
             Code::ImportClash => "S020",
             Code::UnknownMessage => "S021",
+            Code::FamilySize => "S022",
+            Code::Index => "S023",
             Code::UnusedRole => "S025",
             Code::NotEnabled => "S030",
             Code::InconsistentChoice => "S031",
@@ -153,6 +167,8 @@ impl Code {
             Code::CrashBranch => "S041",
             Code::CrashUnhandled => "S042",
             Code::CrashedActs => "S043",
+            Code::RuntimeBranch => "S044",
+            Code::OnDemand => "S045",
             Code::Unreachable => "S050",
             Code::LeavesPar => "S051",
             Code::AmbiguousPar => "S052",
@@ -189,6 +205,9 @@ impl Code {
             Code::EmptyBranch => "empty-branch",
             Code::ModuleName => "module-name",
             Code::ImportNotFound => "file/import",
+            Code::FamilySize | Code::Index => "family",
+            Code::RuntimeBranch => "runtime-branch",
+            Code::OnDemand => "on-demand",
             Code::UnusedRole => "unused-role",
             Code::NotEnabled => "role-enabling",
             Code::InconsistentChoice => "inconsistent-ext-choice-subject",

@@ -1,15 +1,26 @@
-//! From a checked protocol to the image that nodes store and agents execute.
+//! From a checked protocol to what agents execute: an image for deployment files, a network for apps.
+
+mod machine;
+mod network;
+mod nfa;
+mod races;
 
 use std::collections::BTreeMap;
 
 use crate::check::Valid;
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Report, listed};
-use crate::global::{Feature, Global};
+use crate::global::{Feature, Global, NodeKind};
 use crate::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
-use crate::local::{ActKind, Local};
+use crate::local::{Act, ActKind, Local};
 use crate::network::Network;
 use crate::program::{Program, ProtocolId};
+
+/// How many states the interleaved lanes of one role may have in an image, estimated from their messages.
+const MAX_INTERLEAVED: usize = 20_000;
+
+const USE_AN_APP: &str =
+    "run the protocol with `rekindle.App`; deployment files and the recovery analysis cover the rest of the language";
 
 impl Program {
     /// Checks and compiles the protocol of that name, or the only one that is not `aux`.
@@ -18,18 +29,32 @@ impl Program {
     /// cannot execute is refused by the name of the feature. The protocol need only be implementable, and choices count as
     /// fair: whether they are is up to the workers, and a role that waits long is none that cannot go on.
     pub fn compile(&self, protocol: Option<&str>) -> Result<Image, Report> {
-        let id = self.choose(protocol)?;
-        let valid = self.valid(id)?;
-        let refused: Vec<Diagnostic> = valid.global.features.iter().filter_map(refusal).collect();
-        if !refused.is_empty() {
-            return Err(self.report(refused));
-        }
-        self.image(valid).map_err(|finding| self.report(vec![finding]))
+        let valid = self.valid(self.choose(protocol)?, &self.sizes)?;
+        self.runnable(&valid.global, |feature| refusal(feature).or_else(|| only_for_apps(feature)))?;
+        self.image(valid)
     }
 
-    /// Like [`Program::compile`], for applications. `sizes` are by family.
-    pub fn compile_network(&self, protocol: Option<&str>, _sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {
-        self.compile(protocol).map(|image| Network::from(&image))
+    /// Like [`Program::compile`], for applications. A key of `sizes` names a family or a size parameter.
+    pub fn compile_network(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {
+        let valid = self.valid(self.choose(protocol)?, sizes)?;
+        self.runnable(&valid.global, refusal)?;
+        match valid.network {
+            Some(network) => Ok(network),
+            // The parts of a plain `par` may be nested, and are interleaved as in an image.
+            None if valid.global.uses(Feature::Par) && !valid.global.handles_crashes() => {
+                self.image(valid).map(|image| Network::from(&image))
+            }
+            None => self.network(&valid.global).map_err(|findings| self.report(findings)),
+        }
+    }
+
+    fn runnable(&self, global: &Global, refusal: impl Fn(Feature) -> Option<Refusal>) -> Result<(), Report> {
+        let refused = global.features.iter().filter_map(|(feature, span)| {
+            let (message, hint) = refusal(*feature)?;
+            Some(Diagnostic::new(Code::NotRunnable, *span, message).hint(hint))
+        });
+        let refused: Vec<Diagnostic> = refused.collect();
+        if refused.is_empty() { Ok(()) } else { Err(self.report(refused)) }
     }
 
     /// The protocol of the main source that is meant.
@@ -58,33 +83,36 @@ impl Program {
         Err(self.report(vec![Diagnostic::new(Code::NoSuchProtocol, span, message).hint(hint)]))
     }
 
-    fn image(&self, valid: Valid) -> Result<Image, Diagnostic> {
-        let Valid { global, machines: locals, .. } = valid;
+    fn image(&self, mut valid: Valid) -> Result<Image, Report> {
+        if let Some(finding) = valid.global.is_extended().then(|| too_many_lanes(&valid.global)).flatten() {
+            return Err(self.report(vec![finding]));
+        }
+        let (locals, global) = (self.machines(&mut valid)?, valid.global);
         let mut machines = Vec::with_capacity(locals.len());
         for (role, local) in global.role_ids().zip(locals) {
-            machines.push(self.machine(&global, &self.deterministic(&global, role, local)?));
+            let local = self.deterministic(&global, role, local).map_err(|finding| self.report(vec![finding]))?;
+            machines.push(self.machine(&global, &local));
         }
-        let roles = global.roles.iter().map(|role| self.names.text(role.public).to_owned()).collect();
+        let roles = global.roles.iter().map(|role| role.public.clone()).collect();
         Ok(Image { name: self.names.text(global.name).to_owned(), roles, machines })
     }
 
     fn machine(&self, global: &Global, local: &Local) -> Machine {
         let states = local.states.iter().map(|state| {
-            let edges = state.moves.iter().map(|step| Edge {
-                action: Action {
-                    direction: if step.act.kind == ActKind::Send { Direction::Send } else { Direction::Receive },
-                    peer: RoleId(step.act.peer),
-                    label: global
-                        .messages
-                        .label(step.act.message)
-                        .map_or_else(String::new, |label| self.names.text(label).to_owned()),
-                    payload: global.messages.payload(step.act.message).to_vec(),
-                },
-                to: StateId(step.to),
-            });
+            let edges =
+                state.moves.iter().map(|step| Edge { action: self.action(global, step.act), to: StateId(step.to) });
             State { name: state_name(&state.numbers), edges: edges.collect(), border: state.border }
         });
         Machine { initial: StateId(local.initial), states: states.collect() }
+    }
+
+    fn action(&self, global: &Global, act: Act) -> Action {
+        Action {
+            direction: if act.kind == ActKind::Send { Direction::Send } else { Direction::Receive },
+            peer: RoleId(act.peer),
+            label: global.messages.label(act.message).map_or("", |label| self.names.text(label)).to_owned(),
+            payload: global.messages.payload(act.message).to_vec(),
+        }
     }
 }
 
@@ -97,15 +125,49 @@ pub(crate) fn state_name(numbers: &[u32]) -> String {
     numbers.join("|")
 }
 
+/// A message and a hint.
+type Refusal = (String, &'static str);
+
 /// Constructs that are checked and not executed.
-fn refusal((feature, span): &(Feature, crate::diagnostics::Span)) -> Option<Diagnostic> {
+fn refusal(feature: Feature) -> Option<Refusal> {
     let (what, hint) = match feature {
         Feature::Connections => ("explicit connections", "leave `explicit`, `connect` and `disconnect` out"),
         Feature::Wrap => ("`wrap`", "leave it out"),
-        Feature::Par => return None,
         Feature::Delegation => ("delegation", "send what the peer needs to know instead"),
-        Feature::Reliable => ("`reliable` roles", "leave `reliable` out: Rekindle restarts roles that crash"),
-        Feature::Crash => ("`crash` branches", "leave the branch out: Rekindle restarts roles that crash"),
+        _ => return None,
     };
-    Some(Diagnostic::new(Code::NotRunnable, *span, format!("the runtime cannot execute {what}")).hint(hint))
+    Some((format!("the runtime cannot execute {what}"), hint))
+}
+
+/// Constructs that a network can express and an image cannot.
+fn only_for_apps(feature: Feature) -> Option<Refusal> {
+    let what = match feature {
+        Feature::Reliable => "`reliable` roles",
+        Feature::Crash => "`crash` branches",
+        Feature::Quorum => "a quorum",
+        Feature::Trigger => "branches that the runtime takes",
+        Feature::OnDemand => "on-demand roles",
+        _ => return None,
+    };
+    Some((format!("only an app can execute {what}"), USE_AN_APP))
+}
+
+/// Refuses a `par` whose interleavings, which an image spells out, are too many.
+fn too_many_lanes(global: &Global) -> Option<Diagnostic> {
+    let crowded = machine::parts(global).into_iter().filter(|((par, role), parts)| {
+        let blocks = global.node(*par).kind.blocks();
+        let states = |part: &usize| {
+            let mut states = 1;
+            global.walk(&blocks[*part], &mut |kind| {
+                states +=
+                    usize::from(matches!(*kind, NodeKind::Message { from, to, .. } if from == *role || to == *role));
+            });
+            states
+        };
+        parts.len() > 1 && parts.iter().map(states).fold(1, usize::saturating_mul) > MAX_INTERLEAVED
+    });
+    let ((par, role), parts) = crowded.min()?;
+    let (name, count) = (global.role_name(role), parts.len());
+    let message = format!("only an app can execute a `par` with {count} lanes for `{name}`");
+    Some(Diagnostic::new(Code::NotRunnable, global.node(par).span, message).hint(USE_AN_APP))
 }

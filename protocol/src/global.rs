@@ -10,13 +10,18 @@ mod crashes;
 pub(crate) mod flow;
 pub(crate) mod inline;
 mod messages;
+pub(crate) mod parts;
+pub(crate) mod sizes;
+
+use std::collections::BTreeMap;
 
 use crate::diagnostics::{Diagnostic, Span};
-use crate::syntax::ast::RoleDeclaration;
+use crate::network::Trigger;
 use crate::syntax::names::Name;
 
 pub(crate) use crashes::CRASH;
 pub(crate) use messages::{MessageId, Messages};
+use sizes::Members;
 
 /// A node of [`Global`].
 pub(crate) type NodeId = u32;
@@ -44,22 +49,45 @@ pub(crate) struct Global {
     pub(crate) warnings: Vec<Diagnostic>,
     /// The node of each interaction; interaction `n` is at index `n - 1`.
     pub(crate) interactions: Vec<NodeId>,
+    pub(crate) families: Vec<FamilyInfo>,
+    /// Multicasts and gathers, by their first message.
+    pub(crate) groups: BTreeMap<NodeId, Group>,
+    /// The branches that the runtime takes, by choice and block.
+    pub(crate) triggers: BTreeMap<(NodeId, usize), (Trigger, Span)>,
+    /// The names of the loops that are in no `par` and no `foreach`.
+    pub(crate) loops: BTreeMap<NodeId, Name>,
+    /// No member of a family stands out: all are only named by `W[*]`, or by `W[i]` inside `par i in W`.
+    pub(crate) symmetric: bool,
 }
 
-/// A declared role.
+#[derive(Clone, Debug)]
+pub(crate) struct FamilyInfo {
+    /// What it is called from outside.
+    pub(crate) name: String,
+    pub(crate) members: Members,
+}
+
+/// A multicast or a gather: consecutive messages of a sequence, one between `hub` and each of at least two members.
+///
+/// The checks take them in that order. In a network the hub may take them in any.
 #[derive(Clone, Copy, Debug)]
+pub(crate) struct Group {
+    pub(crate) hub: Role,
+    pub(crate) members: Members,
+    /// Less than the number of members.
+    pub(crate) quorum: Option<u16>,
+}
+
+/// A declared role, or a member of a family.
+#[derive(Clone, Debug)]
 pub(crate) struct RoleInfo {
     /// What it is called in the text: for findings.
-    pub(crate) name: Name,
+    pub(crate) name: String,
     /// What it is called from outside: for whoever runs the protocol or draws it.
-    pub(crate) public: Name,
+    pub(crate) public: String,
     pub(crate) span: Span,
-}
-
-impl RoleInfo {
-    fn of(role: &RoleDeclaration) -> Self {
-        RoleInfo { name: role.name.name, public: role.public.name, span: role.name.span }
-    }
+    /// It need not be told of branches that leave it out.
+    pub(crate) on_demand: bool,
 }
 
 /// A construct that some check or the runtime must know of.
@@ -71,6 +99,10 @@ pub(crate) enum Feature {
     Delegation,
     Reliable,
     Crash,
+    Family,
+    Quorum,
+    Trigger,
+    OnDemand,
 }
 
 /// One construct and its place in the source.
@@ -132,6 +164,11 @@ impl Global {
         self.features.iter().any(|(feature, _)| *feature == wanted)
     }
 
+    /// Whether the protocol goes beyond Scribble. It is then checked part by part, and as a network.
+    pub(crate) fn is_extended(&self) -> bool {
+        [Feature::Family, Feature::Trigger, Feature::OnDemand].into_iter().any(|feature| self.uses(feature))
+    }
+
     /// Whether crashes are part of the protocol: roles that are not reliable may stop for ever at any point.
     pub(crate) fn handles_crashes(&self) -> bool {
         self.uses(Feature::Crash) || self.uses(Feature::Reliable)
@@ -146,6 +183,16 @@ impl Global {
             | NodeKind::Disconnect { left: from, right: to } => from == role || to == role,
             _ => false,
         }
+    }
+
+    /// What a role is called in the text.
+    pub(crate) fn role_name(&self, role: Role) -> &str {
+        &self.roles[usize::from(role)].name
+    }
+
+    /// What a role is called from outside.
+    pub(crate) fn public_name(&self, role: Role) -> &str {
+        &self.roles[usize::from(role)].public
     }
 
     /// The interaction of that number.

@@ -4,7 +4,8 @@
 //! for less than running: names must resolve, but a protocol that a check refuses can be looked at all the same.
 //!
 //! Invariants
-//! * every interaction of the protocol is drawn once, with its number;
+//! * every interaction of the protocol is drawn once, with its number; if no member of a family stands out, only those of the
+//!   first members are, in one column for each family;
 //! * frames are nested at most [`MAX_NESTING`] deep, so recursion over steps is bounded, and so is the depth of the JSON;
 //! * the size of a picture is linear in roles and steps.
 
@@ -84,6 +85,8 @@ struct Interaction {
     number: u32,
     label: String,
     payload: Vec<String>,
+    /// For a gather: after how many messages it ends.
+    quorum: Option<u16>,
 }
 
 /// Steps that belong together.
@@ -94,6 +97,8 @@ struct Frame {
     columns: Option<Columns>,
     /// One for a loop.
     branches: Vec<Vec<Step>>,
+    /// For each branch, what makes the runtime take it, as in the source.
+    triggers: Vec<Option<String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,10 +177,11 @@ impl Graph {
     }
 }
 
-impl FrameKind {
-    /// What stands between branches.
-    fn separator(self) -> &'static str {
-        if self == FrameKind::Par { "and" } else { "or" }
+impl Frame {
+    /// What stands before a branch other than the first.
+    fn separator(&self, branch: usize) -> String {
+        let word = if self.kind == FrameKind::Par { "and" } else { "or" };
+        self.triggers[branch].as_ref().map_or_else(|| word.to_owned(), |trigger| format!("{word} {trigger}"))
     }
 }
 
@@ -188,9 +194,10 @@ impl Arrow {
             ArrowKind::Disconnect => "disconnect",
             ArrowKind::Wrap => "wrap",
         };
-        let message = self.interaction.as_ref().map(|Interaction { label, payload, .. }| {
+        let message = self.interaction.as_ref().map(|Interaction { label, payload, quorum, .. }| {
+            let quorum = quorum.map_or_else(String::new, |quorum| format!(", first {quorum}"));
             let silent = self.kind == ArrowKind::Connect && label.is_empty() && payload.is_empty();
-            if silent { String::new() } else { format!("{label}({})", payload.join(", ")) }
+            if silent { String::new() } else { format!("{label}({}){quorum}", payload.join(", ")) }
         });
         let message = message.unwrap_or_default();
         if keyword.is_empty() || message.is_empty() {

@@ -8,19 +8,26 @@ pub(crate) mod minimise;
 pub(crate) mod project;
 pub(crate) mod reachability;
 
+use std::hash::Hash;
+
 use crate::global::{MessageId, Role};
 
 /// A machine without silent moves. Invariant: `initial` and every `to` index `states`; all states are reachable.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Local {
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Local<A = Act> {
     pub(crate) initial: u32,
-    pub(crate) states: Vec<LocalState>,
+    pub(crate) states: Vec<LocalState<A>>,
 }
 
+/// What labels the moves of a machine.
+pub(crate) trait Alphabet: Copy + Ord + Hash {}
+
+impl Alphabet for Act {}
+
 /// A state: what may happen next. No moves: the role is done.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LocalState {
-    pub(crate) moves: Vec<Move>,
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct LocalState<A = Act> {
+    pub(crate) moves: Vec<Move<A>>,
     /// Numbers of the interactions that the moves stand for, ascending.
     pub(crate) numbers: Vec<u32>,
     /// Where several parts of a `par` go on: for each move the choice that it belongs to, one for each state of a part.
@@ -30,6 +37,21 @@ pub(crate) struct LocalState {
     pub(crate) border: bool,
 }
 
+impl Local {
+    /// Whether the role only waits in a state, for its first message or at a border.
+    pub(crate) fn is_idle(&self, state: u32) -> bool {
+        let LocalState { moves, border, .. } = &self.states[state as usize];
+        let waits = |step: &Move| matches!(step.act.kind, ActKind::Receive | ActKind::Detect | ActKind::Crash);
+        (state == self.initial || *border) && moves.iter().all(waits)
+    }
+}
+
+impl<A> Default for LocalState<A> {
+    fn default() -> Self {
+        LocalState { moves: Vec::new(), numbers: Vec::new(), choices: Vec::new(), border: false }
+    }
+}
+
 impl LocalState {
     /// Whether it may hear from more than one role.
     pub(crate) fn hears_several(&self) -> bool {
@@ -37,14 +59,16 @@ impl LocalState {
         let first = senders.next();
         senders.any(|sender| Some(sender) != first)
     }
+}
 
+impl<A: Alphabet> LocalState<A> {
     /// Adds to the description what is said of `other`, which this state stands for too.
-    fn describe(&mut self, other: &LocalState) {
+    fn describe(&mut self, other: &Self) {
         self.numbers.extend_from_slice(&other.numbers);
     }
 
     /// Puts moves and numbers in order, each once.
-    fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         self.moves.sort_unstable();
         self.moves.dedup();
         self.numbers.sort_unstable();
@@ -54,8 +78,8 @@ impl LocalState {
 
 /// A transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Move {
-    pub(crate) act: Act,
+pub(crate) struct Move<A = Act> {
+    pub(crate) act: A,
     pub(crate) to: u32,
 }
 

@@ -166,6 +166,19 @@ pub fn split_member(name: &str) -> Option<(&str, usize)> {
     Some((family, index.parse().ok()?))
 }
 
+/// Names with each run of consecutive members as one: `ps, trainer[1..8]`.
+pub fn folded<S: AsRef<str>>(names: &[S]) -> String {
+    let follows = |one: &S, next: &S| {
+        split_member(one.as_ref())
+            .is_some_and(|(family, index)| split_member(next.as_ref()) == Some((family, index + 1)))
+    };
+    let runs = names.chunk_by(follows).map(|run| match split_member(run[0].as_ref()) {
+        Some((family, first)) if run.len() > 1 => format!("{family}[{first}..{}]", first + run.len() - 1),
+        _ => run[0].as_ref().to_owned(),
+    });
+    runs.collect::<Vec<_>>().join(", ")
+}
+
 /// The family of a member, or the name itself.
 pub fn declared_name(name: &str) -> &str {
     name.split_once('[').map_or(name, |(family, _)| family)

@@ -1,14 +1,16 @@
 //! A protocol source with everything that it imports, parsed and with its names resolved.
 
+mod families;
 mod imports;
 mod names;
 mod scope;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use crate::diagnostics::{Diagnostic, Report, Severity, SourceFile, Span};
-use crate::syntax::ast::{Module, Protocol};
+use crate::syntax::ast::{Module, Protocol, Size};
 use crate::syntax::names::Names;
 
 pub(crate) use scope::{DeclarationId, ProtocolId, Scope};
@@ -24,6 +26,8 @@ pub struct Program {
     /// Warnings and notes about names.
     warnings: Vec<Diagnostic>,
     demand: Demand,
+    /// By the name of a family or of a size parameter.
+    pub(crate) sizes: BTreeMap<String, u16>,
 }
 
 /// Whether somebody still waits for what is being found out.
@@ -67,6 +71,21 @@ pub struct ProtocolSummary {
     pub roles: Vec<String>,
 }
 
+/// A role family, as listed by [`Program::families`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeclaredFamily {
+    pub name: String,
+    pub size: DeclaredSize,
+}
+
+/// What stands in the brackets of `role W[…]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeclaredSize {
+    Fixed(u16),
+    /// Families with the same parameter have the same size.
+    Parameter(String),
+}
+
 /// Parses `main` and whatever it imports, and resolves every name.
 ///
 /// `read` gives the text of a path, or `None` where there is no such file; it is the only way out. Imports are looked up
@@ -91,8 +110,16 @@ pub fn load_as(
     }
     let mut findings = imports;
     let scopes = scope::build(&modules, &links, &names, &mut findings);
-    let mut program =
-        Program { names, modules, scopes, sources, dialect, warnings: Vec::new(), demand: Demand(Arc::new(|| true)) };
+    let mut program = Program {
+        names,
+        modules,
+        scopes,
+        sources,
+        dialect,
+        warnings: Vec::new(),
+        demand: Demand(Arc::new(|| true)),
+        sizes: BTreeMap::new(),
+    };
     names::check(&program, &links, &mut findings);
     findings.sort_by_key(|finding| finding.span);
     findings.dedup();
@@ -111,6 +138,30 @@ impl Program {
             aux: protocol.aux,
             roles: protocol.roles.iter().map(|role| self.names.text(role.public.name).to_owned()).collect(),
         })
+    }
+
+    /// The families of the protocol of that name, or of the only one that is not `aux`. Empty if there is no such protocol.
+    pub fn families(&self, protocol: Option<&str>) -> Vec<DeclaredFamily> {
+        let roles = self.choose(protocol).map_or(&[][..], |id| &self.protocol(id).roles);
+        let families = roles.iter().filter_map(|role| {
+            let size = match role.size? {
+                Size::Fixed(size, _) => DeclaredSize::Fixed(u16::try_from(size).unwrap_or(u16::MAX)),
+                Size::Parameter(name) => DeclaredSize::Parameter(self.names.text(name.name).to_owned()),
+            };
+            Some(DeclaredFamily { name: self.names.text(role.public.name).to_owned(), size })
+        });
+        families.collect()
+    }
+
+    /// Checks, compiles, projects and draws at these sizes from now on. A key names a family or a size parameter.
+    #[must_use]
+    pub fn with_sizes(self, sizes: BTreeMap<String, u16>) -> Self {
+        Program { sizes, ..self }
+    }
+
+    /// What [`Program::with_sizes`] has set.
+    pub fn sizes(&self) -> &BTreeMap<String, u16> {
+        &self.sizes
     }
 
     /// The sources, in the order in which they were loaded; the main one is the first.

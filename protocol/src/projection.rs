@@ -1,12 +1,14 @@
 //! One role's machine for people and tools: text, JSON, Graphviz.
 
+mod network;
+
 use std::fmt::Write as _;
 
 use serde::{Serialize, Serializer, ser::SerializeStruct};
 
-use crate::check::Valid;
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Report, listed};
+use crate::global::inline::{self, CallBudget};
 use crate::global::{Global, MessageId, Role};
 use crate::graph::quoted;
 use crate::local::determinise::determinise;
@@ -34,20 +36,28 @@ pub struct Projection {
 }
 
 impl Program {
+    /// Whether a protocol has families, runtime-taken branches or on-demand roles, so that a network shows it best.
+    pub fn is_extended(&self, protocol: Option<&str>) -> bool {
+        let global =
+            self.choose(protocol).ok().and_then(|id| inline::inline(self, id, &mut CallBudget::default()).ok());
+        global.is_some_and(|global| global.is_extended())
+    }
+
     /// Checks a protocol (the only one that is not `aux` if none is named) and projects it to one role.
     pub fn project(&self, protocol: Option<&str>, role: &str) -> Result<Projection, Report> {
         let id = self.choose(protocol)?;
-        let Valid { global, mut machines, .. } = self.valid(id)?;
-        let called = |index: &Role| self.public_text(&global, *index) == role;
+        let mut valid = self.valid(id, &self.sizes)?;
+        let (mut machines, global) = (self.machines(&mut valid)?, valid.global);
+        let called = |index: &Role| global.public_name(*index) == role;
         // Within the protocol a role may have another name; nobody means another role by it.
-        let named = || global.role_ids().find(|index| self.role_text(&global, *index) == role);
+        let named = || global.role_ids().find(|index| global.role_name(*index) == role);
         let Some(index) = global.role_ids().find(called).or_else(named) else {
-            let roles = listed(global.roles.iter().map(|role| self.names.text(role.public)));
+            let roles = listed(global.roles.iter().map(|role| role.public.as_str()));
             let message = format!("`{}` has no role `{role}`", self.names.text(global.name));
             let finding = Diagnostic::new(Code::UnknownRole, global.span, message);
             return Err(self.report(vec![finding.hint(format!("its roles are {roles}"))]));
         };
-        let local = std::mem::take(&mut machines[usize::from(index)]);
+        let local = machines.swap_remove(usize::from(index));
         let local = self.deterministic(&global, index, local).map_err(|finding| self.report(vec![finding]))?;
         Ok(self.projection(&global, index, &local))
     }
@@ -65,7 +75,7 @@ impl Program {
         }
         Projection {
             protocol: self.names.text(global.name).to_owned(),
-            role: self.public_text(global, role).to_owned(),
+            role: global.public_name(role).to_owned(),
             initial: local.initial,
             states: local.states.iter().map(|state| crate::compile::state_name(&state.numbers)).collect(),
             edges,
@@ -75,17 +85,12 @@ impl Program {
 
     /// `peer!label(T,U)`
     fn event_text(&self, global: &Global, act: Act) -> String {
-        let peer = self.public_text(global, act.peer);
+        let peer = global.public_name(act.peer);
         let sign = act.kind.sign();
         match act.kind {
             ActKind::Disconnect | ActKind::WrapClient | ActKind::WrapServer => format!("{peer}{sign}"),
             _ => format!("{peer}{sign}{}", self.compact_message(global, act.message)),
         }
-    }
-
-    /// What a role is called from outside.
-    fn public_text(&self, global: &Global, role: Role) -> &str {
-        self.names.text(global.roles[usize::from(role)].public)
     }
 
     fn compact_message(&self, global: &Global, message: MessageId) -> String {
@@ -102,7 +107,8 @@ impl Projection {
         for (state, name) in (0u32..).zip(&self.states) {
             let start = if state == self.initial { " (start)" } else { "" };
             let border = if self.borders.contains(&state) { " (border)" } else { "" };
-            let _ = writeln!(out, "{state} [{name}]{start}{border}");
+            let name = if name.is_empty() { String::new() } else { format!(" [{name}]") };
+            let _ = writeln!(out, "{state}{name}{start}{border}");
             while let Some((_, event, to)) = edges.next_if(|(from, _, _)| *from == state) {
                 let _ = writeln!(out, "  {event} -> {to}");
             }

@@ -8,7 +8,6 @@ use std::collections::{HashMap, HashSet};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
 use crate::global::{Feature, Global, NodeId, NodeKind, Role};
-use crate::program::Program;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
@@ -22,7 +21,7 @@ enum Status {
 type Connections = Vec<Status>;
 
 /// Reports messages between unconnected roles, and connections that are opened or closed twice.
-pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
+pub(super) fn check(global: &Global) -> Vec<Diagnostic> {
     if !global.features.iter().any(|(feature, _)| matches!(feature, Feature::Connections | Feature::Wrap)) {
         return Vec::new();
     }
@@ -30,7 +29,7 @@ pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
     let pairs = pairs(global);
     let mut connections = vec![start; pairs.len()];
     let (heads, reported) = (HashMap::new(), HashSet::new());
-    let mut checker = Checker { program, global, pairs, heads, reported, findings: Vec::new() };
+    let mut checker = Checker { global, pairs, heads, reported, findings: Vec::new() };
     checker.sequence(&global.root, &mut connections);
     checker.findings
 }
@@ -52,7 +51,6 @@ fn pairs(global: &Global) -> HashMap<(Role, Role), usize> {
 }
 
 struct Checker<'a> {
-    program: &'a Program,
     global: &'a Global,
     pairs: HashMap<(Role, Role), usize>,
     /// What may hold at the head of each loop met so far.
@@ -190,7 +188,7 @@ impl Checker<'_> {
         if !self.reported.insert(span) {
             return;
         }
-        let (left, right) = (self.program.role_text(self.global, left), self.program.role_text(self.global, right));
+        let (left, right) = (self.global.role_name(left), self.global.role_name(right));
         let message = format!("`{left}` and `{right}` {how} {state}");
         self.findings.push(Diagnostic::new(Code::Connection, span, message).hint(hint));
     }

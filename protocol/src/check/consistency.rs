@@ -5,21 +5,19 @@ use std::collections::BTreeMap;
 use crate::code::Code;
 use crate::diagnostics::Diagnostic;
 use crate::global::{Global, NodeId, NodeKind, Role};
-use crate::program::Program;
 
 /// Who told a role first, and where.
 type Told = BTreeMap<Role, (Role, NodeId)>;
 
 /// Reports roles that learn of a choice from different peers.
-pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
-    let mut checker = Checker { program, global, dead: Vec::new(), findings: Vec::new() };
+pub(super) fn check(global: &Global) -> Vec<Diagnostic> {
+    let mut checker = Checker { global, dead: Vec::new(), findings: Vec::new() };
     let mut told: Told = global.role_ids().map(|role| (role, (role, 0))).collect();
     checker.sequence(&global.root, &mut told);
     checker.findings
 }
 
 struct Checker<'a> {
-    program: &'a Program,
     global: &'a Global,
     /// Who has crashed on the way here: it learns nothing any more.
     dead: Vec<Role>,
@@ -83,7 +81,7 @@ impl Checker<'_> {
     }
 
     fn report(&mut self, role: Role, first: Role, other: Role, node: NodeId) {
-        let text = |role| self.program.role_text(self.global, role);
+        let text = |role| self.global.role_name(role);
         let (role, first, other) = (text(role), text(first), text(other));
         let message = format!("role `{role}` cannot tell these branches apart");
         let label = format!("`{role}` learns of the choice from `{other}` here, and from `{first}` in another branch");

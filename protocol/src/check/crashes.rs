@@ -57,7 +57,7 @@ struct Checker<'a> {
 
 impl<'a> Checker<'a> {
     fn text(&self, role: Role) -> &'a str {
-        self.program.role_text(self.global, role)
+        self.global.role_name(role)
     }
 
     /// `handled` holds for the first message of the sequence.

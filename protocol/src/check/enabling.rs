@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use crate::code::Code;
 use crate::diagnostics::Diagnostic;
 use crate::global::{Global, NodeId, NodeKind, Role};
-use crate::program::Program;
 
 type Roles = BTreeSet<Role>;
 
@@ -25,12 +24,12 @@ struct Summary {
 }
 
 /// Reports roles that act in a branch before they can know of the choice.
-pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
+pub(super) fn check(global: &Global) -> Vec<Diagnostic> {
     let mut summaries = Summaries { global, dead: Vec::new(), loops: HashMap::new() };
     let mut whole = Summary::default();
     summaries.sequence(&global.root, &mut whole);
     summaries.settle(&global.root, &mut Vec::new());
-    let mut checker = Checker { program, global, dead: Vec::new(), loops: &summaries.loops, findings: Vec::new() };
+    let mut checker = Checker { global, dead: Vec::new(), loops: &summaries.loops, findings: Vec::new() };
     let mut enabled = global.role_ids().collect();
     checker.sequence(&global.root, &mut enabled);
     checker.findings.dedup();
@@ -160,7 +159,6 @@ fn need(summary: &mut Summary, role: Role, node: NodeId) {
 }
 
 struct Checker<'a> {
-    program: &'a Program,
     global: &'a Global,
     /// Who has crashed on the way here.
     dead: Vec<Role>,
@@ -227,7 +225,7 @@ impl Checker<'_> {
         if !enabled.insert(role) {
             return;
         }
-        let text = self.program.role_text(self.global, role);
+        let text = self.global.role_name(role);
         let span = self.global.node(node).span;
         let message = format!("`{text}` {verb} before it can know that this branch was taken");
         self.findings.push(
@@ -242,7 +240,7 @@ impl Checker<'_> {
     fn continues(&mut self, node: NodeId, target: NodeId, enabled: &mut Roles) {
         let Some(summary) = self.loops.get(&target) else { return };
         for role in summary.needs.keys().filter(|role| !enabled.contains(role)) {
-            let text = self.program.role_text(self.global, *role);
+            let text = self.global.role_name(*role);
             let message = format!("`{text}` acts at the start of the loop before it can know that the loop goes on");
             self.findings.push(
                 Diagnostic::new(Code::NotEnabled, self.global.node(node).span, message)

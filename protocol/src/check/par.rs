@@ -23,28 +23,28 @@ pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
 
 /// Says that nothing is proved of a `par` where two channels or more may be in the way: the configurations that are looked
 /// at hold one message in each, and behind it there may be another that matters.
-pub(super) fn unproved(program: &Program, global: &Global) -> Vec<Diagnostic> {
+pub(super) fn unproved(global: &Global) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     if global.uses(Feature::Par) {
-        outermost(program, global, &global.root, &mut findings);
+        outermost(global, &global.root, &mut findings);
     }
     findings
 }
 
-fn outermost(program: &Program, global: &Global, nodes: &[NodeId], findings: &mut Vec<Diagnostic>) {
+fn outermost(global: &Global, nodes: &[NodeId], findings: &mut Vec<Diagnostic>) {
     for &node in nodes {
         match &global.node(node).kind {
             NodeKind::Choice { blocks, .. } => {
                 for block in blocks {
-                    outermost(program, global, block, findings);
+                    outermost(global, block, findings);
                 }
             }
-            NodeKind::Rec { body } => outermost(program, global, body, findings),
+            NodeKind::Rec { body } => outermost(global, body, findings),
             NodeKind::Par { .. } => {
                 let mut shared = BTreeSet::new();
                 channels(global, std::slice::from_ref(&node), &mut shared);
                 if shared.len() > 1 {
-                    let text = |role| program.role_text(global, role);
+                    let text = |role| global.role_name(role);
                     let named: Vec<String> =
                         shared.iter().map(|(from, to)| format!("`{}` to `{}`", text(*from), text(*to))).collect();
                     let message = "not proved: messages of one part of this `par` may stand before those of another";
@@ -154,7 +154,7 @@ impl Checker<'_> {
                 part.iter().filter(|(key, _)| all.contains_key(*key)).map(|(key, span)| (*span, *key)).collect();
             twice.sort_unstable();
             for (span, (from, to, label)) in twice {
-                let text = |role| self.program.role_text(self.global, role);
+                let text = |role| self.global.role_name(role);
                 let label = label.map_or("", |label| self.program.names.text(label));
                 let message =
                     format!("`{label}` from `{}` to `{}` stands in two parts of a `par`", text(from), text(to));

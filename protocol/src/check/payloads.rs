@@ -21,8 +21,7 @@ pub(super) fn check(program: &Program, global: &Global, locals: &[Local]) -> Vec
     let findings = found.into_iter().map(|(number, (one, other, roles))| {
         let node = global.interaction(number);
         let (one, other) = (program.message_text(global, one), program.message_text(global, other));
-        let roles: Vec<String> =
-            roles.into_iter().map(|role| format!("`{}`", program.role_text(global, role))).collect();
+        let roles: Vec<String> = roles.into_iter().map(|role| format!("`{}`", global.role_name(role))).collect();
         let message = format!("`{other}` and `{one}` begin branches of the same choice");
         Diagnostic::new(Code::PayloadConflict, node.span, message)
             .label(format!("the label alone does not tell {} which payload it is", roles.join(" and ")))

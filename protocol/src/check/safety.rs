@@ -106,7 +106,7 @@ impl<'a> Reporter<'a> {
     }
 
     fn role(&self, system: &System<'_>, member: usize) -> &'a str {
-        self.program.role_text(self.global, system.members()[member])
+        self.global.role_name(system.members()[member])
     }
 
     fn wording(&self) -> Wording<'a> {
@@ -192,7 +192,8 @@ impl<'a> Reporter<'a> {
 
     /// Roles that are not done where nothing can happen any more.
     fn end(&mut self, system: &System<'_>, end: &[u32]) {
-        for member in (0..system.members().len()).filter(|member| !may_end(system, end, *member)) {
+        let global = self.global;
+        for member in (0..system.members().len()).filter(|member| !may_end(global, system, end, *member)) {
             let place = self.place(system, member, end[member]);
             if !system.state(end, member).moves.is_empty() {
                 let next = self.next(system, member, end[member]);
@@ -212,7 +213,7 @@ impl<'a> Reporter<'a> {
     pub(super) fn trap(&mut self, system: &System<'_>, trap: &Trap) {
         let config = &trap.sample;
         for member in (0..system.members().len()).filter(|member| !trap.acts[*member]) {
-            if !hears_nothing(system, config, member) || may_end(system, config, member) {
+            if !hears_nothing(system, config, member) || may_end(self.global, system, config, member) {
                 continue;
             }
             let place = self.place(system, member, config[member]);
@@ -240,9 +241,9 @@ impl<'a> Reporter<'a> {
     }
 }
 
-/// Whether a member may stop where it stands: it is done, was never asked, or has nothing left but to hear that one more
+/// Whether a member may stop where it stands: it is done, was never asked, waits on demand, or has nothing left but to hear that one more
 /// has crashed, and then to do nothing.
-fn may_end(system: &System<'_>, config: &[u32], member: usize) -> bool {
+fn may_end(global: &Global, system: &System<'_>, config: &[u32], member: usize) -> bool {
     let moves = &system.state(config, member).moves;
     let waits_to_be_asked =
         config[member] == system.machine(member).initial && moves.iter().all(|step| step.act.kind == ActKind::Accept);
@@ -253,7 +254,10 @@ fn may_end(system: &System<'_>, config: &[u32], member: usize) -> bool {
             ActKind::Detect => done(step.to),
             _ => false,
         });
-    hears_nothing(system, config, member) && (moves.is_empty() || waits_to_be_asked || only_hears_of_crashes)
+    let on_demand =
+        global.roles[usize::from(system.members()[member])].on_demand && system.machine(member).is_idle(config[member]);
+    hears_nothing(system, config, member)
+        && (moves.is_empty() || waits_to_be_asked || only_hears_of_crashes || on_demand)
 }
 
 /// Whether no message is under way to a member.

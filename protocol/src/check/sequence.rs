@@ -17,9 +17,9 @@ pub(super) struct Sequences<'a> {
 
 impl<'a> Sequences<'a> {
     /// Looks at the projection to a role.
-    pub(super) fn look(&mut self, program: &'a Program, global: &Global, presence: &Presence<'_>) {
+    pub(super) fn look(&mut self, global: &'a Global, presence: &Presence<'_>) {
         for (node, before) in unreachable(global, presence) {
-            let role = program.role_text(global, presence.role());
+            let role = global.role_name(presence.role());
             self.found.entry(node).or_insert((before, Vec::new())).1.push(role);
         }
     }

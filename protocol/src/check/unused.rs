@@ -85,7 +85,7 @@ impl<'a> Calls<'a> {
                         self.callees(caller, block, out);
                     }
                 }
-                StatementKind::Rec { body, .. } => self.callees(caller, body, out),
+                StatementKind::Rec { body, .. } | StatementKind::Each { body, .. } => self.callees(caller, body, out),
                 _ => {}
             }
         }
@@ -125,7 +125,7 @@ impl<'a> Calls<'a> {
             StatementKind::Choice { blocks, .. } | StatementKind::Par { blocks } => {
                 blocks.iter().all(|block| self.is_silent(caller, block, silent))
             }
-            StatementKind::Rec { body, .. } => self.is_silent(caller, body, silent),
+            StatementKind::Rec { body, .. } | StatementKind::Each { body, .. } => self.is_silent(caller, body, silent),
             _ => false,
         })
     }
@@ -162,8 +162,8 @@ impl<'a> Walk<'a> {
         for statement in block {
             match &statement.kind {
                 StatementKind::Message { from, to, .. } => {
-                    self.name(caller, positions, &[*from]);
-                    self.name(caller, positions, to);
+                    self.name(caller, positions, &[from.name]);
+                    to.iter().for_each(|receiver| self.name(caller, positions, &[receiver.name]));
                 }
                 StatementKind::Connect { from, to, .. }
                 | StatementKind::Wrap { from, to }
@@ -172,21 +172,23 @@ impl<'a> Walk<'a> {
                 }
                 StatementKind::Choice { at, blocks, .. } => {
                     if blocks.iter().any(|block| !self.calls.is_silent(caller, block, &self.silent)) {
-                        self.name(caller, positions, &[*at]);
+                        self.name(caller, positions, &[at.name]);
                     }
                     for block in blocks {
                         self.block(caller, positions, block);
                     }
                 }
                 StatementKind::Par { blocks } => blocks.iter().for_each(|block| self.block(caller, positions, block)),
-                StatementKind::Rec { body, .. } => self.block(caller, positions, body),
+                StatementKind::Rec { body, .. } | StatementKind::Each { body, .. } => {
+                    self.block(caller, positions, body)
+                }
                 StatementKind::Do { protocol, roles, .. } => {
                     if let Some(called) = self.calls.called(caller, protocol) {
                         let protocol = self.calls.program.protocol(self.calls.protocols[called]);
                         let mut passed = vec![None; protocol.roles.len()];
                         for (at, argument) in roles.iter().enumerate() {
                             if let Some(place) = protocol.place(at, argument) {
-                                passed[place] = positions.get(&argument.role.name).copied();
+                                passed[place] = positions.get(&argument.role.name.name).copied();
                             }
                         }
                         self.sites[called].push(Site { caller, roles: passed });

@@ -20,7 +20,7 @@ pub(super) struct Wording<'a> {
 
 impl<'a> Wording<'a> {
     pub(super) fn role(self, role: Role) -> &'a str {
-        self.program.role_text(self.global, role)
+        self.global.role_name(role)
     }
 
     /// Where a role stands before the interactions `numbers`: at the first, or where it is declared when it is done.

@@ -26,7 +26,7 @@ pub(super) fn of(code: Code) -> Explanation {
             "The limit prevents a stack overflow in the checker."
         ),
         Code::Unsupported => explanation!(
-            "Some constructs from other Scribble dialects are recognised but not supported: refinement types, nested and local protocols, `calls`, time (`timed`, `within`), indexed roles, `foreach`, `const`, `initiates`, `call … returning`, `transient`, arrows (`A -> B: M();`) and others. Each is reported once per file.",
+            "Some constructs from other Scribble dialects are recognised but not supported: refinement types, nested and local protocols, `calls`, time (`timed`, `within`), other notations for indexed roles and `foreach`, `const`, `initiates`, `call … returning`, `transient`, arrows (`A -> B: M();`) and others. Each is reported once per file.",
             "global protocol P(role A, role B) {\n    amount(x: int{x > 0}) from A to B;\n}",
             "global protocol P(role A, role B) {\n    amount(int) from A to B;\n}",
             "Ignoring the construct would change the meaning of the protocol."
@@ -115,6 +115,18 @@ pub(super) fn of(code: Code) -> Explanation {
             "module shop;\nsig <rust> \"Order\" from \"shop\" as Order;\n\nglobal protocol P(role A, role B) {\n    Order from A to B;\n}",
             "A misspelt signature would otherwise become a different message, without a payload."
         ),
+        Code::FamilySize => explanation!(
+            "A family has at least one member. Its size is fixed in the source, or given with `--size NAME=N` or `count`. Families that share a size parameter have the same size.",
+            "global protocol P(role A, role W[0]) {\n    job() from A to W[*];\n}",
+            "global protocol P(role A, role W[N]) {\n    job() from A to W[*];\n}",
+            "A protocol is expanded, checked and run at one size of each family."
+        ),
+        Code::Index => explanation!(
+            "Members of a family, and only they, have an index from 1 to the size. A quorum is between 1 and the number of senders. Expressions use numbers, size parameters and the indices of enclosing blocks.",
+            "global protocol P(role W[N]) {\n    foreach i in 1..N { token() from W[i] to W[i+1]; }\n}",
+            "global protocol P(role W[N]) {\n    foreach i in 1..N-1 { token() from W[i] to W[i+1]; }\n}",
+            "No worker exists for an index that is out of range."
+        ),
         Code::UnusedRole => explanation!(
             "Every declared role must send, receive or choose.",
             "global protocol P(role A, role B, role C) {\n    hello() from A to B;\n}",
@@ -174,6 +186,18 @@ pub(super) fn of(code: Code) -> Explanation {
             "par { a() from A to B; b() from B to A; } and { a() from A to B; c() from B to A; }",
             "par { a1() from A to B; b() from B to A; } and { a2() from A to B; c() from B to A; }",
             "The parts run concurrently, so the receiver could not tell which part a message belongs to."
+        ),
+        Code::RuntimeBranch => explanation!(
+            "In a branch marked `after`, `on failure` or `on signal`, the choosing role only sends, without further choices, until it ends or reaches a border. A choice has at most one branch for each trigger. The messages of an `after` branch have no payload.",
+            "global protocol P(role A, role B) {\n    choice at A { ok() from A to B; }\n    or after 5s { late() from A to B; ack() from B to A; }\n}",
+            "global protocol P(role A, role B) {\n    choice at A { ok() from A to B; }\n    or after 5s { late() from A to B; }\n}",
+            "The runtime acts in place of the role. It can send for the role, but it cannot compute, choose or handle a reply."
+        ),
+        Code::OnDemand => explanation!(
+            "The first action of an on-demand role is a receive.",
+            "global protocol P(role A on demand, role B) {\n    hello() from A to B;\n}",
+            "global protocol P(role A, role B on demand) {\n    hello() from A to B;\n}",
+            "An on-demand role starts with its first message, so one that sends first would never start."
         ),
         Code::Unreachable => explanation!(
             "No statement may follow a `continue`, or a loop or choice that may still repeat. The rule applies per role: a role that takes no part in the loop may act after it.",

@@ -3,15 +3,19 @@
 //! A call of a protocol that is being inlined already, with the same roles and arguments, becomes a `continue` to it: so
 //! recursion through `do` ends. A call of one with other roles is inlined anew.
 
-use std::collections::{HashMap, HashSet};
+mod families;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::messages::{MessageId, PayloadType, TypeKey};
-use super::{Feature, Global, Messages, Node, NodeId, NodeKind, Role, RoleInfo, crashes};
+use super::sizes::{Members, Roster, Sizing};
+use super::{Feature, Global, Messages, Node, NodeId, NodeKind, crashes};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Severity, Span};
+use crate::network::Trigger;
 use crate::program::{DeclarationId, Program, ProtocolId};
 use crate::syntax::ast::{
-    Argument, Block, Ident, Message, ParameterKind, Payload, Protocol, QName, RoleArgument, Statement, StatementKind,
+    Argument, Block, Message, ParameterKind, Payload, QName, RoleArgument, RoleReference, Statement, StatementKind,
 };
 use crate::syntax::names::Name;
 
@@ -39,15 +43,20 @@ impl Default for CallBudget {
     }
 }
 
-/// Inlines a protocol of `program`.
+/// Inlines a protocol of `program`, at the sizes that the program has been given.
 pub(crate) fn inline(program: &Program, id: ProtocolId, budget: &mut CallBudget) -> Result<Global, Diagnostic> {
+    expand(program, id, Sizing::exact(&program.sizes), budget)
+}
+
+/// Inlines a protocol of `program`, and expands its families.
+pub(crate) fn expand(
+    program: &Program,
+    id: ProtocolId,
+    sizing: Sizing<'_>,
+    budget: &mut CallBudget,
+) -> Result<Global, Diagnostic> {
     let protocol = program.protocol(id);
-    if let Some(role) = protocol.roles.get(MAX_ROLES) {
-        let message = format!("the protocol has more than {MAX_ROLES} roles");
-        let finding = Diagnostic::new(Code::TooLarge, role.name.span, message).label("one too many");
-        return Err(finding.hint("split the protocol into several sessions"));
-    }
-    let roles: Vec<RoleInfo> = protocol.roles.iter().map(RoleInfo::of).collect();
+    let Roster { roles, reliable, families, declared } = sizing.roster(program, protocol)?;
     let global = Global {
         name: protocol.name.name,
         span: protocol.name.span,
@@ -56,21 +65,33 @@ pub(crate) fn inline(program: &Program, id: ProtocolId, budget: &mut CallBudget)
         nodes: Vec::new(),
         root: Vec::new(),
         messages: Messages::default(),
-        reliable: protocol.roles.iter().map(|role| role.reliable.is_some()).collect(),
+        reliable,
         features: Vec::new(),
         warnings: Vec::new(),
         interactions: Vec::new(),
+        families,
+        groups: BTreeMap::new(),
+        triggers: BTreeMap::new(),
+        loops: BTreeMap::new(),
+        symmetric: true,
     };
-    let mut inliner = Inliner { program, global, calls: HashMap::new(), continued: HashSet::new(), depth: 0, budget };
-    if let Some(span) = protocol.roles.iter().find_map(|role| role.reliable) {
-        inliner.feature(Feature::Reliable, span);
+    let (calls, continued, capped) = (HashMap::new(), HashSet::new(), sizing.cap.is_some());
+    let mut inliner = Inliner { program, global, calls, continued, depth: 0, parts: 0, capped, budget };
+    for role in &protocol.roles {
+        let family = role.size.map(|_| role.name.span);
+        for (feature, span) in
+            [(Feature::Reliable, role.reliable), (Feature::OnDemand, role.on_demand), (Feature::Family, family)]
+        {
+            if let Some(span) = span {
+                inliner.feature(feature, span);
+            }
+        }
     }
     if protocol.explicit {
         inliner.feature(Feature::Connections, protocol.name.span);
     }
-    let identity: Vec<Role> = inliner.global.role_ids().collect();
     let mut root = Vec::new();
-    inliner.call(Call { protocol: id, roles: identity, arguments: Vec::new() }, protocol.name.span, &mut root)?;
+    inliner.call(Call { protocol: id, roles: declared, arguments: Vec::new() }, protocol.name.span, &mut root)?;
     inliner.global.root = root;
     crashes::mark(program, &mut inliner.global);
     Ok(inliner.global)
@@ -87,14 +108,15 @@ enum Value {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Call {
     protocol: ProtocolId,
-    roles: Vec<Role>,
+    roles: Vec<Members>,
     arguments: Vec<Value>,
 }
 
 /// What names mean inside one call.
 struct Frame {
     module: usize,
-    roles: HashMap<Name, Role>,
+    roles: HashMap<Name, Members>,
+    variables: Vec<families::Variable>,
     parameters: HashMap<Name, Value>,
     loops: Vec<(Name, NodeId)>,
 }
@@ -108,6 +130,10 @@ struct Inliner<'a> {
     /// Loops that something continues.
     continued: HashSet<NodeId>,
     depth: usize,
+    /// How many `par` and `foreach` enclose the current place.
+    parts: usize,
+    /// The families are smaller than the source says.
+    capped: bool,
 }
 
 type Inlined<T> = Result<T, Diagnostic>;
@@ -124,6 +150,7 @@ impl Inliner<'_> {
         let mut frame = Frame {
             module: call.protocol.module,
             roles: protocol.roles.iter().zip(&call.roles).map(|(role, actual)| (role.name.name, *actual)).collect(),
+            variables: self.sizes(protocol, &call.roles, span)?,
             parameters: HashMap::new(),
             loops: Vec::new(),
         };
@@ -135,19 +162,22 @@ impl Inliner<'_> {
         self.calls.insert(call, node);
         let body = self.block(&mut frame, &protocol.body)?;
         self.calls.remove(&key);
-        self.close(node, body, out);
+        self.close((node, protocol.name.name), body, out);
         self.depth -= 1;
         Ok(())
     }
 
     /// Ends a loop: its body takes its place if nothing continues it.
-    fn close(&mut self, node: NodeId, inner: Vec<NodeId>, out: &mut Vec<NodeId>) {
+    fn close(&mut self, (node, name): (NodeId, Name), inner: Vec<NodeId>, out: &mut Vec<NodeId>) {
         if !self.continued.contains(&node) {
             out.extend(inner);
             return;
         }
         if let NodeKind::Rec { body } = &mut self.global.nodes[node as usize].kind {
             *body = inner;
+        }
+        if self.parts == 0 {
+            self.global.loops.insert(node, name);
         }
         out.push(node);
     }
@@ -177,9 +207,10 @@ impl Inliner<'_> {
     /// Takes steps from the budget, if a call is being inlined.
     fn spend(&mut self, steps: usize, span: Span) -> Inlined<()> {
         // The outermost protocol is the first one in progress.
-        if self.calls.len() < 2 {
-            return Ok(());
-        }
+        if self.calls.len() < 2 { Ok(()) } else { self.charge(steps, span) }
+    }
+
+    fn charge(&mut self, steps: usize, span: Span) -> Inlined<()> {
         let Some(left) = self.budget.steps.checked_sub(steps) else {
             let message = format!("the calls of this file take more than {MAX_CALL_STEPS} steps to inline");
             let finding = Diagnostic::new(Code::TooLarge, span, message).label("while inlining this");
@@ -210,6 +241,23 @@ impl Inliner<'_> {
         out
     }
 
+    /// A block of a `par`, or a copy of the block of a `foreach`.
+    fn part(&mut self, frame: &mut Frame, block: &Block, span: Span) -> Inlined<Vec<NodeId>> {
+        self.parts += 1;
+        let out = self.nested(frame, block, span);
+        self.parts -= 1;
+        out
+    }
+
+    fn par(&mut self, mut blocks: Vec<Vec<NodeId>>, span: Span, out: &mut Vec<NodeId>) -> Inlined<()> {
+        self.feature(Feature::Par, span);
+        blocks.retain(|block| !block.is_empty());
+        if !blocks.is_empty() {
+            out.push(self.push(NodeKind::Par { blocks }, span)?);
+        }
+        Ok(())
+    }
+
     fn branches(&mut self, frame: &mut Frame, blocks: &[Block], span: Span) -> Inlined<Vec<Vec<NodeId>>> {
         let mut branches = Vec::with_capacity(blocks.len());
         for block in blocks {
@@ -221,25 +269,38 @@ impl Inliner<'_> {
     fn choice(
         &mut self,
         frame: &Frame,
-        (chooser, span): (Ident, Span),
-        opens: &[Span],
+        (chooser, span): (&RoleReference, Span),
+        (opens, triggers): (&[Span], &[Option<(Trigger, Span)>]),
         mut branches: Vec<Vec<NodeId>>,
         out: &mut Vec<NodeId>,
     ) -> Inlined<()> {
+        let triggers = triggers.iter().zip(&branches);
+        if let Some((Some((_, span)), _)) = triggers.clone().find(|(it, branch)| it.is_some() && branch.is_empty()) {
+            let finding = Diagnostic::new(Code::RuntimeBranch, *span, "the runtime cannot take an empty branch");
+            let role = self.program.text_at(chooser.span);
+            return Err(finding.hint(format!("begin it with a message from `{role}`")));
+        }
+        let triggers: Vec<_> = triggers.filter(|(_, branch)| !branch.is_empty()).map(|(it, _)| it).collect();
         if branches.iter().any(Vec::is_empty) {
             self.warn_of_empty(chooser, span, opens, &branches);
             branches.retain(|branch| !branch.is_empty());
         }
         if !branches.is_empty() {
-            let at = role(frame, chooser);
-            out.push(self.push(NodeKind::Choice { at, blocks: branches }, span)?);
+            let at = self.members(frame, chooser)?.first;
+            let node = self.push(NodeKind::Choice { at, blocks: branches }, span)?;
+            for (block, trigger) in triggers.into_iter().enumerate() {
+                let Some(trigger) = trigger else { continue };
+                self.feature(Feature::Trigger, trigger.1);
+                self.global.triggers.insert((node, block), trigger.clone());
+            }
+            out.push(node);
         }
         Ok(())
     }
 
     /// Says that branches in which nothing happens are left out.
-    fn warn_of_empty(&mut self, chooser: Ident, span: Span, opens: &[Span], branches: &[Vec<NodeId>]) {
-        let role = self.program.names.text(chooser.name);
+    fn warn_of_empty(&mut self, chooser: &RoleReference, span: Span, opens: &[Span], branches: &[Vec<NodeId>]) {
+        let role = self.program.text_at(chooser.span);
         let warning = |span: Span, message: String| {
             Diagnostic::new(Code::EmptyBranch, span, message)
                 .severity(Severity::Warning)
@@ -261,16 +322,21 @@ impl Inliner<'_> {
     fn statement(&mut self, frame: &mut Frame, statement: &Statement, out: &mut Vec<NodeId>) -> Inlined<()> {
         let span = statement.span;
         match &statement.kind {
-            StatementKind::Choice { at, blocks, opens } => {
+            StatementKind::Choice { at, blocks, opens, triggers } => {
                 let branches = self.branches(frame, blocks, span)?;
-                self.choice(frame, (*at, span), opens, branches, out)?;
+                self.choice(frame, (at, span), (opens, triggers), branches, out)?;
             }
             StatementKind::Par { blocks } => {
                 self.feature(Feature::Par, span);
-                let mut blocks = self.branches(frame, blocks, span)?;
-                blocks.retain(|block| !block.is_empty());
-                if !blocks.is_empty() {
-                    out.push(self.push(NodeKind::Par { blocks }, span)?);
+                let blocks = blocks.iter().map(|block| self.part(frame, block, span)).collect::<Inlined<_>>()?;
+                self.par(blocks, span, out)?;
+            }
+            StatementKind::Each { parallel, variable, range, body } => {
+                let copies = self.copies(frame, (*parallel, *variable, range), (body, span))?;
+                if *parallel {
+                    self.par(copies, span, out)?;
+                } else {
+                    out.extend(copies.concat());
                 }
             }
             StatementKind::Rec { variable, body } => {
@@ -278,7 +344,7 @@ impl Inliner<'_> {
                 frame.loops.push((variable.name, node));
                 let body = self.nested(frame, body, span)?;
                 frame.loops.pop();
-                self.close(node, body, out);
+                self.close((node, variable.name), body, out);
             }
             StatementKind::Do { protocol, arguments, roles } => {
                 if let Some(call) = self.prepared(frame, span, protocol, arguments, roles)? {
@@ -310,23 +376,41 @@ impl Inliner<'_> {
             Argument::Name(name) => name.parts.len(),
         });
         self.spend(protocol.parts.len() + roles.len() + inner.sum::<usize>(), span)?;
-        let roles = in_order(self.program.protocol(called), frame, roles);
+        let roles = self.in_order(frame, called, roles)?;
         let arguments = self.arguments(frame, called, arguments);
         Ok(Some(Call { protocol: called, roles, arguments }))
+    }
+
+    /// What a `do` passes for each role of the called protocol, in the order in which that declares them.
+    fn in_order(&mut self, frame: &Frame, called: ProtocolId, arguments: &[RoleArgument]) -> Inlined<Vec<Members>> {
+        let called = self.program.protocol(called);
+        let mut roles = vec![Members::default(); called.roles.len()];
+        // The check of names has compared the roles that have no index.
+        let indexed = arguments.iter().any(|argument| argument.role.index.is_some());
+        let mut passed = HashSet::new();
+        for (at, argument) in arguments.iter().enumerate() {
+            let members = self.members(frame, &argument.role)?;
+            if indexed && let Some(twice) = members.roles().find(|role| !passed.insert(*role)) {
+                let name = &self.global.roles[usize::from(twice)].name;
+                let message = format!("`{name}` plays two roles of the called protocol");
+                let finding = Diagnostic::new(Code::RoleArguments, argument.role.span, message);
+                return Err(finding.hint("pass different members, or use a larger size"));
+            }
+            if let Some(place) = called.place(at, argument) {
+                roles[place] = members;
+            }
+        }
+        Ok(roles)
     }
 
     fn simple(&mut self, frame: &Frame, statement: &Statement, out: &mut Vec<NodeId>) -> Inlined<()> {
         let span = statement.span;
         match &statement.kind {
-            StatementKind::Message { message, from, to } => {
+            StatementKind::Message { message, from, quorum, to } => {
                 self.spend(weight(message), span)?;
                 let message = self.message(frame, message);
                 for receiver in to {
-                    let (from, to) = (role(frame, *from), role(frame, *receiver));
-                    let number = self.number();
-                    let node = self.push(NodeKind::Message { from, to, message, number, crash: false }, span)?;
-                    self.global.interactions.push(node);
-                    out.push(node);
+                    self.transfer(frame, (from, quorum.as_ref(), receiver), (message, span), out)?;
                 }
             }
             StatementKind::Connect { message, from, to } => {
@@ -336,7 +420,7 @@ impl Inliner<'_> {
                     Some(message) => self.message(frame, message),
                     None => self.global.messages.intern(None, &[]),
                 };
-                let (from, to) = (role(frame, *from), role(frame, *to));
+                let (from, to) = (frame.members(*from).first, frame.members(*to).first);
                 let number = self.number();
                 let node = self.push(NodeKind::Connect { from, to, message, number }, span)?;
                 self.global.interactions.push(node);
@@ -344,12 +428,12 @@ impl Inliner<'_> {
             }
             StatementKind::Disconnect { left, right } => {
                 self.feature(Feature::Connections, span);
-                let (left, right) = (role(frame, *left), role(frame, *right));
+                let (left, right) = (frame.members(*left).first, frame.members(*right).first);
                 out.push(self.push(NodeKind::Disconnect { left, right }, span)?);
             }
             StatementKind::Wrap { from, to } => {
                 self.feature(Feature::Wrap, span);
-                let (from, to) = (role(frame, *from), role(frame, *to));
+                let (from, to) = (frame.members(*from).first, frame.members(*to).first);
                 out.push(self.push(NodeKind::Wrap { from, to }, span)?);
             }
             StatementKind::Continue { variable } => {
@@ -360,6 +444,7 @@ impl Inliner<'_> {
             }
             StatementKind::Choice { .. }
             | StatementKind::Par { .. }
+            | StatementKind::Each { .. }
             | StatementKind::Rec { .. }
             | StatementKind::Do { .. } => unreachable!("constructs that hold others are not simple"),
         }
@@ -454,20 +539,4 @@ fn weight(message: &Message) -> usize {
         Payload::Type(name) | Payload::Delegation { protocol: name, .. } => name.parts.len(),
     });
     payload.sum()
-}
-
-/// What a `do` passes for each role of the called protocol, in the order in which that declares them.
-fn in_order(called: &Protocol, frame: &Frame, arguments: &[RoleArgument]) -> Vec<Role> {
-    let mut roles = vec![0; called.roles.len()];
-    for (at, argument) in arguments.iter().enumerate() {
-        if let Some(place) = called.place(at, argument) {
-            roles[place] = role(frame, argument.role);
-        }
-    }
-    roles
-}
-
-/// Names are resolved before, so every role is known.
-fn role(frame: &Frame, ident: Ident) -> Role {
-    frame.roles.get(&ident.name).copied().unwrap_or(0)
 }

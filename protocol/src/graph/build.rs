@@ -11,12 +11,14 @@ use crate::syntax::ast::{Block, StatementKind};
 use crate::syntax::names::Name;
 
 pub(super) fn graph(program: &Program, global: &Global) -> Result<Graph, Diagnostic> {
-    if global.roles.len() > MAX_ROLES {
+    let (roles, columns) = columns(global);
+    if roles.len() > MAX_ROLES {
         return Err(too_large(global.span, &format!("has more than {MAX_ROLES} roles")));
     }
     let mut builder = Builder {
         program,
         global,
+        columns,
         source_names: loop_names(program),
         loops: Vec::new(),
         borders: Vec::new(),
@@ -28,11 +30,23 @@ pub(super) fn graph(program: &Program, global: &Global) -> Result<Graph, Diagnos
     Ok(Graph {
         protocol: program.names.text(global.name).to_owned(),
         explicit: global.explicit,
-        roles: global.roles.iter().map(|role| program.names.text(role.public).to_owned()).collect(),
+        roles,
         loops: builder.loops,
         borders: builder.borders,
         steps,
     })
+}
+
+/// The name of each column, and the column of each role. A member that is folded into the first one has none.
+fn columns(global: &Global) -> (Vec<String>, Vec<Option<Role>>) {
+    let mut names: Vec<Option<String>> = global.roles.iter().map(|role| Some(role.public.clone())).collect();
+    for family in global.families.iter().filter(|family| global.symmetric && family.members.count > 1) {
+        family.members.roles().for_each(|member| names[usize::from(member)] = None);
+        names[usize::from(family.members.first)] = Some(format!("{}[1..{}]", family.name, family.members.count));
+    }
+    let mut next = 0..;
+    let columns = names.iter().map(|name| name.as_ref().and_then(|_| next.next())).collect();
+    (names.into_iter().flatten().collect(), columns)
 }
 
 fn too_large(span: Span, how: &str) -> Diagnostic {
@@ -43,6 +57,7 @@ fn too_large(span: Span, how: &str) -> Diagnostic {
 struct Builder<'a> {
     program: &'a Program,
     global: &'a Global,
+    columns: Vec<Option<Role>>,
     source_names: HashMap<Span, Name>,
     /// Names of the loops so far, and whether their heads are borders.
     loops: Vec<String>,
@@ -62,6 +77,9 @@ impl Builder<'_> {
         let mut steps = Vec::with_capacity(nodes.len());
         let mut columns = None;
         for &id in nodes {
+            if self.is_folded(&self.global.node(id).kind) {
+                continue;
+            }
             let step = self.step(id, depth)?;
             columns = match &step {
                 Step::Arrow(arrow) => joined(columns, Some(Columns::of(arrow.from, arrow.to))),
@@ -71,6 +89,25 @@ impl Builder<'_> {
             steps.push(step);
         }
         Ok((steps, columns))
+    }
+
+    fn is_folded(&self, kind: &NodeKind) -> bool {
+        let has_column = |role: Role| self.columns[usize::from(role)].is_some();
+        matches!(*kind, NodeKind::Message { from, to, .. } if !has_column(from) || !has_column(to))
+    }
+
+    /// Whether a part of a `par` has messages, and all of them are folded.
+    fn is_folded_lane(&self, block: &[NodeId]) -> bool {
+        let (mut folded, mut drawn) = (false, false);
+        self.global.walk(block, &mut |kind| {
+            folded |= self.is_folded(kind);
+            drawn |= matches!(kind, NodeKind::Message { .. }) && !self.is_folded(kind);
+        });
+        folded && !drawn
+    }
+
+    fn column(&self, role: Role) -> Role {
+        self.columns[usize::from(role)].unwrap_or_default()
     }
 
     fn step(&mut self, id: NodeId, depth: usize) -> Result<Step, Diagnostic> {
@@ -89,16 +126,17 @@ impl Builder<'_> {
             }
             NodeKind::Disconnect { left, right } => self.arrow(ArrowKind::Disconnect, *left, *right, None),
             NodeKind::Wrap { from, to } => self.arrow(ArrowKind::Wrap, *from, *to, None),
-            NodeKind::Choice { at, blocks } => self.frame(FrameKind::Choice(*at), blocks, node.span, depth)?,
+            NodeKind::Choice { at, blocks } => self.frame(FrameKind::Choice(self.column(*at)), id, blocks, depth)?,
             NodeKind::Par { blocks } => {
                 self.pars += 1;
-                let frame = self.frame(FrameKind::Par, blocks, node.span, depth);
+                let drawn: Vec<_> = blocks.iter().filter(|block| !self.is_folded_lane(block)).cloned().collect();
+                let frame = self.frame(FrameKind::Par, id, &drawn, depth);
                 self.pars -= 1;
                 frame?
             }
             NodeKind::Rec { body } => {
                 let index = self.open_loop(id, node.span);
-                let frame = self.frame(FrameKind::Loop(index), std::slice::from_ref(body), node.span, depth);
+                let frame = self.frame(FrameKind::Loop(index), id, std::slice::from_ref(body), depth);
                 self.open.pop();
                 frame?
             }
@@ -116,12 +154,14 @@ impl Builder<'_> {
             number,
             label: messages.label(message).map_or("", |label| self.program.names.text(label)).to_owned(),
             payload: messages.payload(message).to_vec(),
+            quorum: self.global.groups.get(&self.global.interactions[number as usize - 1]).and_then(|it| it.quorum),
         });
-        Step::Arrow(Arrow { kind, from, to, interaction })
+        Step::Arrow(Arrow { kind, from: self.column(from), to: self.column(to), interaction })
     }
 
-    fn frame(&mut self, kind: FrameKind, blocks: &[Vec<NodeId>], span: Span, depth: usize) -> Result<Step, Diagnostic> {
+    fn frame(&mut self, kind: FrameKind, id: NodeId, blocks: &[Vec<NodeId>], depth: usize) -> Result<Step, Diagnostic> {
         if depth >= MAX_NESTING {
+            let span = self.global.node(id).span;
             return Err(too_large(span, &format!("nests frames more than {MAX_NESTING} deep once inlined")));
         }
         let mut columns = match kind {
@@ -134,7 +174,8 @@ impl Builder<'_> {
             columns = joined(columns, inner);
             branches.push(steps);
         }
-        Ok(Step::Frame(Frame { kind, columns, branches }))
+        let trigger = |block| self.global.triggers.get(&(id, block)).map(|(trigger, _)| trigger.source());
+        Ok(Step::Frame(Frame { kind, columns, branches, triggers: (0..blocks.len()).map(trigger).collect() }))
     }
 
     /// Enters a loop: it is called like its variable or its protocol, and numbered where one around it is called so too.
@@ -175,6 +216,7 @@ fn collect(block: &Block, names: &mut HashMap<Span, Name>) {
                 names.insert(statement.span, variable.name);
                 collect(body, names);
             }
+            StatementKind::Each { body, .. } => collect(body, names),
             StatementKind::Do { protocol, .. } => {
                 names.extend(protocol.parts.last().map(|part| (statement.span, part.name)));
             }

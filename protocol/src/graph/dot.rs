@@ -112,8 +112,12 @@ impl Flow<'_> {
             self.loops[index] = head;
         }
         let mut ends = Vec::new();
-        for branch in &frame.branches {
-            ends.extend(self.steps(branch, vec![head]));
+        for (branch, trigger) in frame.branches.iter().zip(&frame.triggers) {
+            let start = match trigger {
+                Some(trigger) => self.node(&format!("shape=plaintext, label={}", quoted(trigger)), vec![head]),
+                None => head,
+            };
+            ends.extend(self.steps(branch, vec![start]));
         }
         if frame.kind == FrameKind::Par && !ends.is_empty() {
             ends = vec![self.node(BAR, ends)];

@@ -66,6 +66,9 @@ impl Named<'_> {
         if let Some(interaction) = &arrow.interaction {
             object.serialize_entry("label", &interaction.label)?;
             object.serialize_entry("payload", &interaction.payload)?;
+            if let Some(quorum) = interaction.quorum {
+                object.serialize_entry("quorum", &quorum)?;
+            }
         }
         Ok(())
     }
@@ -76,6 +79,9 @@ impl Named<'_> {
             FrameKind::Choice(at) => {
                 object.serialize_entry("kind", "choice")?;
                 object.serialize_entry("at", self.graph.role(at))?;
+                if frame.triggers.iter().any(Option::is_some) {
+                    object.serialize_entry("triggers", &frame.triggers)?;
+                }
             }
             FrameKind::Par => object.serialize_entry("kind", "par")?,
             FrameKind::Loop(index) => {

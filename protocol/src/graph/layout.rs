@@ -83,8 +83,8 @@ pub(super) struct FrameBox {
     pub(super) subject: Text,
     /// Of the title.
     pub(super) tab: i32,
-    /// Lines between branches.
-    pub(super) separators: Vec<i32>,
+    /// Lines between branches, with their words.
+    pub(super) separators: Vec<(i32, String)>,
 }
 
 #[derive(Debug)]

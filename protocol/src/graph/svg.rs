@@ -77,8 +77,8 @@ fn outline(out: &mut String, frame: &FrameBox) {
         out,
         "<g class=\"{class}\"><rect class=\"frame\" x=\"{x}\" y=\"{y}\" width=\"{width}\" height=\"{height}\" rx=\"4\"/>"
     );
-    let word = frame.kind.separator();
-    for line in &frame.separators {
+    for (line, words) in &frame.separators {
+        let word = escaped(words);
         let _ = writeln!(
             out,
             "<path class=\"branch\" d=\"M{x} {line}H{}\"/><text class=\"word\" x=\"{}\" y=\"{}\">{word}</text>",

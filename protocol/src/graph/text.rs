@@ -79,7 +79,7 @@ impl Listing<'_> {
         self.line(None, &format!("╭ {keyword} {subject}{border}"));
         for (index, branch) in frame.branches.iter().enumerate() {
             if index > 0 {
-                self.line(None, &format!("├ {}", frame.kind.separator()));
+                self.line(None, &format!("├ {}", frame.separator(index)));
             }
             let outer = self.bars.len();
             self.bars.push_str("│ ");

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::minimise::minimise;
-use super::{Act, Local, LocalState, Move};
+use super::{Alphabet, Local, LocalState, Move};
 
 /// How many states a determinised machine may have.
 pub(crate) const MAX_STATES: usize = 1_000_000;
@@ -17,7 +17,7 @@ pub(crate) struct TooManyStates;
 
 /// A machine in which no state has two moves of the same act, with the same traces. Numbers are united; a state is a border
 /// if all that it stands for are.
-pub(crate) fn determinise(machine: Local) -> Result<Local, TooManyStates> {
+pub(crate) fn determinise<A: Alphabet>(machine: Local<A>) -> Result<Local<A>, TooManyStates> {
     let deterministic =
         machine.states.iter().all(|state| state.moves.windows(2).all(|pair| pair[0].act != pair[1].act));
     if deterministic {
@@ -32,7 +32,7 @@ pub(crate) fn determinise(machine: Local) -> Result<Local, TooManyStates> {
     let mut members = 0;
     let mut next = 0;
     while next < order.len() {
-        let mut targets: Vec<(Act, u32)> = Vec::new();
+        let mut targets: Vec<(A, u32)> = Vec::new();
         let members_are_borders = order[next].iter().all(|&member| machine.states[member as usize].border);
         let mut merged = LocalState { border: members_are_borders, ..LocalState::default() };
         for &member in &order[next] {

@@ -6,17 +6,17 @@
 
 use std::collections::HashMap;
 
-use super::{Act, Local, LocalState, Move};
+use super::{Alphabet, Local, LocalState, Move};
 
 /// Merges the states that behave alike; a border only with borders. The first state of a class gives the order, numbers are
 /// united.
-pub(crate) fn minimise(machine: &Local) -> Local {
+pub(crate) fn minimise<A: Alphabet>(machine: &Local<A>) -> Local<A> {
     let classes = without_loops(machine).unwrap_or_else(|| Refinement::new(machine).run());
     quotient(machine, &classes)
 }
 
 /// The classes of a machine without loops, from its ends backwards; `None` if there is a loop.
-fn without_loops(machine: &Local) -> Option<Vec<u32>> {
+fn without_loops<A: Alphabet>(machine: &Local<A>) -> Option<Vec<u32>> {
     let mut waiting: Vec<usize> = machine.states.iter().map(|state| state.moves.len()).collect();
     let mut before: Vec<Vec<u32>> = vec![Vec::new(); machine.states.len()];
     for (from, state) in machine.states.iter().enumerate() {
@@ -24,7 +24,7 @@ fn without_loops(machine: &Local) -> Option<Vec<u32>> {
     }
     let mut ready: Vec<usize> = (0..waiting.len()).filter(|state| waiting[*state] == 0).collect();
     let mut classes = vec![u32::MAX; machine.states.len()];
-    let mut known: HashMap<Signature, u32> = HashMap::new();
+    let mut known: HashMap<Signature<A>, u32> = HashMap::new();
     let mut settled = 0;
     while let Some(state) = ready.pop() {
         let signature = signature(machine, &classes, state);
@@ -41,16 +41,16 @@ fn without_loops(machine: &Local) -> Option<Vec<u32>> {
     (settled == machine.states.len()).then_some(classes)
 }
 
-fn signature(machine: &Local, classes: &[u32], state: usize) -> Signature {
+fn signature<A: Alphabet>(machine: &Local<A>, classes: &[u32], state: usize) -> Signature<A> {
     let LocalState { moves, border, .. } = &machine.states[state];
-    let mut moves: Vec<(Act, u32)> = moves.iter().map(|step| (step.act, classes[step.to as usize])).collect();
+    let mut moves: Vec<(A, u32)> = moves.iter().map(|step| (step.act, classes[step.to as usize])).collect();
     moves.sort_unstable();
     moves.dedup();
     (*border, moves)
 }
 
-struct Refinement<'a> {
-    machine: &'a Local,
+struct Refinement<'a, A> {
+    machine: &'a Local<A>,
     class: Vec<u32>,
     /// The states of each class, and the place of each state in its class.
     members: Vec<Vec<u32>>,
@@ -61,13 +61,13 @@ struct Refinement<'a> {
 }
 
 /// What tells states apart: whether they are borders, and what they can do.
-type Signature = (bool, Vec<(Act, u32)>);
+type Signature<A> = (bool, Vec<(A, u32)>);
 
 /// States with the same signature.
-type Group = (Signature, Vec<u32>);
+type Group<A> = (Signature<A>, Vec<u32>);
 
-impl<'a> Refinement<'a> {
-    fn new(machine: &'a Local) -> Self {
+impl<'a, A: Alphabet> Refinement<'a, A> {
+    fn new(machine: &'a Local<A>) -> Self {
         let count = machine.states.len();
         let all: Vec<u32> = (0..count).map(narrow).collect();
         let mut before = vec![Vec::new(); count];
@@ -96,7 +96,7 @@ impl<'a> Refinement<'a> {
                 batch.entry(self.class[state as usize]).or_default().push(state);
             }
             // All signatures of a round are taken before any class changes.
-            let mut batch: Vec<(u32, Vec<Group>)> =
+            let mut batch: Vec<(u32, Vec<Group<A>>)> =
                 batch.into_iter().map(|(class, states)| (class, self.groups(class, &states))).collect();
             batch.sort_unstable_by_key(|(class, _)| *class);
             for (class, groups) in batch {
@@ -107,12 +107,12 @@ impl<'a> Refinement<'a> {
     }
 
     /// The touched states of a class by signature, with one untouched state standing for all others.
-    fn groups(&self, class: u32, touched: &[u32]) -> Vec<Group> {
-        let mut groups: HashMap<Signature, Vec<u32>> = HashMap::new();
+    fn groups(&self, class: u32, touched: &[u32]) -> Vec<Group<A>> {
+        let mut groups: HashMap<Signature<A>, Vec<u32>> = HashMap::new();
         for &state in touched {
             groups.entry(self.signature(state)).or_default().push(state);
         }
-        let mut groups: Vec<Group> = groups.into_iter().collect();
+        let mut groups: Vec<Group<A>> = groups.into_iter().collect();
         groups.sort_unstable_by(|left, right| left.1[0].cmp(&right.1[0]));
         let members = &self.members[class as usize];
         if touched.len() < members.len() {
@@ -127,12 +127,12 @@ impl<'a> Refinement<'a> {
         groups
     }
 
-    fn signature(&self, state: u32) -> Signature {
+    fn signature(&self, state: u32) -> Signature<A> {
         signature(self.machine, &self.class, state as usize)
     }
 
     /// Gives every group but one a class of its own. A group without states stands for those that stay.
-    fn split(&mut self, class: u32, mut groups: Vec<Group>) {
+    fn split(&mut self, class: u32, mut groups: Vec<Group<A>>) {
         let stays = match groups.iter().position(|(_, states)| states.is_empty()) {
             Some(stays) => stays,
             None => (0..groups.len()).max_by_key(|at| groups[*at].1.len()).unwrap_or(0),
@@ -171,13 +171,13 @@ impl<'a> Refinement<'a> {
 }
 
 /// Adds the untouched states: to the group that they belong to, as a group of their own only if that is small.
-fn with_rest(
-    mut groups: Vec<Group>,
-    signature: &Signature,
+fn with_rest<A: Alphabet>(
+    mut groups: Vec<Group<A>>,
+    signature: &Signature<A>,
     rest: usize,
     members: &[u32],
     marked: &std::collections::HashSet<u32>,
-) -> Vec<Group> {
+) -> Vec<Group<A>> {
     let joined = groups.iter().position(|(other, _)| other == signature);
     let with = rest + joined.map_or(0, |at| groups[at].1.len());
     let largest = groups.iter().map(|(_, states)| states.len()).max().unwrap_or(0);
@@ -197,9 +197,9 @@ fn with_rest(
     groups
 }
 
-fn quotient(machine: &Local, classes: &[u32]) -> Local {
+fn quotient<A: Alphabet>(machine: &Local<A>, classes: &[u32]) -> Local<A> {
     let mut numbers: HashMap<u32, u32> = HashMap::new();
-    let mut states: Vec<LocalState> = Vec::new();
+    let mut states: Vec<LocalState<A>> = Vec::new();
     for class in classes {
         let fresh = narrow(numbers.len());
         numbers.entry(*class).or_insert(fresh);

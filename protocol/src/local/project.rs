@@ -1,7 +1,8 @@
 //! Projection: what a role sees of a global protocol.
 //!
 //! Branches and loops in which the role has no part vanish; in particular a choice with one such branch leaves the role
-//! only the others, so that it waits for a message it may never get, which the later checks report. Parts of a `par` are
+//! only the others, so that it waits for a message it may never get, which the later checks report; an on-demand role
+//! may skip such a choice. Parts of a `par` are
 //! interleaved in every way.
 
 use std::collections::{HashMap, HashSet};
@@ -225,6 +226,9 @@ impl<'a> Builder<'a> {
             NodeKind::Choice { blocks, .. } => {
                 for block in blocks.iter().filter(|block| presence.any(block)) {
                     self.inner(block, entry, exit)?;
+                }
+                if presence.global.roles[usize::from(me)].on_demand && blocks.iter().any(|block| !presence.any(block)) {
+                    self.silent[entry as usize].push(exit);
                 }
             }
             NodeKind::Par { blocks } => self.par(blocks, entry, exit)?,

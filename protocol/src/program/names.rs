@@ -2,11 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::{Program, scope};
+use super::{Program, families, scope};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Severity, Span, listed};
 use crate::syntax::ast::{
-    Argument, Block, Ident, Message, ParameterKind, Payload, Protocol, QName, RoleArgument, StatementKind,
+    Argument, Block, Ident, Message, ParameterKind, Payload, Protocol, QName, RoleArgument, RoleReference,
+    StatementKind,
 };
 use crate::syntax::names::Name;
 
@@ -21,6 +22,7 @@ pub(super) fn check(program: &Program, links: &[Vec<Option<usize>>], findings: &
             let mut checker = Checker::new(program, index, protocol, &mut undeclared, findings);
             checker.header();
             checker.block(&protocol.body);
+            families::check(program, index, protocol, findings);
         }
     }
 }
@@ -107,7 +109,7 @@ impl<'a> Checker<'a> {
     fn block(&mut self, block: &'a Block) {
         for statement in block {
             match &statement.kind {
-                StatementKind::Message { message, from, to } => self.transfer(message, *from, to),
+                StatementKind::Message { message, from, to, .. } => self.transfer(message, from, to),
                 StatementKind::Connect { message, from, to } => {
                     if let Some(message) = message {
                         self.message(message);
@@ -117,12 +119,13 @@ impl<'a> Checker<'a> {
                 StatementKind::Disconnect { left, right } => self.pair(*left, *right, "disconnects from"),
                 StatementKind::Wrap { from, to } => self.pair(*from, *to, "wraps its connection to"),
                 StatementKind::Choice { at, blocks, .. } => {
-                    self.role(*at);
+                    self.role(at.name);
                     for block in blocks {
                         self.block(block);
                     }
                 }
                 StatementKind::Par { blocks } => blocks.iter().for_each(|block| self.block(block)),
+                StatementKind::Each { body, .. } => self.block(body),
                 StatementKind::Rec { variable, body } => {
                     self.loops.push(variable.name);
                     self.block(body);
@@ -157,12 +160,17 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn transfer(&mut self, message: &'a Message, from: Ident, to: &[Ident]) {
+    fn transfer(&mut self, message: &'a Message, from: &RoleReference, to: &[RoleReference]) {
         self.message(message);
+        let from = from.name;
         self.role(from);
         let mut named = HashSet::new();
-        for receiver in to {
+        for RoleReference { name: receiver, index, .. } in to {
             self.role(*receiver);
+            // Members are compared when their indices are known.
+            if index.is_some() {
+                continue;
+            }
             let text = self.text(receiver.name);
             if receiver.name == from.name {
                 let finding = self.report(Code::SelfMessage, receiver.span, format!("`{text}` sends to itself"));
@@ -290,9 +298,9 @@ impl<'a> Checker<'a> {
 
     fn call(&mut self, name: &'a QName, arguments: &'a [Argument], roles: &[RoleArgument]) {
         let mut named = HashSet::new();
-        for RoleArgument { role, .. } in roles {
+        for RoleReference { name: role, index, .. } in roles.iter().map(|argument| &argument.role) {
             self.role(*role);
-            if !named.insert(role.name) {
+            if index.is_none() && !named.insert(role.name) {
                 let message = format!("`{}` plays two roles of the called protocol", self.text(role.name));
                 self.report(Code::RoleArguments, role.span, message)
                     .set_hint("give each role of the called protocol another role".to_owned());

@@ -4,6 +4,7 @@
 //! is bounded; sequences are vectors, so their length costs no stack.
 
 use crate::diagnostics::Span;
+use crate::network::Trigger;
 use crate::syntax::names::Name;
 
 /// A name at a place.
@@ -76,7 +77,7 @@ pub(crate) struct Protocol {
     pub(crate) body: Block,
 }
 
-/// `role R`, `role R as S`, or `reliable role R`.
+/// `role R`, `role R as S`, `reliable role R`, `role W[N]` or `role R on demand`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoleDeclaration {
     /// What the role is called in the protocol: `S`.
@@ -84,6 +85,63 @@ pub(crate) struct RoleDeclaration {
     /// What it is called from outside: `R`. The same where no other name is given.
     pub(crate) public: Ident,
     pub(crate) reliable: Option<Span>,
+    /// Only for a family.
+    pub(crate) size: Option<Size>,
+    pub(crate) on_demand: Option<Span>,
+}
+
+/// The size in the declaration of a family.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Size {
+    Fixed(i64, Span),
+    Parameter(Ident),
+}
+
+/// A role, or members of a family.
+#[derive(Clone, Debug)]
+pub(crate) struct RoleReference {
+    pub(crate) name: Ident,
+    pub(crate) index: Option<Box<Index>>,
+    pub(crate) span: Span,
+}
+
+impl RoleReference {
+    /// Whether it is `W[*]` or `W[a..b]`.
+    pub(crate) fn is_several(&self) -> bool {
+        matches!(self.index.as_deref(), Some(Index::All | Index::Between(..)))
+    }
+}
+
+/// What stands in the brackets after the name of a family.
+#[derive(Clone, Debug)]
+pub(crate) enum Index {
+    All,
+    At(Expression),
+    /// Both ends included.
+    Between(Expression, Expression),
+}
+
+/// The indices of a `foreach` or of a `par i in`.
+#[derive(Clone, Debug)]
+pub(crate) enum Range {
+    Family(Ident),
+    /// Both ends included.
+    Between(Expression, Expression),
+}
+
+/// Integer arithmetic in postfix order, so that its length costs no stack.
+#[derive(Clone, Debug)]
+pub(crate) struct Expression {
+    pub(crate) terms: Vec<Term>,
+    pub(crate) span: Span,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Term {
+    Number(i64),
+    Variable(Ident),
+    /// One of `+ - * / %`.
+    Operator(u8),
 }
 
 impl Protocol {
@@ -112,8 +170,9 @@ pub(crate) struct Statement {
 pub(crate) enum StatementKind {
     Message {
         message: Message,
-        from: Ident,
-        to: Vec<Ident>,
+        from: RoleReference,
+        quorum: Option<Expression>,
+        to: Vec<RoleReference>,
     },
     Connect {
         message: Option<Message>,
@@ -128,11 +187,12 @@ pub(crate) enum StatementKind {
         from: Ident,
         to: Ident,
     },
-    /// `opens`: the `{` of each block.
+    /// `opens`: the `{` of each block. `triggers`: for each block, what makes the runtime take it.
     Choice {
-        at: Ident,
+        at: RoleReference,
         blocks: Vec<Block>,
         opens: Vec<Span>,
+        triggers: Vec<Option<(Trigger, Span)>>,
     },
     Rec {
         variable: Ident,
@@ -149,12 +209,19 @@ pub(crate) enum StatementKind {
     Par {
         blocks: Vec<Block>,
     },
+    /// `foreach i in …`, or `par i in …` if `parallel`.
+    Each {
+        parallel: bool,
+        variable: Ident,
+        range: Range,
+        body: Block,
+    },
 }
 
 /// A role that a `do` passes: `A`, or `A as X` for the role that is declared as `X`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct RoleArgument {
-    pub(crate) role: Ident,
+    pub(crate) role: RoleReference,
     pub(crate) parameter: Option<Ident>,
 }
 

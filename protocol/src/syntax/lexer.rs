@@ -17,7 +17,7 @@ pub(crate) enum TokenKind {
     Word,
     /// A quoted text.
     Text,
-    /// One of `( ) { } < > ; , . : @ [ ]`.
+    /// One of `( ) { } < > ; , . : @ [ ] + - * / %`.
     Mark(u8),
     /// `->` and the like, which relatives write between sender and receiver.
     Arrow,
@@ -72,6 +72,10 @@ impl Lexer<'_> {
                 b'-' | b'=' | 0xe2 if self.arrow() > 0 => {
                     self.at += self.arrow();
                     self.push(TokenKind::Arrow, start);
+                }
+                b'+' | b'-' | b'*' | b'/' | b'%' => {
+                    self.at += 1;
+                    self.push(TokenKind::Mark(byte), start);
                 }
                 _ if self.space() > 0 => self.at += self.space(),
                 _ => self.unknown(),

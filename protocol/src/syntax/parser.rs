@@ -4,9 +4,11 @@
 //! Keywords are words in a place, not reserved: `choice() from A to B;` is a message labelled `choice`.
 
 mod declarations;
+mod families;
 mod messages;
 mod refused;
 mod statements;
+mod triggers;
 
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};

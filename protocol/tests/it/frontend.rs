@@ -3,12 +3,15 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 mod any_text;
+pub(crate) mod composition;
 mod corpus;
 mod crashing;
 mod demand;
 mod diagnostics;
 mod dialects;
 mod explain;
+mod exploration;
+mod families;
 mod generate;
 mod harness;
 mod machines;

@@ -3,7 +3,7 @@
 
 mod arrows;
 mod goldens;
-mod line;
+pub(crate) mod line;
 mod oracle;
 mod plan;
 pub(crate) mod random;

@@ -19,7 +19,11 @@ pub(super) fn check(program: &Program, global: &Global, automaton: &Automaton, a
     for knowledge in all {
         let role = knowledge.role;
         let acts = loops.acts(automaton, knowledge);
-        for set in knowledge.sets.iter().filter(|set| !set.moves.is_empty()) {
+        let on_demand = global.roles[usize::from(role)].on_demand.then(|| knowledge.machine());
+        for (state, set) in (0..).zip(&knowledge.sets).filter(|(_, set)| !set.moves.is_empty()) {
+            if on_demand.as_ref().is_some_and(|machine| machine.is_idle(state)) {
+                continue;
+            }
             let place = wording.place(role, &set.numbers);
             if set.members.iter().any(|member| automaton.states[*member as usize].is_empty()) {
                 findings.push(wording.unfinished(role, place, &wording.next(&moves(set))));

@@ -125,7 +125,7 @@ impl Rows<'_> {
         for (index, branch) in frame.branches.iter().enumerate() {
             if index > 0 {
                 self.y += BETWEEN;
-                self.picture.frames[at].separators.push(self.y);
+                self.picture.frames[at].separators.push((self.y, frame.separator(index)));
                 self.y += PADDING;
             }
             self.steps(branch, x);

@@ -2,8 +2,9 @@
 
 use std::fmt::Write as _;
 
-use super::named::{NamedAdvice, NamedAnalysis, NamedCost, NamedEffect};
+use super::named::{NamedAdvice, NamedAnalysis, NamedCost, NamedEffect, NamedRole};
 use crate::graph::cells;
+use crate::network::{declared_name, folded};
 
 /// A share of the work from which on there is nothing to speak of.
 const NO_GAIN: f64 = 0.95;
@@ -70,13 +71,25 @@ fn rows(analysis: &NamedAnalysis) -> Vec<Vec<String>> {
             rows.extend(role.states.iter().map(|state| row(of(&state.state), &state.cost, &state.restarts)));
         }
     } else {
-        rows.extend(roles.iter().map(|role| row(role.role.clone(), &role.cost, &role.restarts)));
+        // Members of a family share a row unless the cost of one differs from that of its neighbour by more than a fifth.
+        let alike = |one: &NamedRole, next: &NamedRole| {
+            let (less, more) = (one.cost.redone.min(next.cost.redone), one.cost.redone.max(next.cost.redone));
+            declared_name(&one.role) == declared_name(&next.role)
+                && one.restarts.len() == next.restarts.len()
+                && less >= 0.8 * more
+        };
+        rows.extend(roles.chunk_by(alike).map(|run| {
+            let names: Vec<&str> = run.iter().map(|role| role.role.as_str()).collect();
+            let name = if run.len() > 1 { format!("{}, such as {}", folded(&names), names[0]) } else { folded(&names) };
+            row(name, &run[0].cost, &run[0].restarts)
+        }));
     }
     rows
 }
 
 fn has_row_per_state(analysis: &NamedAnalysis) -> bool {
-    analysis.roles.iter().map(|role| role.states.len()).sum::<usize>() <= ROWS
+    let has_families = analysis.roles.iter().any(|role| declared_name(&role.role) != role.role);
+    !has_families && analysis.roles.iter().map(|role| role.states.len()).sum::<usize>() <= ROWS
 }
 
 /// Who is restarted: those together that are so equally often and from equally far back.
@@ -90,7 +103,7 @@ fn who(effects: &[NamedEffect], all: usize) -> String {
         }
     }
     let group = |(often, worst, names): &(String, &str, Vec<&str>)| {
-        let names = if names.len() == all && all > 2 { format!("all {all}") } else { names.join(", ") };
+        let names = if names.len() == all && all > 2 { format!("all {all}") } else { folded(names) };
         format!("{names} from {worst}{often}")
     };
     groups.iter().map(group).collect::<Vec<_>>().join("; ")

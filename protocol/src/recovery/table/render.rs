@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use serde::{Serialize, Serializer};
 
 use crate::image::{Image, Machine, RoleId, StateId};
+use crate::network::folded;
 use crate::recovery::analysis::NamedAnalysis;
 use crate::recovery::table::rows::{RecoveryTable, Row};
 
@@ -81,7 +82,7 @@ pub fn table_text(named: &NamedTable, image: &Image) -> String {
         let resumes: Vec<String> = row.resumes.iter().map(resume).collect();
         let _ = write!(text, "failure of {} at {}   →   {}", row.role, row.state, resumes.join(", "));
         if !row.untouched.is_empty() {
-            let _ = write!(text, "        ({} untouched)", row.untouched.join(", "));
+            let _ = write!(text, "        ({} untouched)", folded(&row.untouched));
         }
         text.push('\n');
     }

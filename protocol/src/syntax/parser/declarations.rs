@@ -195,11 +195,16 @@ impl Parser<'_> {
         let reliable = self.eat_word("reliable").or_else(|| self.eat_word("safe"));
         self.expect_word("role", "before the name of a role")?;
         let public = self.ident("the name of a role")?;
+        let size = self.size()?;
         let name = match self.eat_word("as") {
             Some(_) => self.ident("a name after `as`")?,
             None => public,
         };
-        Ok(RoleDeclaration { name, public, reliable })
+        let on_demand = match self.eat_word("on") {
+            Some(on) => Some(on.to(self.expect_word("demand", "after `on`")?)),
+            None => None,
+        };
+        Ok(RoleDeclaration { name, public, reliable, size, on_demand })
     }
 
     /// Skips to what may start the next declaration.

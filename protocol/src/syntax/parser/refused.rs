@@ -35,7 +35,8 @@ pub(super) const NESTED: Feature =
     feature("nested protocols", "make it an `aux global protocol` and call it with `do`");
 pub(super) const LOCAL: Feature = feature("local protocols", "write the global protocol; Rekindle projects it");
 pub(super) const DYNAMIC: Feature = feature("dynamic participants", "declare every role in the first list");
-pub(super) const INDEXED: Feature = feature("indexed roles", "declare a role for each: `role A1, role A2`");
+pub(super) const INDEXED: Feature =
+    feature("indexed roles in this form", "declare a family as `role W[N]`, and use `W[i]` or `W[*]` in messages");
 pub(super) const VALUES: Feature =
     feature("parameters that are values", "leave them out, and keep them in the workers");
 pub(super) const INSTANTIATES: Feature =
@@ -45,10 +46,10 @@ pub(super) const TYPE_IMPORT: Feature =
 pub(super) const ARRAYS: Feature =
     feature("types with arguments or brackets", "give it a name: `type <schema> \"name\" from \"file\" as T;`");
 const TIMED: Feature =
-    feature("time (`timed`, `within`)", "leave clocks and intervals out, and keep time in the workers");
-const FOREACH: Feature = feature("`foreach`", "write the interactions of each role out");
+    feature("time (`timed`, `within`)", "give the choice of the awaited role a branch `or after 5s { … }`");
+const FOREACH: Feature = feature("`foreach` in this form", "write `foreach i in 1..N { … }`");
 const CONST: Feature = feature("`const`", "write what it stands for where it is used");
-const GROUP: Feature = feature("`group`", "name each role: `m() from A to B1, B2;`");
+const GROUP: Feature = feature("`group`", "declare a family: `role W[N]`");
 const TRANSIENT: Feature = feature("`transient`", "leave it out: what is sent is received");
 const INITIATES: Feature = feature(
     "`initiates … handle`",
@@ -66,7 +67,8 @@ const INTRODUCES: Feature =
     feature("`introduces` and `connects`", "declare every role of the protocol, or write `connect A to B;`");
 const CONDITIONAL: Feature = feature("conditions", "let a role choose: `choice at A { … } or { … }`");
 const ASSERT: Feature = feature("`assert`", "leave the condition out, and check it in the worker");
-const COLLECTIVE: Feature = feature("collective operations", "write the messages out, one for each role");
+const COLLECTIVE: Feature =
+    feature("collective operations", "use a family: `m() from A to W[*];` or `m() from W[*] to A;`");
 const BLOCK: Feature = feature("a block behind a message", "begin it with `choice at A`, `rec X` or `par`");
 const PARALLEL: Feature = feature("`parallel`", "write `par { … } and { … }`");
 const LOOPS: Feature = feature("`while`, `for` and `loop`", "write `rec X { choice at A { … continue X; } or { … } }`");
@@ -200,6 +202,9 @@ impl Parser<'_> {
     /// Refuses and skips the statement here, if it is known and not supported; says whether it was.
     pub(super) fn refused_statement(&mut self) -> bool {
         let span = self.token().span;
+        if self.word(0) == "foreach" && self.variable_ahead() {
+            return false;
+        }
         let feature = if let Some(feature) = by_first_word(self.word(0)).filter(|_| !self.message_ahead()) {
             feature
         } else if let Some(feature) = by_second_word(self.word(1)) {

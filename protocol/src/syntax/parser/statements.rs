@@ -1,10 +1,9 @@
 //! Blocks and statements.
 
-use super::refused::INDEXED;
 use super::{Broken, MAX_NESTING, Parsed, Parser};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
-use crate::syntax::ast::{Block, Ident, Message, RoleArgument, Statement, StatementKind};
+use crate::syntax::ast::{Block, Message, RoleArgument, Statement, StatementKind};
 use crate::syntax::lexer::TokenKind;
 
 impl Parser<'_> {
@@ -73,6 +72,7 @@ impl Parser<'_> {
                 "rec" => Some(self.rec()),
                 "continue" => Some(self.continuation()),
                 "do" => Some(self.call()),
+                "par" | "foreach" if self.variable_ahead() => Some(self.each()),
                 "par" => Some(self.par()),
                 "connect" => Some(self.connect(None)),
                 "disconnect" => Some(self.disconnect()),
@@ -83,7 +83,10 @@ impl Parser<'_> {
                 let kind = kind?;
                 let with_blocks = matches!(
                     kind,
-                    StatementKind::Choice { .. } | StatementKind::Rec { .. } | StatementKind::Par { .. }
+                    StatementKind::Choice { .. }
+                        | StatementKind::Rec { .. }
+                        | StatementKind::Par { .. }
+                        | StatementKind::Each { .. }
                 );
                 let span = if with_blocks { start } else { start.to(self.previous()) };
                 return Ok(Statement { kind, span });
@@ -104,11 +107,13 @@ impl Parser<'_> {
         let at = self.role("the role that chooses")?;
         let mut opens = vec![self.token().span];
         let mut blocks = vec![self.block("a branch")?];
+        let mut triggers = vec![None];
         while self.eat_word("or").is_some() {
+            triggers.push(self.trigger()?);
             opens.push(self.token().span);
             blocks.push(self.block("a branch")?);
         }
-        Ok(StatementKind::Choice { at, blocks, opens })
+        Ok(StatementKind::Choice { at, blocks, opens, triggers })
     }
 
     fn par(&mut self) -> Parsed<StatementKind> {
@@ -156,15 +161,6 @@ impl Parser<'_> {
         Ok(RoleArgument { role, parameter })
     }
 
-    fn role(&mut self, what: &str) -> Parsed<Ident> {
-        let role = self.ident(what)?;
-        if self.mark_at(0, b'[') || self.mark_at(0, b'(') {
-            let span = self.token().span;
-            return Err(self.unsupported(span, INDEXED));
-        }
-        Ok(role)
-    }
-
     fn connect(&mut self, message: Option<Message>) -> Parsed<StatementKind> {
         self.advance();
         let from = self.ident("the role that connects")?;
@@ -194,12 +190,13 @@ impl Parser<'_> {
 
     fn transfer(&mut self, message: Message) -> Parsed<StatementKind> {
         self.expect_word("from", "after a message")?;
+        let quorum = self.quorum()?;
         let from = self.role("the role that sends")?;
         self.expect_word("to", "after the role that sends")?;
-        let to: Vec<Ident> = self.separated(|parser| parser.role("the role that receives"))?;
+        let to = self.separated(|parser| parser.role("the role that receives"))?;
         self.refused_suffix()?;
         self.semicolon("a message")?;
-        Ok(StatementKind::Message { message, from, to })
+        Ok(StatementKind::Message { message, from, quorum, to })
     }
 
     /// A missing `;` is reported where it belongs, and the next statement is read as if it stood there.

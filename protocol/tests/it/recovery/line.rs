@@ -194,6 +194,21 @@ fn check_plan(image: &Image, case: &Case, cut: &[usize], input: &str) {
 }
 
 #[test]
+fn line_is_the_greatest_valid_cut_with_families_too() {
+    let images = Cell::new(0);
+    for_seeds(600, |seed| {
+        let mut rng = Rng::new(seed);
+        let Ok(image) = crate::frontend::composition::protocol(&mut rng).1.compile(None) else { return };
+        images.set(images.get() + 1);
+        let case = random_case(&mut rng, &image);
+        let line = recovery_line(&run_of(&image, &case)).expect("a run of the protocol");
+        check_line(&case, &case.greatest(), &line);
+    });
+    println!("{} protocols have an image", images.get());
+    assert!(images.get() > 50 || std::env::var("REKINDLE_SEED").is_ok());
+}
+
+#[test]
 fn line_is_the_greatest_of_all_valid_cuts() {
     // How many cases a failure reached beyond those that failed: without such cases the test would prove little.
     let spread = Cell::new(0);

@@ -1,0 +1,186 @@
+//! From a checked protocol to a [`Network`].
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::mem::discriminant;
+
+use super::machine::{self, Machine, Projector, Symbol};
+use super::races::Races;
+use crate::code::Code;
+use crate::diagnostics::Diagnostic;
+use crate::global::{FamilyInfo, Global, NodeId};
+use crate::image::{Action, Edge, RoleId, StateId};
+use crate::local::ActKind;
+use crate::network::{Fallback, Family, Fork, Network, Node, Participant, Trigger};
+use crate::program::Program;
+
+impl Program {
+    /// Fails where a role could enter the wrong branch, or the runtime could not do what the protocol asks of it.
+    pub(crate) fn network(&self, global: &Global) -> Result<Network, Vec<Diagnostic>> {
+        let mut findings = triggers(global);
+        let parts = machine::parts(global);
+        let reordered = global.groups.values().any(|group| group.quorum.is_some())
+            || global.is_extended() && !global.outermost_lanes(&global.root).is_empty();
+        let (mut roles, mut heads) = (Vec::new(), Vec::new());
+        for role in global.role_ids() {
+            self.if_wanted()?;
+            let participant = |ordered| {
+                let mut projector = Projector::new(self, global, &parts, role, ordered);
+                let machine = projector.machine(&global.root)?;
+                Races { projector: &projector, reordered }.check(&machine)?;
+                Emitter { projector: &projector, nodes: Vec::new(), heads: BTreeMap::new() }.participant(&machine)
+            };
+            // In index order, a multicast or a gather is exactly what the checks have accepted.
+            match participant(false).or_else(|finding| participant(true).map_err(|_| finding)) {
+                Ok((participant, own)) => {
+                    roles.push(participant);
+                    heads.push(own);
+                }
+                Err(finding) => findings.push(finding),
+            }
+        }
+        if !findings.is_empty() {
+            return Err(findings);
+        }
+        self.name_loops(global, &mut roles, &heads);
+        let family = |family: &FamilyInfo| Family {
+            name: family.name.clone(),
+            members: family.members.roles().map(RoleId).collect(),
+        };
+        let families = global.families.iter().map(family).collect();
+        Ok(Network { name: self.names.text(global.name).to_owned(), roles, families })
+    }
+
+    /// Enters the loops at whose head every role has a node. Later loops of the same name are numbered: `X`, `X (2)`.
+    fn name_loops(&self, global: &Global, roles: &mut [Participant], heads: &[Heads]) {
+        let mut counts = HashMap::new();
+        for (id, name) in &global.loops {
+            let count = *counts.entry(*name).and_modify(|count| *count += 1).or_insert(1);
+            let name = self.names.text(*name);
+            let label = if count == 1 { name.to_owned() } else { format!("{name} ({count})") };
+            let nodes: Option<Vec<StateId>> = heads.iter().map(|heads| Some(heads.get(id)?.1)).collect();
+            for (role, node) in roles.iter_mut().zip(nodes.into_iter().flatten()) {
+                role.loops.insert(label.clone(), node);
+            }
+        }
+    }
+}
+
+/// Reports triggers that can never fire.
+fn triggers(global: &Global) -> Vec<Diagnostic> {
+    let (mut seen, mut findings) = (HashSet::new(), Vec::new());
+    for ((choice, _), (trigger, span)) in &global.triggers {
+        let signal = if let Trigger::Signal { name } = trigger { name.as_str() } else { "" };
+        let (message, hint) = if *trigger == (Trigger::Failure { count: 0 }) {
+            ("failures are counted from 1", "write `on failure 1` to take the branch at the first failure")
+        } else if seen.insert((choice, discriminant(trigger), signal)) {
+            continue;
+        } else {
+            ("the choice already has a branch for this trigger", "keep one of them: only the first to fire is taken")
+        };
+        findings.push(Diagnostic::new(Code::RuntimeBranch, *span, message).hint(hint));
+    }
+    findings
+}
+
+/// For each loop, the border at its head with the fewest moves, and their number. A border with more precedes other loops too.
+type Heads = BTreeMap<NodeId, (usize, StateId)>;
+
+struct Emitter<'a> {
+    projector: &'a Projector<'a>,
+    nodes: Vec<Node>,
+    heads: Heads,
+}
+
+impl Emitter<'_> {
+    fn participant(mut self, machine: &Machine) -> Result<(Participant, Heads), Diagnostic> {
+        let Projector { global, role, .. } = self.projector;
+        let info = &global.roles[usize::from(*role)];
+        let mut first = machine.steps(machine.initial).iter().flat_map(|step| self.projector.first_acts(step.act));
+        if info.on_demand && first.any(|act| act.kind == ActKind::Send) {
+            let message = format!("`{}` is on demand, and sends before it has received anything", info.name);
+            let finding = Diagnostic::new(Code::OnDemand, info.span, message).label("it would never start");
+            return Err(finding.hint("send it a message first, or leave `on demand` out"));
+        }
+        let initial = self.machine(machine)?;
+        let participant = Participant {
+            name: info.public.clone(),
+            on_demand: info.on_demand,
+            may_crash: global.handles_crashes() && !global.reliable[usize::from(*role)],
+            initial,
+            nodes: self.nodes,
+            loops: BTreeMap::new(),
+        };
+        Ok((participant, self.heads))
+    }
+
+    /// Appends the nodes of a machine, and then those of its lanes. Returns the first.
+    fn machine(&mut self, machine: &Machine) -> Result<StateId, Diagnostic> {
+        let (mut order, mut ids) = (vec![machine.initial], HashMap::from([(machine.initial, self.reserve())]));
+        let mut next = 0;
+        while let Some(&state) = order.get(next) {
+            for step in machine.steps(state) {
+                ids.entry(step.to).or_insert_with(|| {
+                    order.push(step.to);
+                    self.reserve()
+                });
+            }
+            next += 1;
+        }
+        for state in order {
+            self.nodes[ids[&state].index()] = self.node(machine, state, &ids)?;
+        }
+        Ok(ids[&machine.initial])
+    }
+
+    fn reserve(&mut self) -> StateId {
+        self.nodes.push(Node::default());
+        StateId(u32::try_from(self.nodes.len() - 1).unwrap_or(u32::MAX))
+    }
+
+    fn node(&mut self, machine: &Machine, state: u32, ids: &HashMap<u32, StateId>) -> Result<Node, Diagnostic> {
+        let Projector { program, global, forks, .. } = self.projector;
+        let own = &machine.states[state as usize];
+        let mut node = Node::default();
+        for step in &own.moves {
+            match step.act {
+                Symbol::Act(act) => node.edges.push(Edge { action: program.action(global, act), to: ids[&step.to] }),
+                Symbol::Fork(fork) => {
+                    let lanes = forks[fork].lanes.iter().map(|lane| self.machine(lane)).collect::<Result<_, _>>()?;
+                    node.forks.push(Fork::new(lanes, forks[fork].quorum, ids[&step.to], &self.nodes));
+                }
+                Symbol::End => node.may_end = !node.is_final(),
+                Symbol::Head(id) if own.border => {
+                    let head = (own.moves.len(), ids[&state]);
+                    self.heads.entry(id).and_modify(|known| *known = head.min(*known)).or_insert(head);
+                }
+                Symbol::Head(_) => {}
+                Symbol::Fallback(fallback) => node.fallbacks.push(self.fallback(machine, state, fallback, ids)?),
+            }
+        }
+        Ok(node)
+    }
+
+    fn fallback(
+        &self,
+        machine: &Machine,
+        state: u32,
+        fallback: usize,
+        ids: &HashMap<u32, StateId>,
+    ) -> Result<Fallback, Diagnostic> {
+        let Projector { program, global, fallbacks, .. } = self.projector;
+        let machine::Fallback { trigger, path, span } = &fallbacks[fallback];
+        let to = path.iter().try_fold(state, |state, symbol| machine.after(state, *symbol));
+        let Some(to) = to.filter(|to| machine.states[*to as usize].border) else {
+            let finding = self.projector.impossible(*span, "cannot tell it from another branch");
+            return Err(finding.hint("begin it with a label of its own"));
+        };
+        let acts = path.iter().flat_map(|symbol| self.projector.first_acts(*symbol));
+        let sends: Vec<Action> = acts.map(|act| program.action(global, act)).collect();
+        if let (Trigger::After { .. }, Some(send)) = (trigger, sends.iter().find(|send| !send.payload.is_empty())) {
+            let message = format!("the runtime has no payload for `{}` when the time is up", send.label);
+            let finding = Diagnostic::new(Code::RuntimeBranch, *span, message);
+            return Err(finding.hint(format!("write `{}()` without a payload", send.label)));
+        }
+        Ok(Fallback { trigger: trigger.clone(), sends, to: ids[&to] })
+    }
+}

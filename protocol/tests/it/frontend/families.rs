@@ -1,0 +1,200 @@
+//! Families, runtime-taken branches and on-demand roles: what they compile to.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::CheckOptions;
+use rekindle_protocol::code::Code;
+use rekindle_protocol::image::Direction;
+use rekindle_protocol::network::{CRASH, Network, Participant, Trigger};
+use rekindle_protocol::program::DeclaredSize;
+
+use super::exploration::explore;
+use super::load;
+
+const TRAIN: &str = "global protocol Train(role ps, role trainer[N]) {
+  rec Step {
+    choice at ps { weights(Tensor) from ps to trainer[*]; grad(Tensor) from trainer[*] to ps; continue Step; }
+    or { stop() from ps to trainer[*]; }
+  }
+}";
+
+const SCORE: &str = "global protocol Score(role reader, role worker[K], role writer) {
+  par i in worker {
+    rec Next {
+      choice at reader {
+        item(Item) from reader to worker[i];
+        choice at worker[i] { row(Row) from worker[i] to writer; ready() from worker[i] to reader; continue Next; }
+        or on failure 3     { failed(Error) from worker[i] to writer; ready() from worker[i] to reader; continue Next; }
+      } or { stop() from reader to worker[i]; stop() from worker[i] to writer; }
+    }
+  }
+}";
+
+fn sizes(sizes: &[(&str, u16)]) -> BTreeMap<String, u16> {
+    sizes.iter().map(|(name, size)| ((*name).to_owned(), *size)).collect()
+}
+
+fn network(text: &str, given: &[(&str, u16)]) -> Network {
+    let program = load(text).unwrap_or_else(|report| panic!("{report}"));
+    program.compile_network(None, &sizes(given)).unwrap_or_else(|report| panic!("{report}"))
+}
+
+fn refusals(text: &str, given: &[(&str, u16)]) -> Vec<Code> {
+    let report = load(text).and_then(|program| program.compile_network(None, &sizes(given))).err().unwrap_or_default();
+    report.diagnostics.iter().map(|finding| finding.code).collect()
+}
+
+fn role<'a>(network: &'a Network, name: &str) -> &'a Participant {
+    &network.roles[network.role(name).unwrap().index()]
+}
+
+#[test]
+fn common_shapes_are_valid_and_run_to_their_end() {
+    let shapes = [
+        TRAIN,
+        SCORE,
+        "protocol P(role W[N]) { foreach i in 1..N-1 { token() from W[i] to W[i+1]; } }",
+        "protocol P(role W[N]) { rec R { par i in W { halo() from W[i] to W[i%N+1]; } continue R; } }",
+        "protocol P(role A, role W[N]) { rec R { ask() from A to W[*]; vote() from N/2+1 of W[*] to A; continue R; } }",
+        "protocol P(role A, role M[N], role R[K]) { a() from A to M[*]; b() from M[*] to R[*]; c() from R[*] to A; }",
+        "protocol P(role M[N], role R[K]) { par i in M { par j in R { part() from M[i] to R[j]; } } }",
+        "protocol P(role A, role W[N]) { do Q(W[1], W[2..N]); a() from W[1] to A; }
+         aux protocol Q(role L, role F[K]) { a() from L to F[*]; b() from F[*] to L; }",
+        "protocol P(role A, role W[N], role B) { rec R { choice at A {
+           par i in W { job() from A to W[i]; row() from W[i] to B; } continue R;
+         } or { stop() from A to W[*]; end() from W[*] to B; } } }",
+        "protocol P(role A, role W[N] on demand, role B on demand) {
+           par i in W { rec R { job() from A to W[i]; row() from W[i] to B; ok() from W[i] to A; continue R; } } }",
+        "protocol P(role A, role B, role M on demand) { rec R { choice at A {
+           big() from A to B; ask() from B to M; yes() from M to B; ok() from B to A; continue R;
+         } or { small() from A to B; continue R; } or { stop() from A to B; } } }",
+        "protocol P(reliable role A, role W[N]) { par i in W {
+           job() from A to W[i]; choice at W[i] { done() from W[i] to A; } or { crash() from W[i] to A; } } }",
+    ];
+    for text in shapes {
+        let program = load(text).unwrap_or_else(|report| panic!("{report}"));
+        let report = program.check(CheckOptions { fair: true, complete: false });
+        assert!(!report.has_errors(), "{report}");
+        let two: BTreeMap<_, _> = program.families(None).into_iter().map(|family| (family.name, 2)).collect();
+        let network = program.compile_network(None, &two).unwrap_or_else(|report| panic!("{report}"));
+        assert_eq!(explore(&network), Ok(()), "{text}");
+    }
+}
+
+#[test]
+fn a_thousand_members_take_a_constant_number_of_nodes_each() {
+    for (text, family) in [(TRAIN, "trainer"), (SCORE, "K")] {
+        let network = network(text, &[(family, 1_000)]);
+        assert_eq!(network.families[0].members.len(), 1_000);
+        assert!(network.roles.iter().map(|role| role.nodes.len()).sum::<usize>() < 15_000);
+    }
+}
+
+#[test]
+fn a_multicast_and_a_gather_are_forks() {
+    let network = network(TRAIN, &[("trainer", 8)]);
+    let ps = role(&network, "ps");
+    let head = ps.node(ps.initial);
+    assert_eq!(head.forks.iter().map(|fork| fork.lanes.len()).collect::<Vec<_>>(), [8, 8]);
+    assert_eq!(ps.node(head.forks[0].join).forks[0].join, ps.initial);
+    assert!(network.roles.iter().all(|role| role.loops == BTreeMap::from([("Step".to_owned(), role.initial)])));
+    assert_eq!(role(&network, "trainer[8]").nodes.len(), 3);
+}
+
+#[test]
+fn a_pool_has_a_fallback_for_each_worker_and_no_common_loop() {
+    let network = network(SCORE, &[("worker", 5)]);
+    let worker = role(&network, "worker[5]");
+    let fallback = worker.nodes.iter().flat_map(|node| &node.fallbacks).next().unwrap();
+    let sends: Vec<_> = fallback.sends.iter().map(|send| (network.role_name(send.peer), send.label.as_str())).collect();
+    assert_eq!(sends, [("writer", "failed"), ("reader", "ready")]);
+    assert_eq!((&fallback.trigger, fallback.to), (&Trigger::Failure { count: 3 }, worker.initial));
+    assert!(worker.loops.is_empty());
+    assert_eq!(role(&network, "reader").pool(&network.families[0]).unwrap().item, "item");
+}
+
+#[test]
+fn triggers_keep_their_arguments() {
+    let text = "protocol P(role A, role W[2]) { choice at A { a() from A to W[*]; }
+        or after 1h30m { b() from A to W[*]; } or on signal skip { c() from A to W[*]; } }";
+    let network = network(text, &[]);
+    let first = &network.roles[0];
+    let fallbacks: Vec<_> =
+        first.node(first.initial).fallbacks.iter().map(|it| (it.trigger.clone(), it.sends.len())).collect();
+    assert_eq!(fallbacks, [(Trigger::After { ms: 5_400_000 }, 2), (Trigger::Signal { name: "skip".to_owned() }, 2)]);
+}
+
+#[test]
+fn a_crash_is_a_receive_of_the_peers_only() {
+    let text = "protocol P(reliable role A, role B) { choice at B { m() from B to A; } or { crash() from B to A; } }";
+    let network = network(text, &[]);
+    let edges = |role: &Participant| -> Vec<_> {
+        role.node(role.initial).edges.iter().map(|edge| (edge.action.direction, edge.action.label.clone())).collect()
+    };
+    assert!(edges(&network.roles[0]).contains(&(Direction::Receive, CRASH.to_owned())));
+    assert_eq!(edges(&network.roles[1]), [(Direction::Send, "m".to_owned())]);
+    assert_eq!(network.roles.iter().map(|role| role.may_crash).collect::<Vec<_>>(), [false, true]);
+}
+
+/// In index order this is safe. In any order, `r` from `W[2]` in the second branch would enter the gather of the first.
+#[test]
+fn a_gather_that_could_be_entered_by_mistake_is_taken_in_order() {
+    let text = |quorum: &str| {
+        format!(
+            "protocol P(role A, role W[2], role B) {{ choice at A {{ a() from A to W[*]; r() from {quorum} W[*] to B; }}
+             or {{ b() from A to W[*]; s() from W[1] to B; r() from W[2] to B; }} }}"
+        )
+    };
+    let network = network(&text(""), &[]);
+    assert!(role(&network, "B").nodes.iter().all(|node| node.forks.is_empty()));
+    assert_eq!(explore(&network), Ok(()));
+    assert_eq!(refusals(&text("1 of"), &[]), [Code::InconsistentChoice]);
+}
+
+#[test]
+fn sizes_come_by_family_or_by_parameter() {
+    let text =
+        "protocol P(role A[N], role B[N], role C[2]) { par i in A { m() from A[i] to B[i]; } n() from C[1] to C[2]; }";
+    for given in [&[("A", 4)][..], &[("N", 4)], &[("A", 4), ("B", 4), ("C", 2)]] {
+        assert_eq!(network(text, given).sizes(), sizes(&[("A", 4), ("B", 4), ("C", 2)]));
+    }
+    for given in [&[][..], &[("A", 0)], &[("A", 4), ("B", 5)], &[("A", 4), ("C", 3)], &[("A", 4), ("D", 1)]] {
+        assert_eq!(refusals(text, given), [Code::FamilySize], "{given:?}");
+    }
+    assert_eq!(refusals(text, &[("A", 600)]), [Code::TooLarge]);
+    let declared: Vec<_> = load(text).unwrap().families(None).into_iter().map(|family| family.size).collect();
+    assert_eq!(declared[1..], [DeclaredSize::Parameter("N".to_owned()), DeclaredSize::Fixed(2)]);
+}
+
+#[test]
+fn without_a_size_the_smallest_that_fit_are_checked() {
+    let program = load("protocol P(role A, role W[N]) { m() from 3 of W[*] to A; }").unwrap();
+    let checked: Vec<u16> =
+        program.verdict(CheckOptions::default()).accepted[0].sizes.iter().map(|it| it["W"]).collect();
+    assert_eq!(checked, [3, 4, 5, 6]);
+}
+
+#[test]
+fn an_error_is_reported_once_for_all_members() {
+    let text = "protocol P(role A, role W[N]) {
+        foreach i in W { choice at A { a() from A to W[i]; } or { b() from W[i] to A; } } }";
+    assert_eq!(refusals(text, &[("W", 50)]), [Code::NotEnabled]);
+}
+
+#[test]
+fn the_new_keywords_are_still_names() {
+    let text = "protocol P(role on, role demand, role of, role 2) {
+        foreach() from on to demand; after from of to 2; par() from 2 to of; foreach from of to on; }";
+    assert_eq!(load(text).unwrap().compile(None).unwrap().roles, ["on", "demand", "of", "2"]);
+}
+
+#[test]
+fn an_image_has_the_members_in_order_and_refuses_what_only_apps_run() {
+    let image = |text: &str, size| load(text).unwrap().with_sizes(sizes(&[size])).compile(None);
+    assert_eq!(image(TRAIN, ("trainer", 2)).unwrap().roles, ["ps", "trainer[1]", "trainer[2]"]);
+    let lanes = "protocol P(role A, role W[N]) { par i in W { a() from A to W[i]; b() from W[i] to A; } }";
+    assert_eq!(image(lanes, ("W", 3)).unwrap().machines[0].states.len(), 27);
+    for refused in [image(lanes, ("W", 64)), image(SCORE, ("K", 2))] {
+        assert!(refused.unwrap_err().to_string().contains("error[S100]: only an app can execute"));
+    }
+}
