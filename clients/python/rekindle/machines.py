@@ -7,6 +7,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -48,7 +49,9 @@ def find_binary() -> str:
     Raises:
         AppError: There is none.
     """
-    binary = os.environ.get("REKINDLE") or shutil.which("rekindle")
+    # The wheel installs it beside the interpreter, whose environment need not be activated.
+    beside = shutil.which("rekindle", path=os.path.dirname(sys.executable))
+    binary = os.environ.get("REKINDLE") or beside or shutil.which("rekindle")
     if binary is None:
         raise AppError(
             "the `rekindle` binary is needed to read the protocol: put it on PATH, or set REKINDLE to its path"
