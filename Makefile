@@ -12,7 +12,7 @@ CARGO := cargo
 RUNS ?= 1000000
 
 .PHONY: run build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
-.PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image setup venv
+.PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
 .PHONY: test-typescript test-conformance lint-javascript setup-node
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
@@ -163,6 +163,15 @@ compose: build
 	else \
 	    echo "no container engine: skipped"; \
 	fi
+
+# The release: a wheel, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
+dist: setup venv
+	$(CARGO) build --locked --release -p rekindle --bin rekindle
+	$(IN_VENV) packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)
+
+# Installs each package, and from git with pip and cargo, and runs the demo and a new project. ROUTES selects some.
+check-dist: dist
+	CARGO_TARGET_DIR="$(abspath $(TARGET))" packaging/check.sh $(TARGET)/dist $(ROUTES)
 
 # `rekindle:static`: one optimised binary that needs no library, and nothing else. Compiles RocksDB once more.
 image: setup

@@ -57,10 +57,31 @@ impl Python {
     ///
     /// If a module is missing and the directory declares dependencies, it runs again in a cached environment that has them.
     pub async fn output(&self, mut command: Command) -> Result<Vec<u8>> {
-        let error = match run(&mut command).await {
-            Err(error) if error.to_string().contains("ModuleNotFoundError") => error,
+        let installed = match run(&mut command).await {
+            Err(error) if lacks_module(&error) => self.install(&error)?,
             outcome => return outcome,
         };
+        let (first, mut second) = (command.as_std(), Command::new(installed.program()));
+        second.args(first.get_args()).envs(first.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        second
+            .envs(installed.variables(&Variables::new()))
+            .current_dir(first.get_current_dir().unwrap_or(Path::new(".")));
+        run(second.kill_on_drop(true)).await
+    }
+
+    /// Switches to that environment beforehand if the file needs it, for a command that cannot be run twice.
+    pub async fn able_to_import(self, file: &Path) -> Result<Self> {
+        if Dependencies::read(&self.directory, &Variables::new())?.is_none() {
+            return Ok(self);
+        }
+        match run(&mut self.command(&[OsStr::new("describe"), file.as_os_str()])?).await {
+            Err(error) if lacks_module(&error) => Ok(Python { interpreter: self.install(&error)?, ..self }),
+            _ => Ok(self),
+        }
+    }
+
+    /// `error` is that of the failed import.
+    fn install(&self, error: &anyhow::Error) -> Result<Interpreter> {
         let none = Variables::new();
         let Some(dependencies) = Dependencies::read(&self.directory, &none)? else {
             let python = shell_word(self.interpreter.program());
@@ -68,13 +89,12 @@ impl Python {
         };
         let app = blake3::hash(self.directory.as_os_str().as_encoded_bytes()).to_hex();
         let name = (&app[..16], &*bundle::fingerprint(&self.directory, &dependencies)?);
-        let installed =
-            self.interpreter.with(&dependencies, name, &none, &self.cache, &mut |line| say(&shown(line)))?;
-        let (first, mut second) = (command.as_std(), Command::new(installed.program()));
-        second.args(first.get_args()).envs(first.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        second.envs(installed.variables(&none)).current_dir(first.get_current_dir().unwrap_or(Path::new(".")));
-        run(second.kill_on_drop(true)).await
+        Ok(self.interpreter.with(&dependencies, name, &none, &self.cache, &mut |line| say(&shown(line)))?)
     }
+}
+
+fn lacks_module(error: &anyhow::Error) -> bool {
+    error.to_string().contains("ModuleNotFoundError")
 }
 
 async fn run(command: &mut Command) -> Result<Vec<u8>> {

@@ -85,7 +85,10 @@ else:
             return _import_module(".testing", __name__)
         if name not in _LAZY:
             raise AttributeError(f"module 'rekindle' has no attribute {name!r}")
-        value = globals()[name] = getattr(_import_module(_LAZY[name], __name__), name)
+        try:
+            value = globals()[name] = getattr(_import_module(_LAZY[name], __name__), name)
+        except ModuleNotFoundError as error:
+            raise ModuleNotFoundError(f"`rekindle.{name}` needs the packages grpcio and protobuf: {error}") from None
         return value
 
 

@@ -28,18 +28,14 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
     let input = tempfile::NamedTempFile::new()?;
     std::fs::write(input.path(), read_payload("--input", args.input.as_deref())?.unwrap_or_default().data)?;
     block_on(async {
-        let python = Python::for_file(&args.file)?;
+        let python = Python::for_file(&args.file)?.able_to_import(&args.file).await?;
         let mut command = python.command(&[OsStr::new("test"), args.file.as_os_str()])?;
         command.arg(format!("--input=@{}", input.path().display())).envs(args.env.iter().cloned());
         command.args(args.signal.iter().map(|signal| format!("--signal={signal}")));
         if output.is_text() {
             // The test keeps the terminal, so that a debugger works.
-            if command.status().await.is_ok_and(|status| status.success()) {
-                return Ok(ExitCode::SUCCESS);
-            }
-            // A missing interpreter or package deserves a hint.
-            python.output(python.command(&[OsStr::new("--help")])?).await?;
-            return Ok(ExitCode::FAILURE);
+            let status = command.status().await.context("cannot run Python")?;
+            return Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
         }
         let printed = String::from_utf8_lossy(&python.output(command).await?).into_owned();
         let last = printed.lines().last().unwrap_or("null");

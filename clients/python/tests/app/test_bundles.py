@@ -112,6 +112,7 @@ def host():
 def test_an_app_runs_with_its_dependency_after_its_source_is_deleted(host, tmp_path):
     file = write_app(tmp_path / "source", "travels")
     before = host.installations()
+    assert "hello from a wheel" in host.cli("test", file).stdout
     host.cli("deploy", file)
     shutil.rmtree(file.parent)
     shutil.rmtree(host.directory / "deployer-cache")
