@@ -178,7 +178,8 @@ pub(crate) async fn start(
     let follow = tokio::spawn(follow_leadership(raft.clone(), tell));
     let heartbeat = tokio::spawn(beat(raft.clone(), leadership.clone(), config.timings.heartbeat));
     let (tell_hang, hangs) = watch::channel(false);
-    let silence = tokio::spawn(listen(raft.clone(), heard.clone(), hangs.clone(), config.timings));
+    let silence =
+        tokio::spawn(listen(raft.clone(), heard.clone(), (leadership.clone(), hangs.clone()), config.timings));
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, tell_hang));
     let peers = Arc::new(config.peers);
     let turns = Turns::new();

@@ -8,23 +8,30 @@
 //! A leader whose connections break is not late but gone. Then this node stands as soon as the others may vote for it, which is when
 //! that leader's lease is over: the library would wait for a whole election timeout more.
 //!
+//! While the leader is heard, or this node leads, one sleep stands for several looks: they are most of what an idle node does.
+//!
 //! Invariant: a node whose disk hangs does not stand for election.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use openraft::async_runtime::AsyncRuntime;
 use rand::RngExt;
 use rekindle_os::load::Load;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::consensus::Leadership;
 use super::runtime::NodeRuntime;
 use super::types::Raft;
 use crate::config::Timings;
+use crate::runtime::simulation::is_simulated;
 
 /// Looks in the shortest election timeout.
 const LOOKS: u32 = 12;
+/// Looks that a leader sleeps at a time. It has to notice within an election timeout that it may no longer stand.
+const LEADER_LOOKS: u32 = 8;
 /// Looks for which a node stands back: others have time for several elections.
 const STANDING_BACK: u32 = 16 * LOOKS;
 
@@ -36,6 +43,8 @@ const OVERLOAD_TIMEOUTS: u32 = 3;
 #[derive(Clone, Default)]
 pub(super) struct Heard {
     count: Arc<AtomicU64>,
+    /// When the last one came.
+    last: Arc<Mutex<Option<Instant>>>,
     /// What the last one said is committed.
     committed: Arc<AtomicU64>,
     /// How many there had been when a stream of them broke last.
@@ -50,7 +59,12 @@ impl Heard {
     /// The leader was heard.
     pub(super) fn note(&self, committed: u64) {
         self.committed.store(committed, Ordering::Relaxed);
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         self.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn age(&self) -> Duration {
+        self.last.lock().unwrap_or_else(PoisonError::into_inner).map(|last| last.elapsed()).unwrap_or_default()
     }
 
     pub(super) fn committed(&self) -> u64 {
@@ -108,6 +122,21 @@ impl Silence {
         heard == 0 || self.looks >= LOOKS
     }
 
+    /// Counts all but the last of the looks that one sleep stood for. The last message is `age` looks old.
+    fn skip(&mut self, heard: u64, slept: u32, age: u32) {
+        let skipped = slept - 1;
+        if heard == self.heard {
+            self.looks = self.looks.saturating_add(skipped);
+        } else if let Some(looks) = age.min(skipped).checked_sub(1) {
+            *self = Silence { heard, looks };
+        }
+    }
+
+    /// The looks that can pass before the silence is about to matter.
+    fn slack(&self) -> u32 {
+        (LOOKS - 1).saturating_sub(self.looks).max(1)
+    }
+
     /// Whether this host's overload explains the silence. An election would add load, and its winner would be just as late.
     fn is_explained_by(&self, load: Load) -> bool {
         self.heard > 0 && load.is_overload() && self.looks < LOOKS * OVERLOAD_TIMEOUTS * load.slowdown()
@@ -143,7 +172,12 @@ impl Contact {
 }
 
 /// Lets the library call elections when this node may. Ends with the consensus.
-pub(super) async fn listen(raft: Raft, heard: Heard, hangs: watch::Receiver<bool>, timings: Timings) {
+pub(super) async fn listen(
+    raft: Raft,
+    heard: Heard,
+    (leadership, hangs): (watch::Receiver<Leadership>, watch::Receiver<bool>),
+    timings: Timings,
+) {
     let look = timings.election_min / LOOKS;
     let mut silence = Silence::default();
     let timeout_polls = timings.election_max.as_micros() / look.as_micros().max(1);
@@ -159,7 +193,19 @@ pub(super) async fn listen(raft: Raft, heard: Heard, hangs: watch::Receiver<bool
         if is_free && heard.take_break() && raft.trigger().elect(true).await.is_err() {
             return;
         }
-        sleep(look).await;
+        let looks = match *leadership.borrow() {
+            _ if stands_back || is_simulated() => 1,
+            Leadership::Leading { .. } => LEADER_LOOKS,
+            Leadership::Following(_) if heard.is_in_contact() => silence.slack(),
+            Leadership::Following(_) | Leadership::Unknown => 1,
+        };
+        let begun = Instant::now();
+        sleep(look * looks).await;
+        // A sleep that ends late counts as one look.
+        if begun.elapsed() < look * (looks + 2) {
+            let age = heard.age().as_micros() / look.as_micros().max(1);
+            silence.skip(heard.count(), looks, age.try_into().unwrap_or(u32::MAX));
+        }
     }
 }
 
@@ -190,6 +236,22 @@ mod tests {
         assert!(!silence.look(2), "it is back");
         assert!((1..LOOKS).all(|_| !silence.look(2)));
         assert!(silence.look(2));
+    }
+
+    #[test]
+    fn long_sleeps_notice_a_silence_as_soon_as_single_looks() {
+        for last_message in 0..40 {
+            // A message comes with each of the looks up to `last_message`.
+            let heard = |now: u32| u64::from(now.min(last_message)) + 1;
+            let (mut silence, mut now, mut sleeps) = (Silence::default(), 0, 0);
+            while !silence.look(heard(now)) {
+                let slept = silence.slack();
+                (now, sleeps) = (now + slept, sleeps + 1);
+                silence.skip(heard(now), slept, now.saturating_sub(last_message));
+            }
+            assert_eq!(now, last_message + LOOKS);
+            assert!(sleeps <= 3 + last_message / (LOOKS - 1), "{sleeps} sleeps until look {now}");
+        }
     }
 
     #[test]
