@@ -15,6 +15,9 @@ use crate::config::Compaction;
 const EXPANSION: u64 = 4;
 /// Entries are not purged for their bytes before they are so old: who is sent a snapshot needs those that come meanwhile.
 const YOUNG: Duration = Duration::from_secs(10);
+/// A snapshot of this size takes about as long to load as the configured replay takes. A larger one allows a longer replay in
+/// proportion; otherwise a busy node with a large state would write snapshots without a pause.
+const REPLAY_BYTES: u64 = 32 << 20;
 
 /// Whether the disk has room for something of this size.
 pub(super) type Room = Box<dyn Fn(u64) -> bool + Send + Sync>;
@@ -86,6 +89,7 @@ impl Compactor {
         }
         // Fewer bytes than a snapshot has are no reason for one, however short room is.
         let Some(size) = size().filter(|size| is_wanted || self.replay.bytes >= *size) else { return false };
+        let replay = replay.saturating_mul((size / REPLAY_BYTES).max(1).try_into().unwrap_or(u32::MAX));
         let is_early = self.replay.bytes / EXPANSION < size && self.replay.takes < replay;
         // Where room is short, the log is not to grow.
         let may_wait = is_early && (self.room)(size.saturating_mul(2 * EXPANSION));
@@ -159,6 +163,15 @@ mod tests {
     #[test]
     fn a_large_state_keeps_a_log_that_is_worth_it() {
         assert_eq!(apply(1_024, 4 * MIB, u64::MAX), (vec![16_384, 32_768, 49_152], 32_768));
+    }
+
+    #[test]
+    fn a_large_state_allows_a_longer_replay() {
+        let mut compactor = Compactor::new(Compaction::default(), Box::new(|_| true));
+        compactor.spend(Duration::from_secs(2));
+        assert!(compactor.is_due(|| Some(40 * MIB)) && !compactor.is_due(|| Some(320 * MIB)));
+        compactor.spend(Duration::from_secs(8));
+        assert!(compactor.is_due(|| Some(320 * MIB)));
     }
 
     #[test]

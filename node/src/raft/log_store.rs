@@ -39,6 +39,8 @@ pub(super) const ENTRY: Format = Format::disk("log entry", 1);
 pub(super) const MARK: Format = Format::disk("log's mark", 1);
 /// The cache forgets written entries beyond this.
 const CACHE_BYTES: usize = 32 << 20;
+/// What a cached entry takes beyond its encoded bytes, which for a small one is as much again.
+const CACHED_ENTRY_BYTES: usize = 128;
 /// One answer to a reader, and so one message to a follower, stops at the first entry past this.
 const READ_BYTES: usize = 1 << 20;
 /// The commit mark is written at most so often: each write would hold up the entries that come next.
@@ -263,7 +265,7 @@ impl Tail {
     }
 
     fn forget_written(&mut self) {
-        while self.cached_bytes > CACHE_BYTES {
+        while self.cached_bytes + self.cache.len() * CACHED_ENTRY_BYTES > CACHE_BYTES {
             let Some(first) = self.cache.front() else { return };
             if self.written.is_none_or(|written| written < first.entry.log_id.index) {
                 return;

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rekindle_files::open_despite_torn_log;
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode,
-    Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
+    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, ErrorKind,
+    IngestExternalFileOptions, IteratorMode, Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
 };
 
 use super::free_space::Limits;
@@ -28,6 +28,9 @@ const INFO_LOG_SIZE: usize = 1 << 20;
 const UNSYNCED: u64 = 1 << 20;
 /// Buffers are emptied at most so often before they are full: each time costs a few syncs.
 const FLUSH_AFTER: Duration = Duration::from_secs(10);
+/// Of blocks that were read, for all tables together. The kernel caches the files too.
+const CACHE_BYTES: usize = 8 << 20;
+const HISTORY_BUFFER_BYTES: u64 = 16 << 20;
 
 /// Why a folder could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +85,9 @@ impl RocksDisk {
         options.set_bytes_per_sync(UNSYNCED);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
-        let families = || Table::ALL.map(|table| ColumnFamilyDescriptor::new(table.name(), family_options(limits)));
+        let cache = Cache::new_lru_cache(CACHE_BYTES);
+        let families =
+            || Table::ALL.map(|table| ColumnFamilyDescriptor::new(table.name(), family_options(table, limits, &cache)));
         let open = || DB::open_cf_descriptors(&options, folder, families());
         let db = open_despite_torn_log(folder, open, |error| error.kind() == ErrorKind::Corruption)
             .map_err(|error| open_error(&error))?;
@@ -143,9 +148,13 @@ fn write_file(path: &Path, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
     writer.finish().map_err(io_error)
 }
 
-fn family_options(limits: Limits) -> Options {
-    let mut options = Options::default();
-    options.set_write_buffer_size(usize::try_from(limits.write_buffer).unwrap_or(usize::MAX));
+fn family_options(table: Table, limits: Limits, cache: &Cache) -> Options {
+    let (mut options, mut blocks) = (Options::default(), BlockBasedOptions::default());
+    // A large buffer lets the log be purged before it reaches a file. The history is kept, so it gains nothing from one.
+    let buffer = if table == Table::Meta { limits.write_buffer.min(HISTORY_BUFFER_BYTES) } else { limits.write_buffer };
+    options.set_write_buffer_size(usize::try_from(buffer).unwrap_or(usize::MAX));
+    blocks.set_block_cache(cache);
+    options.set_block_based_table_factory(&blocks);
     options
 }
 
