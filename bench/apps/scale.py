@@ -26,6 +26,8 @@ def main() -> int:
     faults.add_argument("--sessions", type=size, default=100_000, help="orders")
     faults.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
     faults.add_argument("--seed", type=int, default=1, help="of the kills")
+    faults.add_argument("--clients", type=int, default=2, help="client processes")
+    faults.add_argument("--concurrency", type=int, default=256, help="calls in flight, over all clients")
 
     segfault = add_check("segfault", "one session of a pool crashes its process")
     segfault.add_argument("--sessions", type=size, default=1000, help="at most 4,096, which one agent hosts")
@@ -36,8 +38,6 @@ def main() -> int:
     capacity.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
 
     for check in (faults, capacity):
-        check.add_argument("--clients", type=int, default=2, help="client processes")
-        check.add_argument("--concurrency", type=int, default=256, help="calls in flight, over all clients")
         check.add_argument("--seconds", type=float, default=3000, help="end each load early after this time")
 
     options = parser.parse_args()

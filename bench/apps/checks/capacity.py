@@ -11,8 +11,8 @@ import rekindle
 
 from harness import processes
 from harness.cluster import NODES, Cluster, endpoint
-from harness.load import STALL_TIMEOUT, Clients, Meter
-from programs import work
+from harness.load import STALL_TIMEOUT, Meter
+from harness.starts import start_many
 
 SAMPLE = 1000
 # A node keeps 10,000 log entries before its snapshot and purges 1,000 at a time. It purges large entries sooner: when
@@ -21,26 +21,13 @@ KEPT_ENTRIES = 11_000
 KEPT_SECONDS = 10
 
 
-async def start(client: rekindle.AsyncClient, app: str, number: int, input: object) -> rekindle.AsyncHandle:
-    while True:
-        try:
-            return await client.start(app, input, id=f"{app}-{number}")
-        except rekindle.QueueFull as error:
-            await asyncio.sleep(error.retry_after or 1)
-
-
-async def start_waiting(client: rekindle.AsyncClient, number: int) -> None:
+def approval_input(number: int) -> object:
     """Odd sessions wait for a timer, and even ones for a signal."""
-    handle = await start(client, "approval", number, {"sleep_seconds": 86_400 * (number % 2)})
-    # Following a few sessions keeps the queue short, at a fraction of the cost of following all.
-    while number % 16 == 0 and (await handle.status()).status in ("queued", "running"):
-        await asyncio.sleep(0.1)
+    return {"sleep_seconds": 86_400 * (number % 2)}
 
 
-async def start_order(app: str, padding: int, client: rekindle.AsyncClient, number: int) -> None:
-    handle = await start(client, app, number, {"number": number, "served": [], "note": "x" * padding})
-    if number % 16 == 0 or padding:
-        await handle.result(or_paused=True)
+def receipt_input(number: int, padding: int = 0) -> object:
+    return {"number": number, "note": "x" * padding}
 
 
 async def wait_until_idle(client: rekindle.AsyncClient, app: str) -> None:
@@ -60,7 +47,6 @@ class Capacity:
     def __init__(self, cluster: Cluster, options: argparse.Namespace) -> None:
         self.cluster = cluster
         self.options = options
-        self.clients = Clients(cluster, options.clients)
         self.client = rekindle.AsyncClient([endpoint(node) for node in NODES], timeout=120)
         self.waiting = self.finished = 0
 
@@ -80,9 +66,7 @@ class Capacity:
     async def add_waiting(self) -> None:
         options, meter = self.options, Meter(self.cluster, await self.cluster.progress())
         numbers = range(options.waiting)
-        self.waiting = len(
-            await self.clients.run("waiting", start_waiting, numbers, options.concurrency, options.seconds)
-        )
+        self.waiting = await start_many(self.cluster, self.client, "approval", approval_input, numbers, options.seconds)
         await wait_until_idle(self.client, "approval")
         await meter.report("waiting", self.waiting)
         if (count := await self.cluster.unfinished("approval")) != self.waiting:
@@ -90,27 +74,27 @@ class Capacity:
 
     async def add_finished(self, name: str, count: int) -> None:
         options, meter = self.options, Meter(self.cluster, await self.cluster.progress())
-        job, numbers = functools.partial(start_order, "order", 0), range(self.finished, self.finished + count)
-        added = len(await self.clients.run(name, job, numbers, options.concurrency, options.seconds / 2))
+        numbers = range(self.finished, self.finished + count)
+        added = await start_many(self.cluster, self.client, "receipt", receipt_input, numbers, options.seconds / 2)
         self.finished += added
         deadline = time.monotonic() + STALL_TIMEOUT
-        while count := await self.cluster.unfinished("order"):
+        while count := await self.cluster.unfinished("receipt"):
             if time.monotonic() > deadline:
-                raise TimeoutError(f"{count} orders have not finished")
+                raise TimeoutError(f"{count} sessions have not finished")
             await asyncio.sleep(0.1)
         await meter.report(name, added)
 
     async def purge_log(self, index: int) -> None:
         """Runs short-lived sessions until the leader has dropped the entries that follow `index`."""
-        await self.cluster.deploy("order.py", name="filler", keep_ms=1000)
-        job, started = functools.partial(start_order, "filler", 2048), 0
+        await self.cluster.deploy("receipt.py", name="filler", keep_ms=1000)
+        padded, started = functools.partial(receipt_input, padding=2048), 0
         snapshots, last_seen, deadline = {index}, 0.0, time.monotonic() + 90
         while (snapshot := await self.cluster.progress("snapshot_index")) < index + KEPT_ENTRIES:
             if snapshot > max(snapshots) and time.monotonic() > last_seen + KEPT_SECONDS:
                 snapshots, last_seen = snapshots | {snapshot}, time.monotonic()
             if len(snapshots) > 3 or time.monotonic() > deadline:
                 break
-            started += len(await self.clients.run("filler", job, range(started, started + 10**6), 16, seconds=1))
+            started += await start_many(self.cluster, self.client, "filler", padded, range(started, started + 10**6), 1)
         print(
             f"the follower stopped at entry {index:,}; after {started:,} filler sessions the snapshot is at {snapshot:,}"
         )
@@ -135,9 +119,9 @@ class Capacity:
         approvals = random.sample(range(0, self.waiting, 2), min(self.waiting // 2, SAMPLE // 10))
         async with rekindle.AsyncClient(endpoint(node), timeout=120) as client:
             for number in orders:
-                result = await client.session(f"order-{number}").result(timeout=60)
-                if result != {"number": number, "served": list(work.SERVICES), "note": ""}:
-                    raise ValueError(f"order-{number} has the result {result!r}")
+                result = await client.session(f"receipt-{number}").result(timeout=60)
+                if result != {"number": number, "note": "", "issued": True}:
+                    raise ValueError(f"receipt-{number} has the result {result!r}")
             for number in approvals:
                 handle = client.session(f"approval-{number}")
                 await handle.signal("person", "decide", f"approved {number}")
@@ -152,8 +136,8 @@ async def main(options: argparse.Namespace) -> bool:
     cluster = Cluster(options)
     await cluster.start()
     # The default of one second would limit the load to 4,096 sessions per second and agent.
-    await cluster.deploy("approval.py", evict_after_ms=20)
-    await cluster.deploy("order.py")
+    await cluster.deploy("approval.py", evict_after_ms=1)
+    await cluster.deploy("receipt.py")
     check = Capacity(cluster, options)
     memory = await check.rest("empty", {})
 
@@ -170,7 +154,6 @@ async def main(options: argparse.Namespace) -> bool:
     await check.rest(f"{check.finished:,} finished", memory)
 
     await check.purge_log(stopped_at)
-    check.clients.close()
     log = Path(f"node-{follower}.log")
     logged = log.stat().st_size
     await check.rejoin("catch-up of the follower", follower, "--log", "warn,openraft=info")
