@@ -23,6 +23,9 @@ Encoded = tuple[str, Sequence[Part]]
 
 _ALIGNMENT = 16
 
+scan: Callable[[str, int], tuple[Any, int]] = vars(json.JSONDecoder())["scan_once"]
+"""Parses the JSON value at an index and returns its end too. Raises `StopIteration` if no value starts there."""
+
 
 def size(encoded: Encoded) -> int:
     """The length of the body."""

@@ -25,7 +25,18 @@ TEXT_TYPES = frozenset(
 """Types for which `cls(str(value)) == value`. They are named so that their modules need not be imported."""
 
 _NO_VALUE: Encoded = ("", ())
-_parse_json = json.JSONDecoder().decode
+_JSON_TYPES = frozenset({dict, list, tuple, str})
+
+
+def _refuse(value: Any) -> Any:
+    raise TypeError
+
+
+# `json` builds such an encoder for each call, which takes longer than encoding a small value.
+_make_encoder: Any = getattr(json.encoder, "c_make_encoder", None)
+_dump_json = _make_encoder and _make_encoder(
+    None, _refuse, json.encoder.encode_basestring, None, ":", ",", False, False, False
+)
 
 
 def encode(value: Any) -> Encoded:
@@ -40,6 +51,11 @@ def encode(value: Any) -> Encoded:
         return JSON, (b"%d" % value,)
     if type(value) is bytes:
         return BYTES, (value,)
+    if type(value) in _JSON_TYPES and _dump_json:
+        try:
+            return JSON, ("".join(_dump_json(value, 0)).encode(),)
+        except (TypeError, ValueError, RecursionError):
+            pass
     try:
         try:
             writer = Writer()
@@ -72,6 +88,15 @@ def parse(content_type: str, body: Body) -> Any:
         return body.decode() if media_type.startswith("text/") else bytes(body)
     except Exception as error:
         raise PayloadError(f"malformed {content_type}: {summary(error)}") from None
+
+
+def _parse_json(text: str) -> Any:
+    try:
+        value, end = envelope.scan(text, 0)
+    except StopIteration:
+        end = -1
+    # Surrounding whitespace and errors take the slower way.
+    return value if end == len(text) else json.loads(text)
 
 
 def lineage(cls: type) -> set[str]:

@@ -21,6 +21,15 @@ def has_ready_callbacks(loop: Any) -> bool:
     return bool(loop._ready)
 
 
+def run_ready_callbacks(loop: Any) -> None:
+    """Does the work of the next iteration, without its poll. Only the last callback of an iteration may call this."""
+    ready = loop._ready
+    for _ in range(len(ready)):
+        handle = ready.popleft()
+        if not handle._cancelled:
+            handle._run()
+
+
 def runnable_instances(loop: Any) -> set[Instance | None]:
     """The instances with a callback that runs in the next iteration."""
     # Threads append to the queue, so it is copied before it is iterated.
