@@ -179,7 +179,8 @@ impl Agent {
         let hook = config.hook;
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
         let host = Arc::new(Host {
-            apps: Apps::new(keeper.clone(), Arc::clone(&config.log), config.limits.clone(), config.data_dir.as_deref()),
+            apps: Apps::new(keeper.clone(), Arc::clone(&config.log), config.limits.clone(), config.data_dir.as_deref())
+                .with_blobs(blobs.clone()),
             setup: Setup {
                 me: config.id.clone(),
                 limits: config.limits,

@@ -154,6 +154,22 @@ impl Engine {
         }
     }
 
+    /// Pauses the session of an instance that cannot be given one of its frames.
+    pub fn pause(&mut self, instance: InstanceId, reason: String) {
+        let Some(placed) = self.instances.get(&instance).filter(|placed| placed.abort_deadline.is_none()) else {
+            return;
+        };
+        if let Some(hosted) = self.sessions.get_mut(&placed.session) {
+            hosted.session.release(Release::Paused { reason, retry: None });
+            self.dirty.insert(placed.session);
+        }
+    }
+
+    /// Whether some instance has not confirmed its `abort`, and so may not have read its earlier frames.
+    pub fn is_aborting(&self) -> bool {
+        self.instances.values().any(|placed| placed.abort_deadline.is_some())
+    }
+
     fn remove(&mut self, generation: Generation, now: EntryTime) {
         let Some(hosted) = self.sessions.remove(&generation) else { return };
         if let Some(deadline) = hosted.deadline {

@@ -16,6 +16,7 @@ use rekindle_proto::v1::app_hosts_server::AppHostsServer;
 use rekindle_proto::v1::applications_server::ApplicationsServer;
 use rekindle_proto::v1::cluster_server::ClusterServer;
 use rekindle_proto::v1::identity_server::IdentityServer;
+use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use rekindle_statemachine::ids::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
@@ -407,13 +408,13 @@ fn services(
 /// The services of applications, with the leader's scheduler behind them.
 fn add_applications(routes: Routes, cluster: &ClusterService, relay: &Relay, tasks: &TaskTracker) -> Routes {
     let ClusterService { consensus, replica, admission, stop, .. } = cluster.clone();
-    let scheduler = Scheduler::new(consensus.clone(), Arc::clone(&replica));
+    let scheduler = Scheduler::new(consensus.clone(), Arc::clone(&replica), cluster.history_budget);
     tasks.spawn(stop.clone().run_until_cancelled_owned(scheduler.run()));
     let hosts = AppHostsServer::new(AppHostsService { consensus, replica, tasks: tasks.clone(), stop });
     let apps = ApplicationsServer::new(AppsService { cluster: Arc::new(cluster.clone()) });
     routes.add_service(InterceptedService::new(relay.around(hosts), admission.guard.clone())).add_service(
         InterceptedService::new(
-            relay.around(apps.max_decoding_message_size(MESSAGE_LIMIT)),
+            relay.around(apps.max_decoding_message_size(BLOB_BYTES + MESSAGE_LIMIT)),
             move |request: Request<()>| admission.screen(request).map_err(Status::from),
         ),
     )

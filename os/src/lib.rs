@@ -3,16 +3,19 @@
 //! * [`exit`] ends the process without running exit handlers.
 //! * [`KillSwitch`] makes the kernel kill a process group when this process dies.
 //! * [`load`] measures CPU overload, and [`priority`] protects the processes that hold leases from it.
+//! * [`Mapping`] reads memory that another process shares.
 //! * [`read_proc`] reads a text file of `/proc`.
 
 mod kill_switch;
 pub mod load;
+mod mapping;
 pub mod priority;
 
 use std::io;
 use std::path::Path;
 
 pub use kill_switch::KillSwitch;
+pub use mapping::Mapping;
 
 /// Ends the process at once. Buffered output is not flushed.
 ///

@@ -13,6 +13,7 @@ pub mod codec;
 pub mod convert;
 pub mod payload;
 pub mod status;
+pub mod values;
 
 /// Messages and services of `proto/rekindle/v1`.
 #[allow(missing_docs, unreachable_pub, clippy::pedantic)]

@@ -36,6 +36,10 @@ pub const RATE_LIMITED: &str = "RATE_LIMITED";
 pub const COMPACTED: &str = "COMPACTED";
 /// Reason: the history of finished sessions has reached its budget.
 pub const HISTORY_FULL: &str = "HISTORY_FULL";
+/// Reason: a value is too large for the log, and the agents have no blob store.
+pub const NO_BLOB_STORE: &str = "NO_BLOB_STORE";
+/// Reason: the blob store cannot take or return a large value.
+pub const VALUE_UNAVAILABLE: &str = "VALUE_UNAVAILABLE";
 /// Metadata of an answer that comes from the log: the index of its entry.
 pub const REVISION: &str = "rekindle-revision";
 

@@ -9,6 +9,7 @@
 //! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
 
 mod children;
+pub mod blobs;
 pub mod command;
 mod control;
 pub mod directive;

@@ -7,7 +7,6 @@ mod sessions;
 
 use std::sync::Arc;
 
-use axum::extract::DefaultBodyLimit;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::{delete, get, post};
@@ -21,8 +20,6 @@ use crate::Site;
 use crate::responses::text;
 
 const OPENAPI: &str = include_str!("api/openapi.json");
-/// A payload of 4 MiB in base64, and the rest of its request.
-const BODY_BYTES: usize = 6 << 20;
 
 pub(super) fn routes() -> Router<Arc<Site>> {
     Router::new()
@@ -42,7 +39,6 @@ pub(super) fn routes() -> Router<Arc<Site>> {
             ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED", "this route has no such method")
         })
         .fallback(|| async { ApiError::unknown_route() })
-        .layer(DefaultBodyLimit::max(BODY_BYTES))
 }
 
 async fn list_apps(Caller(client): Caller) -> Reply {

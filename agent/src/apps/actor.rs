@@ -16,6 +16,10 @@ use tokio_util::task::TaskTracker;
 use super::Environment;
 use super::code::CodeDir;
 use super::process::{self, Event, Process};
+use super::shared::{BufferId, SharedBodies};
+use super::socket::{Outgoing, ToProcess};
+use super::store::Store;
+use super::values::{Ready, Values};
 
 const INPUTS: usize = 256;
 /// Deadlines further away are reached in several sleeps.
@@ -36,6 +40,8 @@ pub(super) struct Actor {
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     processes: HashMap<ProcessId, Process>,
     code: BTreeMap<RevisionId, Arc<CodeDir>>,
+    values: Values,
+    shared: (Arc<SharedBodies>, mpsc::UnboundedReceiver<BufferId>),
     leader: Option<mpsc::UnboundedSender<ToLeader>>,
     sessions: watch::Sender<usize>,
     /// The wall clock is read once, so that a jump of it does not move deadlines.
@@ -45,6 +51,7 @@ pub(super) struct Actor {
 impl Actor {
     pub(super) fn new(
         environment: Arc<Environment>,
+        store: Option<Arc<Store>>,
         tasks: TaskTracker,
         sessions: watch::Sender<usize>,
     ) -> (Self, mpsc::Sender<Input>) {
@@ -57,6 +64,8 @@ impl Actor {
             events: mpsc::channel(INPUTS),
             processes: HashMap::new(),
             code: BTreeMap::new(),
+            values: Values::new(store),
+            shared: SharedBodies::new(),
             leader: None,
             sessions,
             origin: (Instant::now(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
@@ -77,6 +86,8 @@ impl Actor {
             tokio::select! {
                 Some(input) = self.inputs.recv() => self.input(input),
                 Some(event) = self.events.1.recv() => self.event(event),
+                Some(ready) = self.values.next() => self.resume(ready),
+                Some(buffer) = self.shared.1.recv() => self.release(buffer),
                 Ok(()) = draining.changed() => self.engine.set_draining(*draining.borrow()),
                 () = &mut timer, if armed.is_some() => armed = None,
             }
@@ -106,6 +117,7 @@ impl Actor {
                     if let ToAgent::Revisions(live) = &directive {
                         self.code.retain(|revision, _| live.contains(revision));
                     }
+                    self.values.observe(&directive);
                     self.engine.obey(directive, now);
                 }
             }
@@ -129,26 +141,67 @@ impl Actor {
         }
     }
 
+    /// Continues with what has waited for the blob store.
+    fn resume(&mut self, ready: Ready) {
+        match ready {
+            Ready::Report(report) => self.tell(ToLeader::Report(report)),
+            Ready::Replaced(report) => {
+                self.engine.obey(ToAgent::Revoke { session: report.session, epoch: Some(report.epoch) }, self.now());
+                self.tell(ToLeader::Report(report));
+            }
+            Ready::Frames { process, frames, failure: None } => self.write(process, Outgoing::Frames(frames)),
+            Ready::Frames { process, frames, failure: Some((instance, reason)) } => {
+                self.engine.pause(instance, reason);
+                self.write(process, Outgoing::Frames(frames));
+            }
+        }
+    }
+
+    /// The engine drops a body when its receivers have read it, or when it aborts them.
+    fn release(&mut self, first: BufferId) {
+        let (reuse, mut next) = (!self.engine.is_aborting(), Some(first));
+        while let Some((process, buffer)) = next {
+            self.write(process, Outgoing::Process(ToProcess::Release { buffer, reuse }));
+            next = self.shared.1.try_recv().ok();
+        }
+    }
+
+    /// Without a stream a report is repeated on the next one, and a stream item is lost.
+    fn tell(&self, message: ToLeader) {
+        drop(self.leader.as_ref().map(|leader| leader.send(message)));
+    }
+
+    fn write(&self, process: ProcessId, outgoing: Outgoing) {
+        if let Some(process) = self.processes.get(&process) {
+            process.write(outgoing);
+        }
+    }
+
     fn perform(&mut self, effects: Vec<Effect>) {
         let mut writes: BTreeMap<ProcessId, Vec<Frame<ToWorker>>> = BTreeMap::new();
         for effect in effects {
             match effect {
-                Effect::Write(process, frame) => writes.entry(process).or_default().push(frame),
+                Effect::Write(process, frame) => {
+                    writes.entry(process).or_default().extend(self.values.frame(process, frame))
+                }
                 Effect::Spawn { process, revision, spec } => {
                     let new = || Arc::new(CodeDir::new(spec, Arc::clone(&self.environment.code)));
                     let code = Arc::clone(self.code.entry(revision).or_insert_with(new));
-                    let (environment, events) = (Arc::clone(&self.environment), self.events.0.clone());
+                    let environment = Arc::clone(&self.environment);
+                    let events = (self.events.0.clone(), Arc::clone(&self.shared.0));
                     self.processes.insert(process, process::spawn(process, code, environment, events, &self.tasks));
                 }
                 Effect::Kill(process) => drop(self.processes.remove(&process)),
-                // Without a stream a report is repeated on the next one, and a stream item is lost.
-                Effect::Tell(message) => drop(self.leader.as_ref().map(|leader| leader.send(message))),
+                Effect::Tell(ToLeader::Report(report)) => {
+                    if let Some(report) = self.values.report(report) {
+                        self.tell(ToLeader::Report(report));
+                    }
+                }
+                Effect::Tell(message) => self.tell(message),
             }
         }
         for (process, frames) in writes {
-            if let Some(process) = self.processes.get(&process) {
-                process.write(frames);
-            }
+            self.write(process, Outgoing::Frames(frames));
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The stream that carries directives and reports of application sessions. It follows the link that holds the lease.
+//! The streams to the leader: one for directives and reports, and one for large values. They follow the link that holds the lease.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -14,19 +15,32 @@ use tonic::Status;
 
 use super::Route;
 use super::actor::Input;
+use super::store::Store;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// Messages in one batch.
 const BATCH: usize = 256;
 
-pub(super) async fn follow(host: Host, mut routes: watch::Receiver<Route>, inputs: mpsc::Sender<Input>) {
+pub(super) async fn sessions(host: Host, routes: watch::Receiver<Route>, inputs: mpsc::Sender<Input>) {
+    follow(routes, |route| serve(&host, route, &inputs)).await;
+}
+
+pub(super) async fn values(store: Arc<Store>, routes: watch::Receiver<Route>) {
+    follow(routes, |route| store.serve(route)).await;
+}
+
+async fn follow<F: Future<Output = Result<(), Status>>>(
+    mut routes: watch::Receiver<Route>,
+    serve: impl Fn(Route) -> F,
+) {
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         let route = routes.borrow_and_update().clone();
+        let stream = serve(route);
         let attempt = async {
-            if let Err(status) = serve(&host, route, &inputs).await {
-                tracing::debug!(status = status.message(), "the stream for applications has ended");
+            if let Err(status) = stream.await {
+                tracing::debug!(status = status.message(), "a stream for applications has ended");
             }
             tokio::time::sleep(backoff.next_wait()).await;
         };

@@ -6,6 +6,10 @@ mod actor;
 mod code;
 mod link;
 mod process;
+mod shared;
+mod socket;
+mod store;
+mod values;
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +25,8 @@ use tonic::transport::Channel;
 
 use self::actor::Actor;
 use self::code::CodeStore;
+use self::store::Store;
+use crate::blobs::Blobs;
 use crate::log::LogSink;
 use crate::worker::keeper::Keeper;
 
@@ -44,6 +50,7 @@ pub(crate) struct Route {
 
 pub(crate) struct Apps {
     environment: Arc<Environment>,
+    store: Option<Arc<Store>>,
     lease: Mutex<Option<Lease>>,
     draining: watch::Sender<bool>,
     sessions: watch::Sender<usize>,
@@ -60,7 +67,11 @@ impl Apps {
         let code = CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log));
         let environment = Environment { keeper, log, limits, code };
         let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
-        Apps { environment: Arc::new(environment), lease: Mutex::default(), draining, sessions }
+        Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, sessions }
+    }
+
+    pub(crate) fn with_blobs(self, blobs: Option<Blobs>) -> Self {
+        Apps { store: blobs.map(|blobs| Arc::new(Store::new(blobs))), ..self }
     }
 
     fn lease(&self) -> MutexGuard<'_, Option<Lease>> {
@@ -76,9 +87,13 @@ impl Apps {
         }
         let (route, routes) = watch::channel(route);
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let (actor, inputs) = Actor::new(Arc::clone(&self.environment), tasks.clone(), self.sessions.clone());
+        let (actor, inputs) =
+            Actor::new(Arc::clone(&self.environment), self.store.clone(), tasks.clone(), self.sessions.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(actor.run(self.draining.subscribe())));
-        tasks.spawn(stop.clone().run_until_cancelled_owned(link::follow(host, routes, inputs)));
+        if let Some(store) = self.store.clone() {
+            tasks.spawn(stop.clone().run_until_cancelled_owned(link::values(store, routes.clone())));
+        }
+        tasks.spawn(stop.clone().run_until_cancelled_owned(link::sessions(host, routes, inputs)));
         *lease = Some(Lease { route, stop, tasks });
     }
 

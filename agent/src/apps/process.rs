@@ -6,15 +6,14 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use rekindle_apps::ProcessId;
-use rekindle_apps::frames::{self, Frame, FromWorker, ToWorker};
+use rekindle_apps::frames::{Frame, FromWorker};
 use rekindle_keeper::orders::{End, Limits, Program};
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
-use tokio::net::unix::{ReadHalf, WriteHalf, pipe};
+use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -22,13 +21,12 @@ use tokio_util::task::TaskTracker;
 
 use super::Environment;
 use super::code::{CodeDir, Launch};
+use super::shared::SharedBodies;
+use super::socket::{self, Outgoing, Reader};
 use crate::log::rate_limit::Allowance;
 use crate::log::{LogLines, WorkerLog};
 use crate::worker::descriptors;
 
-const READ_BYTES: usize = 64 << 10;
-/// Larger bodies are written from where they are.
-const COPIED_BYTES: usize = 32 << 10;
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// A worker that closes its socket is usually exiting, and its exit status says more than that.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -44,12 +42,12 @@ pub(super) enum Event {
 /// Dropping it kills the process.
 pub(super) struct Process {
     /// Holds only answers to the worker's own requests, and starts.
-    frames: mpsc::UnboundedSender<Vec<Frame<ToWorker>>>,
+    frames: mpsc::UnboundedSender<Outgoing>,
     _kill: DropGuard,
 }
 
 impl Process {
-    pub(super) fn write(&self, frames: Vec<Frame<ToWorker>>) {
+    pub(super) fn write(&self, frames: Outgoing) {
         // A process that has exited reads nothing.
         drop(self.frames.send(frames));
     }
@@ -59,12 +57,12 @@ pub(super) fn spawn(
     id: ProcessId,
     code: Arc<CodeDir>,
     environment: Arc<Environment>,
-    events: mpsc::Sender<Event>,
+    (events, bodies): (mpsc::Sender<Event>, Arc<SharedBodies>),
     tasks: &TaskTracker,
 ) -> Process {
     let (frames, outgoing) = mpsc::unbounded_channel();
     let kill = CancellationToken::new();
-    let attendant = Attendant { id, code, environment, events, kill: kill.clone() };
+    let attendant = Attendant { id, code, environment, events, bodies, frames: frames.clone(), kill: kill.clone() };
     tasks.spawn(async move {
         let cause = attendant.run(outgoing).await.unwrap_or_else(|error| format!("could not be started: {error}"));
         if !attendant.kill.is_cancelled() {
@@ -80,12 +78,14 @@ struct Attendant {
     code: Arc<CodeDir>,
     environment: Arc<Environment>,
     events: mpsc::Sender<Event>,
+    bodies: Arc<SharedBodies>,
+    frames: mpsc::UnboundedSender<Outgoing>,
     kill: CancellationToken,
 }
 
 impl Attendant {
     /// Returns how the process ended, or why it did not start.
-    async fn run(&self, outgoing: mpsc::UnboundedReceiver<Vec<Frame<ToWorker>>>) -> Result<String, String> {
+    async fn run(&self, outgoing: mpsc::UnboundedReceiver<Outgoing>) -> Result<String, String> {
         let launch = self.kill.run_until_cancelled(self.code.launch(self.code.spec.command.clone())).await;
         let program = self.program(launch.ok_or("it was stopped while its code was being installed")??);
         let socket = socket_pair().map_err(|error| error.to_string())?;
@@ -97,11 +97,17 @@ impl Attendant {
         let started = launched.started.await.map_err(|_| "the keeper has exited".to_owned())?;
         started.map_err(|obstacle| obstacle.message)?;
         let (reader, writer) = launched.stdin.split();
+        let reader = Reader::new(reader, (self.id, &self.bodies), self.frames.clone());
+        // If the worker stops reading, the reader still has to pass on what the worker wrote.
+        let writing = async {
+            drop(socket::write(writer, outgoing, &self.bodies).await);
+            std::future::pending().await
+        };
         let mut ended = launched.ended;
         let exchange = async {
             let complaint = tokio::select! {
                 complaint = self.read(reader) => complaint,
-                () = write(writer, outgoing) => None,
+                () = writing => None,
                 () = self.kill.cancelled() => Some("was stopped because it did not confirm an abort in time".to_owned()),
             };
             let patience = if complaint.is_some() { Duration::ZERO } else { EXIT_TIMEOUT };
@@ -144,24 +150,13 @@ impl Attendant {
     }
 
     /// Passes frames on until the socket closes. Returns what was wrong with a malformed one.
-    async fn read(&self, mut socket: ReadHalf<'_>) -> Option<String> {
-        let mut buffer = BytesMut::new();
-        loop {
-            if buffer.capacity() == buffer.len() {
-                buffer.reserve(READ_BYTES);
-            }
-            if !matches!(socket.read_buf(&mut buffer).await, Ok(1..)) {
-                return None;
-            }
+    async fn read(&self, mut socket: Reader<'_>) -> Option<String> {
+        while socket.fill().await {
             let mut frames = Vec::new();
             let malformed = loop {
-                match Frame::read(&mut buffer) {
-                    Ok(Some(Frame { header: FromWorker::Hello { protocol }, .. })) if protocol != frames::VERSION => {
-                        break Some(format!("speaks worker protocol {protocol} instead of {}", frames::VERSION));
-                    }
+                match socket.next() {
                     Ok(Some(frame)) => frames.push(frame),
-                    Ok(None) => break None,
-                    Err(what) => break Some(format!("was stopped because it sent {what}")),
+                    end => break end.err(),
                 }
             };
             if !frames.is_empty() {
@@ -171,6 +166,7 @@ impl Attendant {
                 return malformed;
             }
         }
+        None
     }
 
     /// Copies standard output or error to the agent's log, and keeps the last lines.
@@ -202,28 +198,6 @@ fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
     }
     ours.set_nonblocking(true)?;
     Ok((UnixStream::from_std(ours)?, theirs.into()))
-}
-
-/// Never returns: if the worker stops reading, the reader still has to pass on what the worker wrote.
-async fn write(mut socket: WriteHalf<'_>, mut outgoing: mpsc::UnboundedReceiver<Vec<Frame<ToWorker>>>) {
-    let (mut batches, mut buffer) = (Vec::new(), BytesMut::new());
-    let writing = async {
-        while outgoing.recv_many(&mut batches, usize::MAX).await > 0 {
-            for frame in batches.drain(..).flatten() {
-                frame.write_head(&mut buffer);
-                if frame.body.len() <= COPIED_BYTES {
-                    buffer.extend_from_slice(&frame.body);
-                } else {
-                    socket.write_all_buf(&mut buffer).await?;
-                    socket.write_all(&frame.body).await?;
-                }
-            }
-            socket.write_all_buf(&mut buffer).await?;
-        }
-        io::Result::Ok(())
-    };
-    drop(writing.await);
-    std::future::pending::<()>().await;
 }
 
 fn describe(end: Option<End>) -> String {

@@ -113,6 +113,12 @@ impl Folder {
         blocking(move || remove_if_there(&path)).await
     }
 
+    /// A write that races with this fails, and is retried.
+    pub(super) async fn remove_empty_parent(&self, path: &str) {
+        let path = self.root.join(path);
+        drop(blocking(move || path.parent().map_or(Ok(()), fs::remove_dir)).await);
+    }
+
     pub(super) async fn clear(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);
         blocking(move || match fs::remove_dir_all(&path) {

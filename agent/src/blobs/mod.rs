@@ -18,6 +18,7 @@ mod s3;
 mod s3_settings;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -31,6 +32,7 @@ use rekindle_session::{NotSaved, Source};
 use rekindle_statemachine::ids::StoreId;
 use rekindle_statemachine::saved::{Blob, BlobName, Content};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
 
 use crate::blocking::blocking;
 use crate::channel::carrier::Named;
@@ -47,6 +49,8 @@ const ATTEMPTS: usize = 6;
 /// Between them.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// Values of applications that are written or read at a time.
+const TRANSFERS: usize = 16;
 
 /// Of clusters that have no identity.
 const UNNAMED: &str = "unnamed";
@@ -67,6 +71,7 @@ struct Shared {
     fetched: PathBuf,
     cluster: OnceLock<String>,
     chores: Chores,
+    transfers: Semaphore,
 }
 
 #[derive(Debug)]
@@ -124,7 +129,14 @@ impl Blobs {
 
     fn new(place: Place, url: &str, fetched: PathBuf) -> Self {
         let (cluster, chores) = (OnceLock::new(), Chores::default());
-        Blobs(Arc::new(Shared { url: url.to_owned(), place, fetched, cluster, chores }))
+        Blobs(Arc::new(Shared {
+            url: url.to_owned(),
+            place,
+            fetched,
+            cluster,
+            chores,
+            transfers: Semaphore::new(TRANSFERS),
+        }))
     }
 
     /// The store's URL, as it was given.

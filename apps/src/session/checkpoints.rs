@@ -67,7 +67,9 @@ fn advance_base(track: &mut Track, checkpoint: &Checkpoint, context: &mut Contex
 pub(super) fn commit(roles: &mut [(&mut Track, &mut Option<Candidate>)], context: &mut Context) {
     let mut room = JOINT_BYTES;
     let mut fits = |candidate: &Candidate| {
-        room.checked_sub(candidate.checkpoint.state.data.len()).map(|left| room = left).is_some()
+        // A larger one goes to the blob store.
+        let bytes = Some(candidate.checkpoint.state.data.len()).filter(|bytes| *bytes <= limits::VALUE_BYTES);
+        room.checked_sub(bytes.unwrap_or(0)).map(|left| room = left).is_some()
     };
     let mut chosen: Vec<bool> = roles.iter().map(|(_, candidate)| candidate.as_ref().is_some_and(&mut fits)).collect();
     let room = (limits::JOURNAL_BYTES / 2).saturating_sub(context.channels.stored_bytes());

@@ -22,7 +22,7 @@ use rekindle_client::apps::{payload, views};
 use rekindle_client::exit;
 use rekindle_client::terminal::output::{Output, columns, shown};
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::limits::VALUE_BYTES;
+use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -97,10 +97,10 @@ fn read_file(path: &Path) -> Result<String> {
     let source: Box<dyn Read> =
         if path == Path::new("-") { Box::new(std::io::stdin()) } else { Box::new(std::fs::File::open(path)?) };
     let mut bytes = Vec::new();
-    source.take(VALUE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    source.take(BLOB_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     anyhow::ensure!(
-        bytes.len() <= VALUE_BYTES,
-        "it exceeds the limit of 4 MiB; store the data elsewhere and pass a reference"
+        bytes.len() <= BLOB_BYTES,
+        "it exceeds the limit of 256 MiB; store the data elsewhere and pass a reference"
     );
     Ok(rekindle_files::decode_text(bytes)?)
 }

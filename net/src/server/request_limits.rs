@@ -38,7 +38,7 @@ const SMALL: usize = 64 << 10;
 /// Calls between nodes have budgets of their own, …
 const BETWEEN_NODES: &str = "/rekindle.v1.Raft/";
 /// … and so have the streams of agents.
-const OF_AGENTS: &str = "/rekindle.v1.Agents/";
+const OF_AGENTS: [&str; 2] = ["/rekindle.v1.Agents/", "/rekindle.v1.AppHosts/"];
 
 /// How much memory messages under way may take, and how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +111,7 @@ impl Arriving {
         let budget = match request.uri().path() {
             _ if !is_known => &self.strangers,
             path if path.starts_with(BETWEEN_NODES) => &self.nodes,
-            path if path.starts_with(OF_AGENTS) => &self.agents,
+            path if OF_AGENTS.iter().any(|service| path.starts_with(service)) => &self.agents,
             _ => &self.clients,
         };
         budget.clone()

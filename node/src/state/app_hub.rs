@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::{Notify, watch};
 
+use super::app_stores::Stores;
 use super::app_streams::StreamBuffers;
 use super::history_buffer::HistoryBuffer;
 
@@ -19,6 +20,7 @@ pub(crate) struct AppHub {
     pub(crate) work: Notify,
     pub(crate) history: HistoryBuffer,
     pub(crate) streams: StreamBuffers,
+    pub(crate) stores: Stores,
 }
 
 /// What has changed for one agent since its stream last looked. It is bounded by the agent's sessions.
@@ -91,7 +93,12 @@ impl AppHub {
                     lock(&self.hosts).values().for_each(|mailbox| mailbox.change(|changes| changes.revisions = true));
                 }
                 AppEffect::Changed(session) => self.touch(session),
-                AppEffect::History(write) => self.history.push(write),
+                AppEffect::History(write) => {
+                    if matches!(write, HistoryWrite::Delete { .. }) {
+                        self.stores.deletions.send_replace(());
+                    }
+                    self.history.push(write);
+                }
             }
         }
     }

@@ -9,19 +9,23 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use rekindle_net::relaying::ask_the_node_itself;
 use rekindle_net::secret::Credential;
+use rekindle_statemachine::apps::limits::{BLOB_BYTES, VALUE_BYTES};
 use rekindle_statemachine::ids::RequestId;
 use tokio::time::{Instant, sleep};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::dial::MESSAGE_LIMIT;
 use super::{ATTEMPT, Client, ClientError, Doubt, Node, fill, new_request_id, retry};
 use crate::v1;
 use crate::v1::applications_client::ApplicationsClient;
 
 /// One attempt to deploy uploads the code and compiles the protocol.
 const DEPLOY_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Reading a session may have to wait for the blob store.
+const TRANSFER_TIMEOUT: Duration = Duration::from_mins(5);
+/// A session with its input and its result.
+const MESSAGE_LIMIT: usize = 2 * BLOB_BYTES + (16 << 20);
 
 type Service = ApplicationsClient<InterceptedService<Channel, Credential>>;
 
@@ -49,6 +53,7 @@ macro_rules! long_calls {
 
 long_calls! {
     wait(v1::AppWaitRequest) -> v1::AppSession;
+    watch(v1::AppGetRequest) -> Streaming<v1::AppSession>;
     outputs(v1::AppOutputsRequest) -> Streaming<v1::AppOutput>;
     stream(v1::AppStreamRequest) -> Streaming<v1::AppStreamEvent>;
     logs(v1::AppLogsRequest) -> Streaming<v1::AppLogLine>;
@@ -78,13 +83,15 @@ impl Client {
 
     /// Starts a session. Returns false if one with this id existed, which an earlier attempt of this call may have started.
     pub async fn start_app_session(&self, request: v1::AppStartRequest) -> Result<bool, ClientError> {
-        let id = Some(new_request_id());
-        Ok(self.call_apps(id, request, |mut it, request| async move { it.start(request).await }).await?.created)
+        let (id, limit) = (Some(new_request_id()), upload_time(request.input.as_ref()));
+        let call = self.upload(limit, id, request, |mut it, request| async move { it.start(request).await });
+        Ok(call.await?.created)
     }
 
     pub async fn get_app_session(&self, id: &str) -> Result<v1::AppSession, ClientError> {
         let request = v1::AppGetRequest { id: id.to_owned() };
-        self.call_apps(None, request, |mut it, request| async move { it.get(request).await }).await
+        self.call_apps_within(TRANSFER_TIMEOUT, None, request, |mut it, request| async move { it.get(request).await })
+            .await
     }
 
     /// Returns one page, newest first.
@@ -94,8 +101,8 @@ impl Client {
 
     /// Sends a message as an external role, once however often the call is retried.
     pub async fn signal_app_session(&self, mut request: v1::AppSignalRequest) -> Result<(), ClientError> {
-        let id = Some(fill(&mut request.request_id));
-        self.call_apps(id, request, |mut it, request| async move { it.signal(request).await }).await.map(drop)
+        let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
+        self.upload(limit, id, request, |mut it, request| async move { it.signal(request).await }).await.map(drop)
     }
 
     pub async fn control_app_session(&self, mut request: v1::AppControlRequest) -> Result<(), ClientError> {
@@ -106,6 +113,11 @@ impl Client {
     /// Returns the session when it has finished.
     pub async fn wait_app_session(&self, request: v1::AppWaitRequest) -> Result<v1::AppSession, ClientError> {
         Ok(self.persist(request).await?.1)
+    }
+
+    /// The session without its input and result: now, and whenever its status, questions or recoveries change.
+    pub async fn watch_app_session(&self, id: &str) -> Result<Feed<v1::AppSession>, ClientError> {
+        self.feed(v1::AppGetRequest { id: id.to_owned() }, |_, _| {}).await
     }
 
     /// The exactly-once outputs of one role.
@@ -134,8 +146,40 @@ impl Client {
         F: Fn(Service, Request<Q>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
+        self.call_apps_within(ATTEMPT, id, request, attempt).await
+    }
+
+    /// Adds `extra` to the timeouts of the call and of each attempt.
+    async fn upload<Q, R, F, A>(
+        &self,
+        extra: Duration,
+        id: Option<RequestId>,
+        request: Q,
+        attempt: F,
+    ) -> Result<R, ClientError>
+    where
+        Q: Clone,
+        F: Fn(Service, Request<Q>) -> A,
+        A: Future<Output = Result<Response<R>, Status>>,
+    {
+        let patient = self.clone().with_timeout(self.timeout.saturating_add(extra));
+        patient.call_apps_within(ATTEMPT + extra, id, request, attempt).await
+    }
+
+    async fn call_apps_within<Q, R, F, A>(
+        &self,
+        attempt_timeout: Duration,
+        id: Option<RequestId>,
+        request: Q,
+        attempt: F,
+    ) -> Result<R, ClientError>
+    where
+        Q: Clone,
+        F: Fn(Service, Request<Q>) -> A,
+        A: Future<Output = Result<Response<R>, Status>>,
+    {
         let attempt = move |channel, request| attempt(self.applications(channel), request);
-        self.call_node(id, false, ATTEMPT, request, attempt).await
+        self.call_node(id, false, attempt_timeout, request, attempt).await
     }
 
     /// Retries until a leader replies. The connection's keep-alive detects a leader that hangs.
@@ -174,6 +218,12 @@ impl Client {
         let reader = Reader { client: self.clone(), request, advance, node, items };
         Ok(stream::try_unfold(reader, Reader::read).boxed())
     }
+}
+
+/// A second for each MiB of a value that goes to the blob store, and time for the agent's retries.
+fn upload_time(value: Option<&v1::Payload>) -> Duration {
+    let bytes = value.map(|value| value.data.len()).filter(|bytes| *bytes > VALUE_BYTES);
+    bytes.map_or(Duration::ZERO, |bytes| Duration::from_secs(15 + (bytes >> 20) as u64))
 }
 
 struct Reader<Q, T> {

@@ -75,7 +75,7 @@ fn check_signal(session: &AppSession, spec: &RevisionSpec, request: &SignalReque
         let (label, labels) = (excerpt(&request.label, limits::NAME_BYTES), labels.join(", "));
         return Err(Refusal::Invalid(format!("role `{name}` cannot send `{label}`; the protocol allows: {labels}")));
     }
-    request.payload.check("the signal")?;
+    request.payload.check_inline("the signal")?;
     let buffered: usize = session.signals.iter().map(|signal| signal.payload.size()).sum();
     if session.signals.len() >= limits::SIGNALS || buffered + request.payload.size() > limits::SIGNALS_BYTES {
         let (count, bytes) = (limits::SIGNALS, limits::SIGNALS_BYTES);

@@ -59,6 +59,10 @@ pub(super) fn app_hash(name: &str) -> [u8; 4] {
     prefix(name)
 }
 
+pub(super) fn id_hash(id: &SessionId) -> IdHash {
+    prefix(&id.0)
+}
+
 fn prefix<const N: usize>(text: &str) -> [u8; N] {
     let hash = blake3::hash(text.as_bytes());
     std::array::from_fn(|at| hash.as_bytes()[at])
@@ -69,7 +73,7 @@ impl History {
         self.by_hash(&prefix(&id.0))
     }
 
-    fn by_hash(&self, hash: &IdHash) -> Option<&Finished> {
+    pub(super) fn by_hash(&self, hash: &IdHash) -> Option<&Finished> {
         let shard = self.shards.get(&[hash[0], hash[1]])?;
         shard.binary_search_by_key(hash, |finished| finished.hash).ok().map(|at| &shard[at])
     }

@@ -4,8 +4,12 @@
 pub const ID_BYTES: usize = 256;
 /// Length of an app's or schedule's name, in bytes.
 pub const NAME_BYTES: usize = 64;
-/// An input, result, step outcome, output, signal or checkpoint.
+/// An input, result, step outcome, output, signal or checkpoint. Large ones are in the blob store.
+pub const BLOB_BYTES: usize = 256 << 20;
+/// Such a value in the log, or a stream item.
 pub const VALUE_BYTES: usize = 4 << 20;
+/// A step outcome, checkpoint or message in the log, if there is a blob store.
+pub const INLINE_BYTES: usize = 512 << 10;
 /// A message between roles.
 pub const MESSAGE_BYTES: usize = 256 << 20;
 /// A revision's compressed code.

@@ -28,12 +28,21 @@ impl Payload {
         self.content_type.len() + self.data.len()
     }
 
-    /// Refuses a value that is too large for the log. `what` names it in the message.
+    /// Refuses a value that is too large even for the blob store. `what` names it in the message.
     pub fn check(&self, what: &str) -> Result<(), Refusal> {
-        if self.data.len() > limits::VALUE_BYTES {
-            let (size, limit) = (self.data.len(), limits::VALUE_BYTES);
+        self.check_within(what, limits::BLOB_BYTES)
+    }
+
+    /// Refuses a value that is too large for the log.
+    pub fn check_inline(&self, what: &str) -> Result<(), Refusal> {
+        self.check_within(what, limits::VALUE_BYTES)
+    }
+
+    fn check_within(&self, what: &str, limit: usize) -> Result<(), Refusal> {
+        if self.data.len() > limit {
+            let (size, mib) = (self.data.len(), limit >> 20);
             return Err(Refusal::Limit(format!(
-                "{what} has {size} bytes, and the limit is {limit} (4 MiB); store the data elsewhere and pass a reference"
+                "{what} has {size} bytes, and the limit is {limit} ({mib} MiB); store the data elsewhere and pass a reference"
             )));
         }
         if self.content_type.len() > limits::LABEL_BYTES {
@@ -41,6 +50,15 @@ impl Payload {
         }
         Ok(())
     }
+}
+
+/// The error for a value that is too large for the log, where agents have no blob store.
+pub fn without_store(what: &str, bytes: usize) -> String {
+    format!(
+        "{what} has {bytes} bytes, and without a blob store the limit is {} MiB\n\
+         hint: start every agent with the same `--blobs file:///DIRECTORY` or `--blobs s3://BUCKET/PREFIX`",
+        limits::VALUE_BYTES >> 20
+    )
 }
 
 pub(super) fn write_bytes<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {

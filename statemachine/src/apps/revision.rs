@@ -161,7 +161,7 @@ impl RevisionSpec {
         let mut names = BTreeSet::new();
         for schedule in &self.schedules {
             check_name("a schedule", &schedule.name)?;
-            schedule.input.check("a schedule's input")?;
+            schedule.input.check_inline("a schedule's input")?;
             if !names.insert(&schedule.name) {
                 return Err(Refusal::Invalid(format!("two schedules are named `{}`", schedule.name)));
             }

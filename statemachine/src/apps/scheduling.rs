@@ -78,7 +78,7 @@ fn check(start: &Start) -> Result<(), Refusal> {
             "a session has at most {count} labels, with keys and values of at most {bytes} bytes"
         )));
     }
-    start.input.check("the input")
+    start.input.check_inline("the input")
 }
 
 fn check_capacity(context: &ApplyContext<'_>, spec: &RevisionSpec) -> Result<(), Refusal> {

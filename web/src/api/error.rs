@@ -5,7 +5,9 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rekindle_client::exit::bounded;
 use rekindle_proto::client::ClientError;
-use rekindle_proto::status::{DISK_FULL, HISTORY_FULL, OUTCOME_UNKNOWN, OVERLOADED, RATE_LIMITED};
+use rekindle_proto::status::{
+    DISK_FULL, HISTORY_FULL, NO_BLOB_STORE, OUTCOME_UNKNOWN, OVERLOADED, RATE_LIMITED, VALUE_UNAVAILABLE,
+};
 use serde::Serialize;
 use tonic::Code;
 
@@ -50,8 +52,8 @@ impl From<ClientError> for ApiError {
 fn refusal_status(code: Code, reason: &str) -> StatusCode {
     match (reason, code) {
         ("QUEUE_FULL" | RATE_LIMITED, _) => StatusCode::TOO_MANY_REQUESTS,
-        (HISTORY_FULL | OVERLOADED | DISK_FULL, _) => StatusCode::SERVICE_UNAVAILABLE,
-        ("LIMIT", _) => StatusCode::PAYLOAD_TOO_LARGE,
+        (HISTORY_FULL | OVERLOADED | DISK_FULL | VALUE_UNAVAILABLE, _) => StatusCode::SERVICE_UNAVAILABLE,
+        ("LIMIT" | NO_BLOB_STORE, _) => StatusCode::PAYLOAD_TOO_LARGE,
         (_, Code::Unauthenticated) => StatusCode::UNAUTHORIZED,
         (_, Code::PermissionDenied) => StatusCode::FORBIDDEN,
         (_, Code::NotFound) => StatusCode::NOT_FOUND,

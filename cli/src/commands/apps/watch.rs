@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::time::Duration;
 
 use anyhow::Result;
-use futures::stream::{self, SelectAll, StreamExt, TryStreamExt};
+use futures::stream::{SelectAll, StreamExt, TryStreamExt};
 use rekindle_client::apps::views::{self, status_name};
 use rekindle_client::terminal::output::shown;
 use rekindle_proto::client::{Client, Feed};
@@ -14,9 +13,6 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::text;
-
-/// The cluster pushes outputs, logs and the end, but not recoveries and questions.
-const DETAILS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) enum Event {
     Output(String, v1::AppOutput),
@@ -109,15 +105,12 @@ impl Progress {
 /// Reports each event from the session's start, and returns the session when it has finished or paused.
 pub(super) async fn follow(client: &Client, id: &str, report: impl Fn(Event) -> Result<()>) -> Result<v1::AppSession> {
     let mut progress = Progress::default();
-    progress.update(client.get_app_session(id).await?).into_iter().try_for_each(&report)?;
+    let mut details = client.watch_app_session(id).await?;
+    progress.update(details.try_next().await?.unwrap_or_default()).into_iter().try_for_each(&report)?;
     let mut feeds = progress.open(client, true).await?;
     // All calls are polled together, because any of them may be the one that searches for the leader.
     let session = {
         let mut end = pin!(wait(client, id));
-        let mut details = pin!(stream::repeat(()).then(|()| async {
-            tokio::time::sleep(DETAILS_INTERVAL).await;
-            client.get_app_session(id).await
-        }));
         loop {
             tokio::select! {
                 session = &mut end => break session?,
@@ -126,7 +119,7 @@ pub(super) async fn follow(client: &Client, id: &str, report: impl Fn(Event) -> 
             }
         }
     };
-    drop(feeds);
+    drop((feeds, details));
     let mut rest = progress.open(client, false).await?;
     while let Some(event) = rest.try_next().await? {
         report(event)?;

@@ -201,7 +201,7 @@ class AsyncHandle:
 async def _call(attempts: Attempts, method: str, request: Any) -> Any:
     while True:
         try:
-            with attempts.next(method) as (call, options):
+            with attempts.next(method, request) as (call, options):
                 pending = call(request, **options)
                 reply = await pending
             attempts.router.prefer_leader(tuple(await pending.initial_metadata()))

@@ -19,10 +19,12 @@ from ..errors import (
     SessionPaused,
     SessionTerminated,
     SessionTimedOut,
+    Unavailable,
 )
 from . import apps_pb2 as pb
 from .models import Question, Recovery, SessionInfo, Status, StepInfo
 
+_REFERENCE = "application/vnd.rekindle.blob"
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _ENDINGS: dict[Status, tuple[type[SessionError], str]] = {
     Status.FAILED: (SessionFailed, "failed"),
@@ -154,6 +156,8 @@ def session_info(session: pb.AppSession) -> SessionInfo:
 
 def value(payload: pb.Payload, annotation: Any) -> Any:
     """Decodes a payload."""
+    if payload.content_type == _REFERENCE:
+        raise Unavailable("the value is in the blob store, which no agent can read now")
     return codecs.decode(payload.content_type, payload.data, annotation) if payload.content_type else None
 
 
@@ -166,6 +170,8 @@ def _displayed(payload: pb.Payload) -> Any:
     """A malformed input must not hide the status that reports it."""
     try:
         return value(payload, None)
+    except Unavailable:
+        return None
     except ValueError:
         return payload.data
 

@@ -12,6 +12,7 @@ from typing import Any
 
 import grpc
 
+from ..codecs.limits import LOGGED_BYTES, VALUE_BYTES
 from ..errors import Timeout, Unavailable, UsageError
 from . import apps_pb2, rejections
 from .settings import Settings
@@ -21,7 +22,8 @@ _STREAMING = ("Outputs", "Stream", "Logs")
 # A node allows 1,024 streams per connection, and each wait holds one.
 _CALLS_PER_CHANNEL = 900
 _ATTEMPT_TIMEOUT = 10.0
-_MESSAGE_BYTES = 16 << 20
+# A session with its input and its result.
+_MESSAGE_BYTES = 2 * VALUE_BYTES + (16 << 20)
 _OPTIONS = [
     ("grpc.max_receive_message_length", _MESSAGE_BYTES),
     ("grpc.max_send_message_length", _MESSAGE_BYTES),
@@ -141,11 +143,15 @@ class Attempts:
         self._endpoint = router.endpoint
 
     @contextlib.contextmanager
-    def next(self, name: str) -> Iterator[tuple[Any, dict[str, Any]]]:
+    def next(self, name: str, request: Any = None) -> Iterator[tuple[Any, dict[str, Any]]]:
         """Yields the gRPC method and the options for the next attempt."""
         self._endpoint, self._started = self.router.endpoint, time.monotonic()
         remaining = max(self._deadline - self._started, 0.001)
-        limit = min(remaining, _ATTEMPT_TIMEOUT) if not self._waits else None if self._timeout is None else remaining
+        limit: float | None = remaining
+        if self._waits and self._timeout is None:
+            limit = None
+        elif not self._waits and not _may_be_large(name, request):
+            limit = min(remaining, _ATTEMPT_TIMEOUT)
         with self.router.method(self._endpoint, name) as method:
             yield method, {"timeout": limit, "metadata": self.router.settings.metadata}
 
@@ -179,6 +185,11 @@ class Attempts:
         self._failures += 1
         backoff = min(0.005 * 2.0 ** min(self._failures, 10), 0.5) * _jitter.uniform(0.5, 1)
         return min(max(backoff, rejection.retry_after or 0), remaining)
+
+
+def _may_be_large(method: str, request: Any) -> bool:
+    """Whether a call may have to wait for the blob store."""
+    return method == "Get" or (method in ("Start", "Signal") and request.ByteSize() > LOGGED_BYTES)
 
 
 _jitter = random.Random()

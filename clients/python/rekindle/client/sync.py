@@ -211,7 +211,7 @@ class Handle:
 def _call(attempts: Attempts, method: str, request: Any) -> Any:
     while True:
         try:
-            with attempts.next(method) as (call, options):
+            with attempts.next(method, request) as (call, options):
                 reply, completed = call.with_call(request, **options)
             attempts.router.prefer_leader(completed.initial_metadata())
             return reply

@@ -6,7 +6,7 @@ from ..errors import StepError, TerminalError, printable, summary
 from ..tracebacks import user_traceback
 from . import exact
 from .envelope import Body, Encoded, join
-from .limits import check_size
+from .limits import LOGGED_BYTES, check_size
 
 _TRACEBACK_CHARACTERS = 8000
 
@@ -27,7 +27,7 @@ def encode(error: BaseException, retry: bool) -> Encoded:
     """
     details = {"retry": retry, "traceback": format_traceback(error)}
     try:
-        encoded = check_size(exact.encode({"error": error, **details}), "the exception")
+        encoded = check_size(exact.encode({"error": error, **details}), "the exception", LOGGED_BYTES)
         copy = exact.decode(*join(encoded))["error"]
         # A future cannot carry StopIteration.
         if isinstance(copy, Exception) and not isinstance(copy, StopIteration) and summary(copy) == summary(error):

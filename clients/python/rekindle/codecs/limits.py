@@ -5,14 +5,17 @@ from __future__ import annotations
 from ..errors import PayloadTooLarge
 from .envelope import Encoded, size
 
+VALUE_BYTES = 256 << 20
+"""For inputs, results, step outcomes, outputs, signals and checkpoints. Large ones go to the blob store."""
+
 LOGGED_BYTES = 4 << 20
-"""For values that pass through the Raft log."""
+"""For values that never go to the blob store."""
 
 MESSAGE_BYTES = 256 << 20
 """For messages between roles."""
 
 
-def check_size(encoded: Encoded, what: str, limit_bytes: int = LOGGED_BYTES) -> Encoded:
+def check_size(encoded: Encoded, what: str, limit_bytes: int = VALUE_BYTES) -> Encoded:
     """Returns `encoded`, or raises `PayloadTooLarge`."""
     actual = size(encoded)
     if actual > limit_bytes:

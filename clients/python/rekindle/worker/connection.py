@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
-import json
 import select
 import socket
 import struct
@@ -17,17 +16,19 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ..codecs.envelope import Body, Part
+from ..codecs.envelope import Body, Part, scan
+from .buffers import BufferPool
+from .introspection import has_ready_callbacks, run_ready_callbacks
 
 Header = dict[str, Any]
 
 PREFIX = struct.Struct(">QII")
 _READ_BYTES = 256 << 10
 _LARGE_BYTES = 64 << 10
+_SHARED_BYTES = 256 << 10
 _STALL_MS = 20
 _MAX_BATCH_SECONDS = 0.005
 _NO_CONTEXT = contextvars.Context()
-_parse_header = json.JSONDecoder().raw_decode
 
 
 class Connection:
@@ -50,6 +51,7 @@ class Connection:
         self._flush_scheduled = False
         self._blocked = False
         self._batch_deadline = 0.0
+        self._pool: BufferPool | None = None
 
     def listen(self, receive: Callable[[int, Header, Body], None]) -> None:
         """Calls `receive` for each frame."""
@@ -59,12 +61,16 @@ class Connection:
     def write(self, instance: int, header: str, parts: Sequence[Part] = ()) -> None:
         """Queues a frame. The caller may change the memory of `parts` afterwards."""
         head = header.encode()
-        length = sum(map(len, parts))
-        self._batch.append(PREFIX.pack(instance, len(head), length) + head)
-        if length >= _LARGE_BYTES:
+        if not parts:
+            self._batch.append(PREFIX.pack(instance, len(head), 0) + head)
+        elif (length := sum(map(len, parts))) < _LARGE_BYTES:
+            self._batch.append(b"".join((PREFIX.pack(instance, len(head), length), head, *parts)))
+        elif length >= _SHARED_BYTES and self._write_shared(PREFIX.pack(instance, len(head), 0) + head, parts, length):
+            return
+        else:
+            self._batch.append(PREFIX.pack(instance, len(head), length) + head)
             self._write_large(parts)
             return
-        self._batch.extend(map(bytes, parts))
         if time.monotonic() > self._batch_deadline:
             # A role that computes between its sends may not let the loop iterate for a long time.
             self._close_batch()
@@ -78,14 +84,44 @@ class Connection:
 
     def _flush(self) -> None:
         self._flush_scheduled = False
-        if self._batch:
+        if not self._batch:
+            return
+        if self._unsent:
             self._close_batch()
-            self._drain()
+        else:
+            data = b"".join(self._batch)
+            self._batch.clear()
+            self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
+            try:
+                sent = self._socket.send(data)
+            except OSError:
+                sent = 0
+            if sent == len(data):
+                return
+            self._unsent.append(memoryview(data)[sent:])
+        self._drain()
 
     def _close_batch(self) -> None:
         self._unsent.append(memoryview(b"".join(self._batch)))
         self._batch.clear()
         self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
+
+    def _write_shared(self, frame: bytes, parts: Sequence[Part], length: int) -> bool:
+        """Passes the body in shared memory, if a buffer is available and the socket takes its descriptor now."""
+        if self._pool is None or self._unsent or (descriptor := self._pool.lend(parts, length)) is None:
+            return False
+        head = b'{"type":"shared","buffer":%d,"length":%d}' % (descriptor, length)
+        data = b"".join([*self._batch, PREFIX.pack(0, len(head), 0), head, frame])
+        try:
+            sent = socket.send_fds(self._socket, [data], [descriptor])
+        except OSError:
+            self._pool.release(descriptor, reuse=True)
+            return False
+        self._batch.clear()
+        if sent < len(data):
+            self._unsent.append(memoryview(data)[sent:])
+            self._drain()
+        return True
 
     def _write_large(self, parts: Sequence[Part]) -> None:
         """Sends from the caller's memory while the agent keeps reading, and copies only what is left if it stalls."""
@@ -126,6 +162,7 @@ class Connection:
 
     def _on_readable(self) -> None:
         self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
+        is_last_callback = not has_ready_callbacks(self._loop)
         try:
             if self._large is None:
                 self._read_frames()
@@ -137,8 +174,12 @@ class Connection:
             self._close()
         except Exception as error:
             self._close(error)
-        # Runs after the tasks that these frames woke, which saves their replies a loop iteration.
-        if not self._flush_scheduled:
+        # The flush follows the tasks that these frames woke. Running them here saves a loop iteration per round trip.
+        if is_last_callback:
+            self._flush_scheduled = True
+            run_ready_callbacks(self._loop)
+            self._flush()
+        elif not self._flush_scheduled:
             self._schedule_flush()
 
     def _read_into(self, buffer: memoryview) -> int:
@@ -156,16 +197,26 @@ class Connection:
             end = body_start + body_length
             if end > available and (body_length < _LARGE_BYTES or body_start > available):
                 break
-            header = _parse_header(data[start + PREFIX.size : body_start].decode())[0]
+            header = scan(data[start + PREFIX.size : body_start].decode(), 0)[0]
             if end > available:
                 body = bytearray(body_length)
                 self._large, self._large_filled = (instance, header, body), available - body_start
                 body[: self._large_filled] = memoryview(data)[body_start:]
                 start = available
                 break
-            self._receive(instance, header, data[body_start:end])
+            if instance:
+                self._receive(instance, header, data[body_start:end])
+            else:
+                self._receive_own(header)
             start = end
         self._partial = data[start:]
+
+    def _receive_own(self, header: Header) -> None:
+        """Handles a frame for the process itself."""
+        if header["type"] == "share":
+            self._pool = BufferPool(self._loop)
+        elif header["type"] == "release" and self._pool is not None:
+            self._pool.release(header["buffer"], header["reuse"])
 
     def _read_large(self, instance: int, header: Header, body: bytearray) -> None:
         while self._large_filled < len(body):

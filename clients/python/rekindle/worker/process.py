@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import io
+import json
 import os
 import socket
 import sys
@@ -12,7 +13,7 @@ import threading
 
 from ..errors import UsageError
 from ..loader import load
-from . import debugger, logs
+from . import buffers, debugger, logs
 from .connection import Connection
 from .host import Host
 
@@ -32,7 +33,7 @@ def serve(file: str) -> None:
     logs.install(loop)
     connection = Connection(stream, loop)
     connection.listen(Host(app, loop, connection.write).receive)
-    connection.write(0, '{"type":"hello","protocol":2}')
+    connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE}))
     # Modules live as long as the process, so the collector need not traverse them again.
     gc.freeze()
     loop.run_until_complete(connection.closed)

@@ -34,13 +34,14 @@ def free_endpoints(count):
 class Cluster:
     """With `secure`, it requires TLS and its secret or a token. With a `snapshot`, its single node is restored."""
 
-    def __init__(self, directory, nodes=3, secure=False, snapshot=None):
+    def __init__(self, directory, nodes=3, secure=False, snapshot=None, blobs=None):
         self.directory = directory
         self.binary = os.environ.get("REKINDLE") or shutil.which("rekindle")
         assert self.binary, "set REKINDLE to the path of the binary"
         self.endpoints = free_endpoints(nodes)
         self.secure = secure
         self.snapshot = snapshot
+        self.blobs = blobs
         self.processes = {}
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("REKINDLE_")} | {
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
@@ -74,7 +75,16 @@ class Cluster:
             self._spawn("restored", *re.search(r"rekindle (node start .*)", printed)[1].split())
         for number in range(1, 1 if self.snapshot else len(self.endpoints) + 1):
             self.start_node(number)
-        self._spawn("agent", "agent", "start", "--name", "agent", "--listen", "127.0.0.1:0", "--data-dir", "agent")
+        self.start_agent()
+
+    def start_agent(self):
+        flags = ["--blobs", f"file://{self.blobs}"] if self.blobs else []
+        self._spawn("agent", "agent", "start", "--name", "agent", "--listen", "127.0.0.1:0", "--data-dir", "agent", *flags)
+
+    def restart_agent(self):
+        self.processes["agent"].kill()
+        self.processes["agent"].wait()
+        self.start_agent()
 
     def start_node(self, number):
         peers = ",".join(f"{id}={endpoint}" for id, endpoint in enumerate(self.endpoints, 1))

@@ -134,8 +134,8 @@ def test_rejections_are_typed(serve):
             with pytest.raises(error) as caught:
                 client.start(error.code)
             assert (caught.value.code, caught.value.retry_after) == (error.code, 7)
-        with pytest.raises(rekindle.PayloadTooLarge, match="4 MiB"):
-            client.start("app", bytes(5 << 20))
+        with pytest.raises(rekindle.PayloadTooLarge, match="256 MiB"):
+            client.start("app", bytes(257 << 20))
 
 
 def test_an_unreachable_cluster_is_named(dead):

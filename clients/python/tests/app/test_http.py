@@ -142,8 +142,8 @@ def test_bad_requests_get_a_code(api, request_line, body, expected):
 
 
 def test_an_oversized_input_names_its_limit(api):
-    response = start(api, "large", "x" * (4 << 20))
-    assert error(response) == (413, "LIMIT") and "4 MiB" in response.json()["error"]
+    response = api.post("/apps/shop/sessions", content=(bytes(1 << 20) for _ in range(345)))
+    assert error(response) == (413, "LIMIT") and "256 MiB" in response.json()["error"]
 
 
 def test_a_full_queue_says_when_to_retry(dev, api, tmp_path):

@@ -133,7 +133,7 @@ def test_a_race_between_steps_resolves_the_same_way_on_replay(solo):
     assert sorted(run(solo(role), crash="everywhere")) == [0, 1, 2]
 
 
-@pytest.mark.parametrize(("value", "message"), [(object(), "builtins.object"), (bytes(5 << 20), "4 MiB")], ids=range(2))
+@pytest.mark.parametrize(("value", "message"), [(object(), "builtins.object"), (bytes(257 << 20), "256 MiB")], ids=range(2))
 def test_a_result_that_cannot_be_saved_names_the_cause(solo, value, message):
     async def role(ctx):
         with pytest.raises(rekindle.PayloadError, match=f"step `s`.*{message}"):

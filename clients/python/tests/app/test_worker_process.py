@@ -1,7 +1,9 @@
 """A real worker process, with the test as its agent."""
 
 import json
+import mmap
 import os
+import re
 import socket
 import struct
 import subprocess
@@ -132,6 +134,31 @@ def test_large_arrays_are_sent_intact_and_wait_for_credit(agent):
             agent.send("credit", bytes=len(body) + 64)
         assert agent.expect("send")["body"] == body
     agent.expect("done")
+
+
+def test_a_shared_buffer_changes_only_after_it_is_released_for_reuse(agent):
+    def echo(number):
+        content_type, body = codecs.join(codecs.encode(np.full(100_000, number)))
+        agent.send("message", body, request=number, label="x", content_type=content_type, **{"from": "peer"})
+        frames, descriptors = b"", []
+        while b'"type":"send"' not in frames:
+            data, attached, _, _ = socket.recv_fds(agent.socket, 1 << 16, 1)
+            frames, descriptors = frames + data, descriptors + attached
+        header = json.loads(re.search(rb'{"type":"shared".*?}', frames)[0])
+        with open(descriptors[0], "rb") as file:
+            memory = mmap.mmap(file.fileno(), header["length"], access=mmap.ACCESS_READ)
+        assert memory[:] == body
+        return header["buffer"], memory, body
+
+    agent.send("share", instance=0)
+    agent.start("echo")
+    agent.expect("receive")
+    (first, reused, _), (second, retired, second_body) = echo(1), echo(2)
+    agent.send("release", instance=0, buffer=second, reuse=False)
+    _, lent, third_body = echo(3)
+    agent.send("release", instance=0, buffer=first, reuse=True)
+    _, _, fourth_body = echo(4)
+    assert (retired[:], lent[:], reused[:]) == (second_body, third_body, fourth_body)
 
 
 def test_an_instance_is_idle_only_when_it_waits_for_nothing_but_the_agent(agent):

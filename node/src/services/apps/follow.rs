@@ -111,6 +111,21 @@ pub(super) async fn wait(
     }
 }
 
+pub(super) async fn changes(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppGetRequest,
+) -> Result<BoxStream<'static, Result<v1::AppSession, Status>>, RequestError> {
+    let (follower, mut last) = (Follower::new(cluster, caller, request.id, true).await?, None);
+    Ok(follower.stream(true, move |_, found| {
+        let session =
+            v1::AppSession { input: None, result: None, ..convert::session(found.summary(), found.details()) };
+        let questions: Vec<_> = session.roles.iter().map(|role| role.question.clone()).collect();
+        let now = Some((session.status, session.reason.clone(), questions, session.recoveries.clone()));
+        Ok(if std::mem::replace(&mut last, now) == last { Vec::new() } else { vec![session] })
+    }))
+}
+
 pub(super) async fn outputs(
     cluster: Arc<ClusterService>,
     caller: Caller,

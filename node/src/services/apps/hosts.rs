@@ -24,6 +24,7 @@ use tokio_util::task::TaskTracker;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::directives::Directives;
+use super::stores::StoreStream;
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::state::app_hub::{Changes, Mailbox};
 use crate::state::replica::Replica;
@@ -44,6 +45,7 @@ pub(crate) struct AppHostsService {
 #[tonic::async_trait]
 impl v1::app_hosts_server::AppHosts for AppHostsService {
     type HostStream = BoxStream<'static, Result<BatchPiece, Status>>;
+    type ValuesStream = Self::HostStream;
 
     async fn host(&self, request: Request<Streaming<BatchPiece>>) -> Result<Response<Self::HostStream>, Status> {
         let term = self.consensus.leading()?;
@@ -67,6 +69,13 @@ impl v1::app_hosts_server::AppHosts for AppHostsService {
         };
         self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(stream.run(incoming, term)));
         Ok(Response::new(ReceiverStream::new(pieces).map(Ok).boxed()))
+    }
+
+    async fn values(&self, request: Request<Streaming<BatchPiece>>) -> Result<Response<Self::ValuesStream>, Status> {
+        let term = self.consensus.leading()?;
+        let (stream, pieces) = StoreStream::new(self.consensus.clone(), Arc::clone(&self.replica));
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(stream.run(request.into_inner(), term)));
+        Ok(Response::new(pieces))
     }
 }
 

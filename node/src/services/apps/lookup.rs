@@ -62,6 +62,13 @@ impl Found {
         }
     }
 
+    pub(super) fn details(&self) -> Details {
+        match self {
+            Found::Unfinished(session, revision) => Details::of(session, revision),
+            Found::Finished(record) => record.1.clone(),
+        }
+    }
+
     pub(super) fn into_details(self) -> Details {
         match self {
             Found::Unfinished(session, revision) => Details::of(&session, &revision),

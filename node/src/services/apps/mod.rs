@@ -10,14 +10,18 @@ mod placement;
 pub(crate) mod scheduler;
 mod schedules;
 pub(crate) mod sizes;
+mod stores;
+mod values;
 
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, SignalRequest, Start};
+use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status};
@@ -50,6 +54,7 @@ impl AppsService {
 
 #[tonic::async_trait]
 impl v1::applications_server::Applications for AppsService {
+    type WatchStream = BoxStream<'static, Result<v1::AppSession, Status>>;
     type OutputsStream = BoxStream<'static, Result<v1::AppOutput, Status>>;
     type StreamStream = BoxStream<'static, Result<v1::AppStreamEvent, Status>>;
     type LogsStream = BoxStream<'static, Result<v1::AppLogLine, Status>>;
@@ -80,7 +85,6 @@ impl v1::applications_server::Applications for AppsService {
     async fn start(&self, request: Request<v1::AppStartRequest>) -> Answer<v1::AppStartReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let (id, input) = (SessionId(request.id), convert::payload(request.input));
-        input.check("the input").map_err(RequestError::from)?;
         self.cluster.check_history_budget(&id.0)?;
         let network = sizes::for_start(&self.cluster, &request.app, &request.sizes).await?;
         let host = {
@@ -89,8 +93,8 @@ impl v1::applications_server::Applications for AppsService {
         };
         let start = Start {
             app: request.app,
-            id,
-            input,
+            id: id.clone(),
+            input: Payload::default(),
             timeout_ms: Some(request.timeout_ms).filter(|ms| *ms > 0),
             delay_ms: request.delay_ms,
             labels: request.labels.into_iter().collect(),
@@ -98,7 +102,8 @@ impl v1::applications_server::Applications for AppsService {
             host,
             network,
         };
-        let reply = self.commit(&caller, None, AppCommand::Start(Box::new(start))).await?;
+        let commit = |input| self.commit(&caller, None, AppCommand::Start(Box::new(Start { input, ..start })));
+        let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
         Ok(Response::new(v1::AppStartReply { created: reply == AppReply::Started { created: true } }))
     }
 
@@ -106,12 +111,24 @@ impl v1::applications_server::Applications for AppsService {
         let (_, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
         let found = lookup::find(&self.cluster, &SessionId(request.id), None)?;
-        Ok(Response::new(convert::session(found.summary(), found.into_details())))
+        let mut session = convert::session(found.summary(), found.into_details());
+        // A store that is down must not hide the status.
+        drop(values::resolve(&self.cluster, session.result.as_mut()).await);
+        drop(values::resolve(&self.cluster, session.input.as_mut()).await);
+        Ok(Response::new(session))
     }
 
     async fn wait(&self, request: Request<v1::AppWaitRequest>) -> Answer<v1::AppSession> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
-        Ok(Response::new(follow::wait(Arc::clone(&self.cluster), caller, request).await?))
+        let mut session = follow::wait(Arc::clone(&self.cluster), caller, request).await?;
+        values::resolve(&self.cluster, session.result.as_mut()).await?;
+        drop(values::resolve(&self.cluster, session.input.as_mut()).await);
+        Ok(Response::new(session))
+    }
+
+    async fn watch(&self, request: Request<v1::AppGetRequest>) -> Answer<Self::WatchStream> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(follow::changes(Arc::clone(&self.cluster), caller, request).await?))
     }
 
     async fn list(&self, request: Request<v1::AppListRequest>) -> Answer<v1::AppListReply> {
@@ -123,11 +140,12 @@ impl v1::applications_server::Applications for AppsService {
     async fn signal(&self, request: Request<v1::AppSignalRequest>) -> Answer<v1::AppSignalReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let (request_id, payload) = (request::request_id(&request.request_id)?, convert::payload(request.payload));
-        payload.check("the signal").map_err(RequestError::from)?;
         let question = Some(request.question).filter(|number| *number > 0);
+        let id = SessionId(request.id);
         let signal =
-            SignalRequest { id: SessionId(request.id), role: request.role, label: request.label, payload, question };
-        self.commit(&caller, Some(request_id), AppCommand::Signal(Box::new(signal))).await?;
+            |payload| SignalRequest { id: id.clone(), role: request.role, label: request.label, payload, question };
+        let commit = |payload| self.commit(&caller, Some(request_id), AppCommand::Signal(Box::new(signal(payload))));
+        values::commit_with(&self.cluster, (&id, "the signal"), payload, commit).await?;
         Ok(Response::new(v1::AppSignalReply {}))
     }
 
@@ -146,7 +164,12 @@ impl v1::applications_server::Applications for AppsService {
 
     async fn outputs(&self, request: Request<v1::AppOutputsRequest>) -> Answer<Self::OutputsStream> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
-        Ok(Response::new(follow::outputs(Arc::clone(&self.cluster), caller, request).await?))
+        let cluster = Arc::clone(&self.cluster);
+        let outputs = follow::outputs(Arc::clone(&cluster), caller, request).await?.and_then(move |mut output| {
+            let cluster = Arc::clone(&cluster);
+            async move { Ok(values::resolve(&cluster, output.payload.as_mut()).await.map(|()| output)?) }
+        });
+        Ok(Response::new(outputs.boxed()))
     }
 
     async fn stream(&self, request: Request<v1::AppStreamRequest>) -> Answer<Self::StreamStream> {

@@ -31,13 +31,15 @@ const MAX_SLEEP_MS: u64 = 3_600_000;
 pub(crate) struct Scheduler {
     consensus: Consensus,
     replica: Arc<Replica>,
+    history_budget: u64,
+    is_history_full: bool,
     /// By revision and schedule: the last tick, and the one after it.
     ticks: BTreeMap<(RevisionId, usize), (EntryTime, Option<EntryTime>)>,
 }
 
 impl Scheduler {
-    pub(crate) fn new(consensus: Consensus, replica: Arc<Replica>) -> Self {
-        Scheduler { consensus, replica, ticks: BTreeMap::new() }
+    pub(crate) fn new(consensus: Consensus, replica: Arc<Replica>, history_budget: u64) -> Self {
+        Scheduler { consensus, replica, history_budget, is_history_full: false, ticks: BTreeMap::new() }
     }
 
     pub(crate) async fn run(mut self) {
@@ -87,7 +89,13 @@ impl Scheduler {
         let mut commands = wakes(state, hosts, now);
         let next_expiry = state.apps().history().next_expiry();
         commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
-        let next_tick = self.plan_ticks(state, now, &mut commands);
+        let is_full = state.apps().history().bytes() >= self.history_budget;
+        if is_full && !self.is_history_full {
+            tracing::warn!("the history has reached `--history-budget`: no session starts, also not from a schedule");
+        }
+        self.is_history_full = is_full;
+        // Ticks that pass meanwhile count as missed.
+        let next_tick = if is_full { None } else { self.plan_ticks(state, now, &mut commands) };
         let next_timer = state.app_index().due().next().map(|(at, _)| at);
         (commands, [next_timer, next_expiry, next_tick].into_iter().flatten().min())
     }

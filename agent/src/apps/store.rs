@@ -1,0 +1,129 @@
+//! Serves the blob store to the leader, which has none, and deletes the values that the leader calls garbage.
+//!
+//! Invariant: a value is deleted only if the leader says so after it was found in the store.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rekindle_proto::v1::BatchPiece;
+use rekindle_proto::v1::app_hosts_client::AppHostsClient;
+use rekindle_proto::values::{self, FromStore, ToStore};
+use rekindle_statemachine::apps::blobs::{Lifetime, Name};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::ids::Generation;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::{Status, Streaming};
+
+use super::Route;
+use crate::blobs::Blobs;
+
+/// The least time between two collections for running sessions.
+const COLLECT_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two sweeps of the whole store, and what each of its directories adds to that.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL_PER_DIRECTORY: Duration = Duration::from_millis(200);
+/// A sweep at least this often finds what agents left behind when they were killed.
+const MAX_SWEEP_INTERVAL: Duration = Duration::from_hours(1);
+
+type Outgoing = mpsc::Sender<(FromStore, Bytes)>;
+
+pub(super) struct Store {
+    pub(super) blobs: Blobs,
+    /// Sessions whose journals may have dropped blobs.
+    changed: Mutex<BTreeSet<Generation>>,
+    collect: Notify,
+    sweep: Notify,
+}
+
+impl Store {
+    pub(super) fn new(blobs: Blobs) -> Self {
+        Store { blobs, changed: Mutex::default(), collect: Notify::new(), sweep: Notify::new() }
+    }
+
+    pub(super) fn collect_soon(&self, session: Generation) {
+        self.changed.lock().unwrap_or_else(PoisonError::into_inner).insert(session);
+        self.collect.notify_one();
+    }
+
+    /// Returns when the stream has ended.
+    pub(super) async fn serve(&self, route: Route) -> Result<(), Status> {
+        let (outgoing, messages) = mpsc::channel(1);
+        let mut client = AppHostsClient::with_interceptor(route.channel, route.credential);
+        let incoming = client.values(values::pieces(messages)).await?.into_inner();
+        tokio::select! {
+            ended = self.obey(incoming, &outgoing) => ended,
+            () = self.collect(&outgoing) => Ok(()),
+            () = self.sweep(&outgoing) => Ok(()),
+        }
+    }
+
+    async fn obey(&self, mut incoming: Streaming<BatchPiece>, outgoing: &Outgoing) -> Result<(), Status> {
+        // The leader limits how many of these there are.
+        let mut jobs = JoinSet::new();
+        loop {
+            let (message, data) = values::receive(&mut incoming).await?;
+            while jobs.try_join_next().is_some() {}
+            let (blobs, outgoing) = (self.blobs.clone(), outgoing.clone());
+            match message {
+                ToStore::Sweep => self.sweep.notify_one(),
+                ToStore::Garbage(names) => drop(jobs.spawn(async move { warn(blobs.delete_values(&names).await) })),
+                ToStore::Save { request, name, content_type } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, blobs.save_value(name, &Payload { content_type, data }).await).await;
+                })),
+                ToStore::Load { request, reference } => drop(jobs.spawn(async move {
+                    answer(&outgoing, request, blobs.load_value(&reference).await).await;
+                })),
+            }
+        }
+    }
+
+    async fn collect(&self, outgoing: &Outgoing) {
+        loop {
+            self.collect.notified().await;
+            let sessions = std::mem::take(&mut *self.changed.lock().unwrap_or_else(PoisonError::into_inner));
+            let mut found = self.list(sessions.iter().map(|session| session.0.to_string()).collect()).await;
+            found.retain(|name| matches!(name, Name::Reported { lifetime: Lifetime::Journal, .. }));
+            report(outgoing, &found).await;
+            sleep(COLLECT_INTERVAL).await;
+        }
+    }
+
+    async fn sweep(&self, outgoing: &Outgoing) {
+        loop {
+            let directories = warn(self.blobs.value_directories().await);
+            let extra = SWEEP_INTERVAL_PER_DIRECTORY.saturating_mul(directories.len().try_into().unwrap_or(u32::MAX));
+            report(outgoing, &self.list(directories).await).await;
+            sleep((SWEEP_INTERVAL + extra).min(MAX_SWEEP_INTERVAL)).await;
+            drop(timeout(MAX_SWEEP_INTERVAL, self.sweep.notified()).await);
+        }
+    }
+
+    async fn list(&self, directories: Vec<String>) -> Vec<Name> {
+        let mut found = Vec::new();
+        for directory in directories {
+            found.extend(warn(self.blobs.values_in(&directory).await));
+        }
+        found
+    }
+}
+
+async fn report(outgoing: &Outgoing, found: &[Name]) {
+    for names in found.chunks(values::NAMES) {
+        drop(outgoing.send((FromStore::Found(names.to_vec()), Bytes::new())).await);
+    }
+}
+
+async fn answer(outgoing: &Outgoing, request: u64, outcome: Result<Payload, String>) {
+    let body = outcome.as_ref().map(|payload| payload.data.clone()).unwrap_or_default();
+    let outcome = outcome.map(|payload| payload.content_type);
+    drop(outgoing.send((FromStore::Done { request, outcome }, body)).await);
+}
+
+/// What is not deleted now is found by the next sweep.
+fn warn<T: Default>(outcome: Result<T, String>) -> T {
+    outcome.inspect_err(|error| tracing::warn!(error, "cannot delete obsolete values; will retry")).unwrap_or_default()
+}

@@ -1,0 +1,114 @@
+//! Large values of application sessions, as `CLUSTER-apps/NAME`. They are outside the cluster's own directory, in which the janitor
+//! deletes everything that belongs to no session of a deployment file.
+
+use std::io::{self, ErrorKind};
+
+use rekindle_net::backoff::Backoff;
+use rekindle_statemachine::apps::blobs::{Name, Reference};
+use rekindle_statemachine::apps::limits::BLOB_BYTES;
+use rekindle_statemachine::apps::payload::Payload;
+
+use super::copy::{CopyError, Measure, copy};
+use super::{ATTEMPTS, Blobs, FIRST_PAUSE, LONGEST_PAUSE, NotFetched, Place, Reader, UNNAMED, describe};
+
+/// What a write that was interrupted leaves behind.
+const PARTIAL: &str = ".part";
+
+fn root(cluster: &str) -> String {
+    format!("{cluster}-apps")
+}
+
+impl Blobs {
+    /// Stores a value durably and returns the reference to it. Retries for a few seconds.
+    pub(crate) async fn save_value(&self, name: Name, value: &Payload) -> Result<Payload, String> {
+        let path = format!("{}/{name}", root(self.of_cluster()));
+        let (mut backoff, mut attempts) = (Backoff::new(FIRST_PAUSE, LONGEST_PAUSE), 1..ATTEMPTS);
+        let _turn = self.0.transfers.acquire().await;
+        loop {
+            let mut from: Reader = Box::new(io::Cursor::new(value.data.clone()));
+            let written = match self.0.place.id().await {
+                Ok(_) => self.0.place.write(&path, &mut from, BLOB_BYTES as u64).await,
+                Err(error) => Err(CopyError::To(error)),
+            };
+            match written {
+                Ok(Measure { bytes, hash }) => {
+                    let (cluster, content_type) = (self.of_cluster().to_owned(), value.content_type.clone());
+                    return Ok(Reference { cluster, name, content_type, bytes, hash }.payload());
+                }
+                Err(CopyError::TooLong) => return Err(format!("a value has at most {BLOB_BYTES} bytes")),
+                Err(_) if attempts.next().is_some() => tokio::time::sleep(backoff.next_wait()).await,
+                Err(CopyError::From(error) | CopyError::To(error)) => {
+                    return Err(format!("cannot write to the blob store {}: {}", self.url(), describe(&error)));
+                }
+            }
+        }
+    }
+
+    /// Reads a value and verifies it. Retries for a few seconds.
+    pub(crate) async fn load_value(&self, reference: &Reference) -> Result<Payload, String> {
+        let (mut backoff, mut attempts) = (Backoff::new(FIRST_PAUSE, LONGEST_PAUSE), 1..ATTEMPTS);
+        let _turn = self.0.transfers.acquire().await;
+        loop {
+            match self.read_value(reference).await {
+                Ok(data) => return Ok(Payload { content_type: reference.content_type.clone(), data: data.into() }),
+                Err(NotFetched::Failed(_)) if attempts.next().is_some() => {
+                    tokio::time::sleep(backoff.next_wait()).await;
+                }
+                Err(NotFetched::Failed(why) | NotFetched::Lost(why) | NotFetched::Elsewhere(why)) => return Err(why),
+            }
+        }
+    }
+
+    async fn read_value(&self, reference: &Reference) -> Result<Vec<u8>, NotFetched> {
+        let (url, path) = (self.url(), format!("{}/{}", root(&reference.cluster), reference.name));
+        let failed = |error: io::Error| match error.kind() {
+            ErrorKind::NotFound => NotFetched::Lost(format!(
+                "a large value is missing from the blob store: {url}/{path}\nhint: all agents need the same `--blobs`"
+            )),
+            _ => NotFetched::Failed(format!("cannot read from the blob store {url}: {}", describe(&error))),
+        };
+        let length = usize::try_from(reference.bytes).unwrap_or(usize::MAX).min(BLOB_BYTES);
+        let (mut from, mut data) = (self.0.place.read(&path).await.map_err(failed)?, Vec::with_capacity(length));
+        match copy(&mut from, &mut data, length as u64).await {
+            Ok(measure) if measure == (Measure { bytes: reference.bytes, hash: reference.hash }) => Ok(data),
+            Ok(_) | Err(CopyError::TooLong) => Err(NotFetched::Lost(format!("the blob {url}/{path} is damaged"))),
+            Err(CopyError::From(error) | CopyError::To(error)) => Err(failed(error)),
+        }
+    }
+
+    /// The directories that hold values. None for a cluster without an identity, whose blobs may be another's.
+    pub(crate) async fn value_directories(&self) -> Result<Vec<String>, String> {
+        if self.of_cluster() == UNNAMED {
+            return Ok(Vec::new());
+        }
+        self.0.place.below(&root(self.of_cluster())).await.map_err(|error| describe(&error))
+    }
+
+    /// The values in one of them, including partly written ones.
+    pub(crate) async fn values_in(&self, directory: &str) -> Result<Vec<Name>, String> {
+        let files = match self.0.place.below(&format!("{}/{directory}", root(self.of_cluster()))).await {
+            Err(error) if error.kind() == ErrorKind::NotADirectory => Vec::new(),
+            files => files.map_err(|error| describe(&error))?,
+        };
+        Ok(files
+            .iter()
+            .filter_map(|file| format!("{directory}/{}", file.trim_end_matches(PARTIAL)).parse().ok())
+            .collect())
+    }
+
+    /// Deletes garbage, unless a backup holds the store.
+    pub(crate) async fn delete_values(&self, names: &[Name]) -> Result<(), String> {
+        if names.is_empty() || self.is_held().await {
+            return Ok(());
+        }
+        for name in names {
+            let path = format!("{}/{name}", root(self.of_cluster()));
+            self.0.place.remove(&path).await.map_err(|error| describe(&error))?;
+            if let Place::Folder(folder) = &self.0.place {
+                folder.remove(&format!("{path}{PARTIAL}")).await.map_err(|error| describe(&error))?;
+                folder.remove_empty_parent(&path).await;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+"""Values that are too large for the log, on a real cluster."""
+
+import hashlib
+import json
+import random
+from pathlib import Path
+
+import dev_cluster
+import httpx
+import pytest
+from cluster import TIMEOUT, Cluster, until
+
+import rekindle
+
+APP = Path(__file__).resolve().parent / "large" / "large.py"
+SIZE = 5 << 20
+DATA = random.Random(1).randbytes(SIZE)
+TEXT = DATA.hex()[:SIZE]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("cluster")
+    with Cluster(directory, nodes=1, blobs=directory / "blobs") as cluster:
+        cluster.deploy(APP)
+        cluster.cli("deploy", APP, "--env", "NAME=durable", "--env", "DURABLE=1")
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    with cluster.client() as client:
+        yield client
+
+
+def blobs(cluster, pattern="*"):
+    while True:
+        try:
+            return list(cluster.blobs.glob(f"*-apps/*/{pattern}"))
+        except FileNotFoundError:
+            continue
+
+
+def delete(cluster, handle):
+    handle.delete()
+    until(lambda: not blobs(cluster))
+
+
+def expected(echo, rounds):
+    return {"echo": echo, "data": hashlib.sha256(DATA).hexdigest(), "weights": [rounds]}
+
+
+@pytest.mark.parametrize("app", ["large", "durable"])
+def test_values_come_back_equal_after_the_loss_of_the_agent_and_are_deleted(cluster, client, tmp_path, app):
+    handle = client.start(app, {"directory": tmp_path, "size": SIZE, "rounds": 3, "text": TEXT})
+    assert next(handle.outputs()) == DATA
+    cluster.restart_agent()
+    handle.signal("person", "note", TEXT[::-1])
+    # The peer changed each array in place and crashed once, so the retained messages must have stayed as they were.
+    assert handle.result(TIMEOUT, or_paused=True) == expected(TEXT + TEXT[::-1], 3)
+    assert (tmp_path / "crashed").exists() and (tmp_path / "fetches").read_text() == "x"
+    until(lambda: not blobs(cluster, "journal-*"))
+    assert handle.status().input["text"] == TEXT and list(handle.outputs()) == [DATA]
+    delete(cluster, handle)
+
+
+def test_a_damaged_value_pauses_its_session_until_it_is_repaired(cluster, client, tmp_path):
+    handle = client.start("large", {"directory": tmp_path, "size": SIZE})
+    until(lambda: handle.status() == "waiting")
+    [outcome] = blobs(cluster, "journal-*")
+    intact = outcome.read_bytes()
+    outcome.write_bytes(intact[:-1] + bytes([intact[-1] ^ 1]))
+    handle.signal("person", "note", "")
+    with pytest.raises(rekindle.SessionPaused, match=f"{outcome.name} is damaged"):
+        handle.result(TIMEOUT, or_paused=True)
+    outcome.write_bytes(intact)
+    handle.resume()
+    assert handle.result(TIMEOUT) == expected("", 0)
+    delete(cluster, handle)
+
+
+def test_without_a_store_the_error_says_so_and_the_session_continues_with_one(tmp_path):
+    with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+        cluster.deploy(APP)
+        handle = client.start("large", {"directory": tmp_path, "size": SIZE})
+        with pytest.raises(rekindle.SessionPaused, match=r"(?s)outcome of a step has \d+ bytes.*4 MiB.*--blobs"):
+            handle.result(TIMEOUT, or_paused=True)
+        with pytest.raises(rekindle.ClientError, match="--blobs") as caught:
+            client.start("large", TEXT)
+        assert caught.value.code == "NO_BLOB_STORE"
+        cluster.blobs = tmp_path / "blobs"
+        cluster.restart_agent()
+        handle.resume()
+        handle.signal("person", "note", "")
+        assert handle.result(TIMEOUT, or_paused=True) == expected("", 0)
+
+
+def test_dev_needs_no_configuration_for_the_cli_and_http(tmp_path):
+    (tmp_path / "job.json").write_text(json.dumps({"directory": str(tmp_path), "size": SIZE, "text": TEXT}))
+    with dev_cluster.dev(APP) as dev, httpx.Client(base_url=f"{dev.web}/api/v1", trust_env=False, timeout=None) as api:
+        dev.cli("session", "start", "--app", "large", "--session", "s", "--input", f"@{tmp_path / 'job.json'}")
+        api.post("/sessions/s/signal", json={"role": "person", "label": "note", "payload": TEXT * 2}).raise_for_status()
+        reply = api.get("/sessions/s/result", params={"wait_ms": TIMEOUT * 1000})
+        assert reply.json()["result"] == expected(TEXT * 3, 0)
+        forged = {"input": "AA==", "input_content_type": "application/vnd.rekindle.blob"}
+        assert "is reserved" in api.post("/apps/large/sessions", json=forged).text

@@ -1,0 +1,88 @@
+//! The leader's end of an agent's stream for large values: passes on answers, and tells the agent which blobs are garbage.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use rekindle_proto::v1::BatchPiece;
+use rekindle_proto::values::{self, FromStore, ToStore};
+use rekindle_statemachine::apps::blobs::Name;
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::payload::Payload;
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+use crate::raft::consensus::{Consensus, Leadership};
+use crate::runtime::threads::beside;
+use crate::state::app_stores::StoreLink;
+use crate::state::replica::Replica;
+
+pub(super) struct StoreStream {
+    consensus: Consensus,
+    replica: Arc<Replica>,
+    link: Arc<StoreLink>,
+}
+
+impl Drop for StoreStream {
+    fn drop(&mut self) {
+        self.replica.apps().stores.links.send_modify(|links| links.retain(|link| !Arc::ptr_eq(link, &self.link)));
+        self.link.close();
+    }
+}
+
+impl StoreStream {
+    pub(super) fn new(
+        consensus: Consensus,
+        replica: Arc<Replica>,
+    ) -> (Self, BoxStream<'static, Result<BatchPiece, Status>>) {
+        let (outgoing, messages) = mpsc::channel(1);
+        let link = Arc::new(StoreLink::new(outgoing));
+        replica.apps().stores.links.send_modify(|links| links.push(Arc::clone(&link)));
+        (StoreStream { consensus, replica, link }, values::pieces(messages).map(Ok).boxed())
+    }
+
+    pub(super) async fn run(self, incoming: Streaming<BatchPiece>, term: u64) {
+        let mut leadership = self.consensus.leadership();
+        let deposed = async { drop(leadership.wait_for(|now| *now != Leadership::Leading { term }).await) };
+        tokio::select! {
+            biased;
+            () = deposed => {}
+            _ = self.serve(incoming) => {}
+            _ = self.announce_deletions() => {}
+        }
+    }
+
+    /// Returns when the stream cannot continue.
+    async fn serve(&self, mut incoming: Streaming<BatchPiece>) -> Option<()> {
+        loop {
+            match values::receive(&mut incoming).await.ok()? {
+                (FromStore::Done { request, outcome }, data) => {
+                    self.link.answer(request, outcome.map(|content_type| Payload { content_type, data }));
+                }
+                (FromStore::Found(names), _) => self.send(ToStore::Garbage(self.garbage(names).await?)).await?,
+            }
+        }
+    }
+
+    async fn announce_deletions(&self) -> Option<()> {
+        let mut deletions = self.replica.apps().stores.deletions.subscribe();
+        loop {
+            deletions.changed().await.ok()?;
+            self.send(ToStore::Sweep).await?;
+        }
+    }
+
+    async fn send(&self, message: ToStore) -> Option<()> {
+        self.link.outgoing.send((message, Bytes::new())).await.ok()
+    }
+
+    async fn garbage(&self, mut found: Vec<Name>) -> Option<Vec<Name>> {
+        // In this order: an upload that is no longer protected is in the state by then.
+        found.retain(|name| !self.replica.apps().stores.is_protected(name));
+        self.consensus.read_barrier().await.ok()?;
+        let (apps, records) = (self.replica.state().apps().clone(), self.consensus.history().clone());
+        let has_history = move |session| !matches!(records.get(&history::summary_key(session)), Ok(None));
+        beside(move || apps.garbage(found, has_history)).await.ok()
+    }
+}

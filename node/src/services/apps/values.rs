@@ -1,0 +1,106 @@
+//! Large values between clients and the blob store. Only agents have access to the store, so the leader passes values through one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rekindle_proto::status::{NO_BLOB_STORE, RequestError, VALUE_UNAVAILABLE};
+use rekindle_proto::v1;
+use rekindle_proto::values::ToStore;
+use rekindle_statemachine::apps::blobs::{Name, REFERENCE, Reference};
+use rekindle_statemachine::apps::limits::VALUE_BYTES;
+use rekindle_statemachine::apps::payload::{Payload, without_store};
+use rekindle_statemachine::ids::SessionId;
+use tokio::time::timeout;
+
+use crate::services::cluster::ClusterService;
+use crate::state::app_stores::StoreLink;
+
+/// Agents need a moment to connect to a new leader.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
+const TRANSFER_TIMEOUT: Duration = Duration::from_mins(5);
+
+/// Calls `commit` with a client's value or, if that is too large for the log, with a reference to it. `what` names it in errors.
+pub(super) async fn commit_with<T, F: Future<Output = Result<T, RequestError>>>(
+    cluster: &ClusterService,
+    (id, what): (&SessionId, &str),
+    value: Payload,
+    commit: impl FnOnce(Payload) -> F,
+) -> Result<T, RequestError> {
+    value.check(what)?;
+    if value.content_type == REFERENCE {
+        return Err(RequestError::invalid(format!("the content type `{REFERENCE}` of {what} is reserved")));
+    }
+    if value.data.len() <= VALUE_BYTES {
+        return commit(value).await;
+    }
+    let (term, stores) = (cluster.consensus.leading()?, &cluster.replica.apps().stores);
+    let links = match links(cluster).await {
+        Err(_) if lacks_store(cluster) => {
+            return Err(RequestError::Unfit { reason: NO_BLOB_STORE, message: without_store(what, value.data.len()) });
+        }
+        links => links?,
+    };
+    let name = Name::upload(id, rand::random());
+    stores.protect(name);
+    let save = |request| ToStore::Save { request, name, content_type: value.content_type.clone() };
+    let reference = transfer(cluster, &links, save, &value.data).await?;
+    // A leader in between did not know that the blob is protected.
+    if cluster.consensus.leading()? != term {
+        return Err(cluster.consensus.not_leading());
+    }
+    let outcome = commit(reference).await;
+    if matches!(outcome, Ok(_) | Err(RequestError::Rejected(_))) {
+        stores.settle(name);
+    }
+    outcome
+}
+
+/// Replaces a reference by its value.
+pub(super) async fn resolve(cluster: &ClusterService, payload: Option<&mut v1::Payload>) -> Result<(), RequestError> {
+    let Some(payload) = payload else { return Ok(()) };
+    let Some(reference) = Reference::parse(&payload.content_type, &payload.data) else { return Ok(()) };
+    let load = |request| ToStore::Load { request, reference: reference.clone() };
+    *payload = transfer(cluster, &links(cluster).await?, load, &Bytes::new()).await?.into();
+    Ok(())
+}
+
+async fn links(cluster: &ClusterService) -> Result<Vec<Arc<StoreLink>>, RequestError> {
+    let mut links = cluster.replica.apps().stores.links.subscribe();
+    let connected = async { links.wait_for(|links| !links.is_empty()).await.map(|links| links.clone()).ok() };
+    timeout(CONNECT_TIMEOUT, connected).await.ok().flatten().ok_or_else(|| RequestError::Overloaded {
+        what: "a large value needs an agent with a blob store (`agent start --blobs URL`), and none is connected"
+            .into(),
+    })
+}
+
+/// Whether agents are connected, and none of them has a store.
+fn lacks_store(cluster: &ClusterService) -> bool {
+    let hosts = cluster.replica.apps().hosts();
+    !hosts.is_empty() && hosts.into_iter().all(|host| cluster.leases.blobs(&(host.agent, host.instance)).is_empty())
+}
+
+/// Tries one agent after the other, because an agent may have lost its access to the store.
+async fn transfer(
+    cluster: &ClusterService,
+    links: &[Arc<StoreLink>],
+    message: impl Fn(u64) -> ToStore,
+    body: &Bytes,
+) -> Result<Payload, RequestError> {
+    let attempts = async {
+        let _turn = cluster.replica.apps().stores.transfers.acquire().await;
+        let (mut failure, mut has_all_answers) = (None, true);
+        for link in links {
+            match link.call(&message, body.clone()).await {
+                Some(Ok(payload)) => return Some(Ok(payload)),
+                Some(Err(reason)) => failure = Some(reason),
+                None => has_all_answers = false,
+            }
+        }
+        failure
+            .filter(|_| has_all_answers)
+            .map(|message| Err(RequestError::Unfit { reason: VALUE_UNAVAILABLE, message }))
+    };
+    let unanswered = || Err(RequestError::Overloaded { what: "the agent with the blob store did not answer".into() });
+    timeout(TRANSFER_TIMEOUT, attempts).await.ok().flatten().unwrap_or_else(unanswered)
+}

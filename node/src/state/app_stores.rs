@@ -1,0 +1,93 @@
+//! The agents through which the leader reaches the blob store, and the uploads that it has yet to commit.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rekindle_proto::values::ToStore;
+use rekindle_statemachine::apps::blobs::Name;
+use rekindle_statemachine::apps::payload::Payload;
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+/// Values that are on their way between this node and the store at a time.
+const TRANSFERS: usize = 4;
+/// An upload whose outcome stays unknown is protected for so long. A transfer times out far sooner.
+const UPLOAD_LIFETIME: Duration = Duration::from_mins(30);
+
+type Answer = oneshot::Sender<Result<Payload, String>>;
+
+pub(crate) struct Stores {
+    pub(crate) links: watch::Sender<Vec<Arc<StoreLink>>>,
+    pub(crate) transfers: Semaphore,
+    /// Changes when history is deleted.
+    pub(crate) deletions: watch::Sender<()>,
+    uploads: Mutex<BTreeMap<Name, Instant>>,
+}
+
+impl Default for Stores {
+    fn default() -> Self {
+        let (links, deletions, uploads) = Default::default();
+        Stores { links, transfers: Semaphore::new(TRANSFERS), deletions, uploads }
+    }
+}
+
+impl Stores {
+    /// Keeps a blob from garbage collection until [`Stores::settle`].
+    pub(crate) fn protect(&self, name: Name) {
+        let (mut uploads, now) = (lock(&self.uploads), Instant::now());
+        uploads.retain(|_, expiry| *expiry > now);
+        uploads.insert(name, now + UPLOAD_LIFETIME);
+    }
+
+    /// The entry that refers to the blob is applied, or will never be.
+    pub(crate) fn settle(&self, name: Name) {
+        lock(&self.uploads).remove(&name);
+    }
+
+    pub(crate) fn is_protected(&self, name: &Name) -> bool {
+        lock(&self.uploads).get(name).is_some_and(|expiry| *expiry > Instant::now())
+    }
+}
+
+/// The stream of one agent.
+pub(crate) struct StoreLink {
+    pub(crate) outgoing: mpsc::Sender<(ToStore, Bytes)>,
+    requests: AtomicU64,
+    /// `None` once the stream has ended.
+    unanswered: Mutex<Option<BTreeMap<u64, Answer>>>,
+}
+
+impl StoreLink {
+    pub(crate) fn new(outgoing: mpsc::Sender<(ToStore, Bytes)>) -> Self {
+        StoreLink { outgoing, requests: 0.into(), unanswered: Mutex::new(Some(BTreeMap::new())) }
+    }
+
+    /// Sends a request, given its number. Returns `None` if the stream ends before the answer.
+    pub(crate) async fn call(
+        &self,
+        message: impl FnOnce(u64) -> ToStore,
+        body: Bytes,
+    ) -> Option<Result<Payload, String>> {
+        let slot = self.outgoing.reserve().await.ok()?;
+        let (request, (answer, answered)) = (self.requests.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        lock(&self.unanswered).as_mut()?.insert(request, answer);
+        slot.send((message(request), body));
+        answered.await.ok()
+    }
+
+    pub(crate) fn answer(&self, request: u64, outcome: Result<Payload, String>) {
+        let answer = lock(&self.unanswered).as_mut().and_then(|unanswered| unanswered.remove(&request));
+        drop(answer.map(|answer| answer.send(outcome)));
+    }
+
+    pub(crate) fn close(&self) {
+        *lock(&self.unanswered) = None;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,74 @@
+//! The stream on which the leader uses an agent's blob store. Each message is one piece, followed by the pieces of its body.
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
+use rekindle_statemachine::apps::blobs::{Name, Reference};
+use rekindle_statemachine::apps::limits::BLOB_BYTES;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tonic::{Status, Streaming};
+
+use crate::payload::Format;
+use crate::v1::BatchPiece;
+
+const MESSAGE: Format = Format::wire("message about large values", 1);
+const PIECE_BYTES: usize = 256 << 10;
+/// Names in one message.
+pub const NAMES: usize = 16_384;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ToStore {
+    /// With the value as the body.
+    Save {
+        request: u64,
+        name: Name,
+        content_type: String,
+    },
+    Load {
+        request: u64,
+        reference: Reference,
+    },
+    /// History has been deleted, so blobs may have become garbage.
+    Sweep,
+    /// Answers [`FromStore::Found`].
+    Garbage(Vec<Name>),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum FromStore {
+    /// The content type of the body, which is the reference for `Save` and the value for `Load`.
+    Done {
+        request: u64,
+        outcome: Result<String, String>,
+    },
+    Found(Vec<Name>),
+}
+
+/// The pieces of the messages that are put into a channel.
+pub fn pieces<T: Serialize>(mut messages: mpsc::Receiver<(T, Bytes)>) -> impl Stream<Item = BatchPiece> {
+    stream::poll_fn(move |context| messages.poll_recv(context)).flat_map(|(message, body)| {
+        let head = BatchPiece { data: MESSAGE.encode(&message).into(), more: !body.is_empty() };
+        let rest = (0..body.len()).step_by(PIECE_BYTES).map(move |start| {
+            let end = body.len().min(start + PIECE_BYTES);
+            BatchPiece { data: body.slice(start..end), more: end < body.len() }
+        });
+        stream::iter([head].into_iter().chain(rest))
+    })
+}
+
+/// The next message and its body. Not cancel-safe.
+pub async fn receive<T: DeserializeOwned>(incoming: &mut Streaming<BatchPiece>) -> Result<(T, Bytes), Status> {
+    let ended = || Status::unavailable("the stream has ended");
+    let mut piece = incoming.message().await?.ok_or_else(ended)?;
+    let message = MESSAGE.decode(&piece.data).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let mut body = Vec::new();
+    while piece.more {
+        piece = incoming.message().await?.ok_or_else(ended)?;
+        if body.len() + piece.data.len() > BLOB_BYTES {
+            return Err(Status::invalid_argument(format!("a value exceeds {BLOB_BYTES} bytes")));
+        }
+        body.extend_from_slice(&piece.data);
+    }
+    Ok((message, body.into()))
+}
