@@ -8,7 +8,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::declared_name;
 use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
-use rekindle_statemachine::apps::journal::Release;
+use rekindle_statemachine::apps::journal::{Release, Report};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::Hosting;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
@@ -51,6 +51,7 @@ pub struct Engine {
     deadlines: BTreeSet<(EntryTime, Generation)>,
     abort_deadlines: BTreeSet<(EntryTime, InstanceId)>,
     draining: bool,
+    has_blob_store: bool,
     effects: Vec<Effect>,
 }
 
@@ -82,6 +83,16 @@ struct Placed {
 }
 
 impl Engine {
+    /// An engine whose owner moves the large values of reports to a blob store.
+    pub fn with_blob_store() -> Self {
+        Engine { has_blob_store: true, ..Engine::default() }
+    }
+
+    /// The large values of a report are in the blob store, and it has their references. Replay uses those from now on.
+    pub fn stored(&mut self, report: &Report) {
+        self.change(report.session, report.epoch, |session| session.use_references(&report.records));
+    }
+
     pub fn session_count(&self) -> usize {
         self.sessions.len()
     }
@@ -129,6 +140,9 @@ impl Engine {
         self.remove(generation, now);
         let Some(spec) = self.revisions.get(&revision).cloned() else { return };
         let mut session = Session::new(assignment, Arc::clone(&spec), now);
+        if self.has_blob_store {
+            session.use_blob_store();
+        }
         if self.draining {
             session.release(Release::Moved);
         }

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Family, Network};
 use rekindle_statemachine::apps::directive::{Assignment, Notices, StreamEvent};
-use rekindle_statemachine::apps::journal::{Checkpoint, Record, Release, Report};
+use rekindle_statemachine::apps::journal::{Checkpoint, Event, Record, Release, Report};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::reshaping::borders;
@@ -123,6 +123,7 @@ impl Session {
             reshape: None,
             borders: Vec::new(),
             needs: BTreeMap::new(),
+            checkpoint_bytes: 0,
             steps,
             result: Payload::default(),
         };
@@ -151,6 +152,23 @@ impl Session {
         self.context.reshape = reshape;
         if notices.pause {
             self.release(Release::Moved);
+        }
+    }
+
+    pub(crate) fn use_blob_store(&mut self) {
+        self.context.channels.has_blob_store = true;
+    }
+
+    /// Frees the memory of the values that these records refer to.
+    pub(crate) fn use_references(&mut self, records: &[Record]) {
+        for record in records {
+            match record {
+                Record::Event { role, event: Event::Step(outcome) } => {
+                    self.slots[role.index()].track.replace_outcome(outcome);
+                }
+                Record::Checkpoint { role, checkpoint } => self.slots[role.index()].track.replace_state(checkpoint),
+                _ => {}
+            }
         }
     }
 
@@ -339,7 +357,8 @@ impl Session {
                 candidate.get_or_insert_with(|| Candidate::new(checkpoint(), None, self.context.now));
             }
         }
-        if self.slots.iter().any(|slot| slot.candidate.is_some()) {
+        // Checkpoints that come faster than they are stored replace each other here, and do not fill the queue.
+        if self.slots.iter().any(|slot| slot.candidate.is_some()) && !self.context.reporter.is_behind() {
             let mut roles: Vec<_> = self.slots.iter_mut().map(|slot| (&mut slot.track, &mut slot.candidate)).collect();
             checkpoints::commit(&mut roles, &mut self.context);
         }
@@ -385,7 +404,7 @@ impl Session {
         {
             // Backpressure must not wait for a receiver that waits for this sender.
             self.waiting_since = None;
-            if !can_wake {
+            if !can_wake && !self.context.reporter.is_behind() {
                 throttled.return_credit();
             }
         } else if !can_wake {

@@ -8,8 +8,8 @@
 //! * a session is assigned to at most one agent, and only reports of the current assignment are applied, once each and in order;
 //! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
 
-mod children;
 pub mod blobs;
+mod children;
 pub mod command;
 mod control;
 pub mod directive;

@@ -57,7 +57,7 @@ impl Actor {
     ) -> (Self, mpsc::Sender<Input>) {
         let (sender, inputs) = mpsc::channel(INPUTS);
         let actor = Actor {
-            engine: Engine::default(),
+            engine: if store.is_some() { Engine::with_blob_store() } else { Engine::default() },
             environment,
             tasks,
             inputs,
@@ -144,7 +144,10 @@ impl Actor {
     /// Continues with what has waited for the blob store.
     fn resume(&mut self, ready: Ready) {
         match ready {
-            Ready::Report(report) => self.tell(ToLeader::Report(report)),
+            Ready::Report(report) => {
+                self.engine.stored(&report);
+                self.tell(ToLeader::Report(report));
+            }
             Ready::Replaced(report) => {
                 self.engine.obey(ToAgent::Revoke { session: report.session, epoch: Some(report.epoch) }, self.now());
                 self.tell(ToLeader::Report(report));
@@ -157,7 +160,7 @@ impl Actor {
         }
     }
 
-    /// The engine drops a body when its receivers have read it, or when it aborts them.
+    /// The engine drops a message when its receivers have read it, or when it aborts them.
     fn release(&mut self, first: BufferId) {
         let (reuse, mut next) = (!self.engine.is_aborting(), Some(first));
         while let Some((process, buffer)) = next {

@@ -188,7 +188,9 @@ pub(super) async fn write(
                     buffer.extend_from_slice(&frame.body);
                 } else {
                     socket.write_all_buf(&mut buffer).await?;
-                    write_large(&mut socket, &frame.body, bodies).await?;
+                    // The socket refers to the file's pages until they are read, and only messages are retained for so long.
+                    let file = bodies.file_of(&frame.body).filter(|_| matches!(frame.header, ToWorker::Message { .. }));
+                    write_large(&mut socket, &frame.body, file).await?;
                 }
             }
         }
@@ -197,9 +199,9 @@ pub(super) async fn write(
     Ok(())
 }
 
-async fn write_large(socket: &mut WriteHalf<'_>, body: &Bytes, bodies: &SharedBodies) -> io::Result<()> {
+async fn write_large(socket: &mut WriteHalf<'_>, body: &Bytes, file: Option<Arc<OwnedFd>>) -> io::Result<()> {
     let mut sent = 0;
-    if let Some(file) = bodies.file_of(body) {
+    if let Some(file) = file {
         let stream: &UnixStream = socket.as_ref();
         while sent < body.len() {
             let send = || Ok(rustix::fs::sendfile(stream, &*file, Some(&mut (sent as u64)), body.len() - sent)?);

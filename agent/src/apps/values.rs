@@ -176,6 +176,7 @@ fn content_type(header: &mut ToWorker) -> Option<&mut String> {
         ToWorker::Restore { content_type }
         | ToWorker::Start { content_type, .. }
         | ToWorker::Message { content_type, .. }
+        | ToWorker::Child { content_type, .. }
         | ToWorker::Result { content_type, .. } => Some(content_type),
         _ => None,
     }

@@ -4,8 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Journal, Message, StoredMessage};
+use rekindle_statemachine::apps::limits::{INLINE_BYTES, VALUE_BYTES};
 
 use super::reporter::Ticket;
+
+/// What storing a message in the blob store counts as: enough that a checkpoint first waits for the receiver's.
+const BLOB_COST: usize = 32 << 10;
+/// The same for a message that cannot be stored at all: more than any checkpoint accepts.
+const PROHIBITIVE_COST: usize = 4 * VALUE_BYTES;
 
 #[derive(Debug, Default)]
 pub(super) struct Channels {
@@ -15,6 +21,7 @@ pub(super) struct Channels {
     closed: BTreeSet<RoleId>,
     /// The memory of all retained messages.
     retained_bytes: usize,
+    pub(super) has_blob_store: bool,
 }
 
 /// Messages are numbered from 1.
@@ -22,7 +29,7 @@ pub(super) struct Channels {
 pub(super) struct Channel {
     /// Messages before the retained ones.
     dropped: u64,
-    dropped_bytes: usize,
+    dropped_totals: Totals,
     retained: VecDeque<Retained>,
     /// The last message that is in the log, or that the receiver's checkpoint is past.
     stored: u64,
@@ -35,10 +42,17 @@ struct Retained {
     message: Message,
     /// It is not delivered before this is durable.
     ticket: Ticket,
-    /// Bytes of the channel's messages up to and including this one.
-    end: usize,
+    /// Of the channel's messages up to and including this one.
+    end: Totals,
     /// The copies of a multicast share one payload, and each counts its part.
     memory: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    bytes: usize,
+    /// Of storing them, in bytes of the log.
+    cost: usize,
 }
 
 impl Channels {
@@ -87,7 +101,14 @@ impl Channels {
         if index != channel.last() + 1 || self.closed.contains(&to) {
             return None;
         }
-        let end = channel.end_of(channel.last()) + size_of::<StoredMessage>() + message.payload.size();
+        let bytes = size_of::<StoredMessage>() + message.payload.size();
+        let cost = match message.payload.data.len() {
+            length if self.has_blob_store && length > INLINE_BYTES => BLOB_COST,
+            length if length > VALUE_BYTES => PROHIBITIVE_COST,
+            _ => bytes,
+        };
+        let before = channel.end_of(channel.last());
+        let end = Totals { bytes: before.bytes + bytes, cost: before.cost + cost };
         let memory = size_of::<StoredMessage>() + message.payload.size() / copies;
         self.retained_bytes += memory;
         channel.retained.push_back(Retained { message, ticket: Ticket::default(), end, memory });
@@ -100,7 +121,7 @@ impl Channels {
         while channel.dropped < received
             && let Some(oldest) = channel.retained.pop_front()
         {
-            (channel.dropped, channel.dropped_bytes) = (channel.dropped + 1, oldest.end);
+            (channel.dropped, channel.dropped_totals) = (channel.dropped + 1, oldest.end);
             self.retained_bytes -= oldest.memory;
         }
         channel.dropped = channel.dropped.max(received);
@@ -122,13 +143,13 @@ impl Channels {
     }
 
     pub(super) fn stored_bytes(&self) -> usize {
-        self.channels.values().map(|channel| channel.bytes(0, channel.stored)).sum()
+        self.channels.values().map(|channel| channel.between(0, channel.stored).cost).sum()
     }
 
     /// Bytes that a role has sent and that no receiver has taken yet.
     pub(super) fn backlog(&self, from: RoleId) -> usize {
         let outgoing = self.channels.range((from, RoleId(0))..=(from, RoleId(u16::MAX)));
-        outgoing.map(|(_, channel)| channel.bytes(channel.delivered, u64::MAX)).sum()
+        outgoing.map(|(_, channel)| channel.between(channel.delivered, u64::MAX).bytes).sum()
     }
 }
 
@@ -155,18 +176,19 @@ impl Channel {
         self.delivered = self.delivered.max(index);
     }
 
-    fn end_of(&self, index: u64) -> usize {
-        self.at(index.min(self.last())).map_or(self.dropped_bytes, |retained| retained.end)
+    fn end_of(&self, index: u64) -> Totals {
+        self.at(index.min(self.last())).map_or(self.dropped_totals, |retained| retained.end)
     }
 
-    /// The size of the retained messages after one number and up to another.
-    fn bytes(&self, after: u64, through: u64) -> usize {
-        self.end_of(through).saturating_sub(self.end_of(after))
+    /// Of the retained messages after one number and up to another.
+    fn between(&self, after: u64, through: u64) -> Totals {
+        let (start, end) = (self.end_of(after), self.end_of(through));
+        Totals { bytes: end.bytes.saturating_sub(start.bytes), cost: end.cost.saturating_sub(start.cost) }
     }
 
     /// What has to be stored if the sender's checkpoint is at `sent` and the receiver's at `received`.
     pub(super) fn bytes_to_store(&self, received: u64, sent: u64) -> usize {
-        self.bytes(self.stored.max(received), sent)
+        self.between(self.stored.max(received), sent).cost
     }
 
     /// Marks messages up to `sent` as stored, and returns those that were not.

@@ -57,6 +57,8 @@ pub(super) fn commit_stateless(track: &mut Track, context: &mut Context) {
 }
 
 fn advance_base(track: &mut Track, checkpoint: &Checkpoint, context: &mut Context) {
+    let bytes = checkpoint.state.data.len();
+    context.checkpoint_bytes = context.checkpoint_bytes + bytes - std::mem::replace(&mut track.saved_bytes, bytes);
     track.commit(checkpoint);
     for (from, received) in checkpoint.progress.received.iter() {
         context.channels.drop_through((from, track.role), received);
@@ -65,10 +67,11 @@ fn advance_base(track: &mut Track, checkpoint: &Checkpoint, context: &mut Contex
 
 /// Commits the candidates that are cheap enough. The roles are in the order of their ids.
 pub(super) fn commit(roles: &mut [(&mut Track, &mut Option<Candidate>)], context: &mut Context) {
+    // A larger state goes to the blob store, or pauses the session for lack of one.
+    let inline_bytes = if context.channels.has_blob_store { limits::INLINE_BYTES } else { limits::VALUE_BYTES };
     let mut room = JOINT_BYTES;
     let mut fits = |candidate: &Candidate| {
-        // A larger one goes to the blob store.
-        let bytes = Some(candidate.checkpoint.state.data.len()).filter(|bytes| *bytes <= limits::VALUE_BYTES);
+        let bytes = Some(candidate.checkpoint.state.data.len()).filter(|bytes| *bytes <= inline_bytes);
         room.checked_sub(bytes.unwrap_or(0)).map(|left| room = left).is_some()
     };
     let mut chosen: Vec<bool> = roles.iter().map(|(_, candidate)| candidate.as_ref().is_some_and(&mut fits)).collect();

@@ -44,6 +44,8 @@ pub(super) struct Context {
     pub(super) borders: Vec<String>,
     /// Roles whose next checkpoint another role's is waiting for.
     pub(super) needs: BTreeMap<RoleId, Need>,
+    /// The size of the last checkpoints of all roles, as far as they were made on this agent.
+    pub(super) checkpoint_bytes: usize,
     /// Step outcomes so far.
     pub(super) steps: u64,
     /// What the result role returned.

@@ -8,6 +8,8 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 /// Records are reported once they have this size, and a report is cut at about this size.
 const REPORT_BYTES: usize = 256 << 10;
+/// With this much queued, roles wait for the log or the blob store.
+const BEHIND_BYTES: usize = 8 << 20;
 /// How long a record that is only for display may wait.
 const DISPLAY_DELAY_MS: u64 = 100;
 
@@ -81,6 +83,10 @@ impl Reporter {
 
     pub(super) fn is_drained(&self) -> bool {
         self.durable == self.pushed
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.in_flight.is_some() && self.queued_bytes >= BEHIND_BYTES
     }
 
     pub(super) fn queued_bytes(&self) -> usize {

@@ -17,8 +17,10 @@ use crate::frames::{FromWorker, ToWorker};
 
 /// A checkpoint is requested after so many events, bytes of messages, or milliseconds.
 const CHECKPOINT_EVENTS: usize = 2_048;
-const CHECKPOINT_BYTES: usize = 16 << 20;
+const CHECKPOINT_BYTES: usize = 32 << 20;
 const CHECKPOINT_INTERVAL_MS: u64 = 1_000;
+/// Large checkpoints are requested less often, so that saving them does not take most of the session's time.
+const CHECKPOINT_BYTES_PER_MS: usize = 50_000;
 /// The first restart is immediate; the pause before later ones doubles from here.
 const BACKOFF_MS: u64 = 100;
 const MAX_BACKOFF_MS: u64 = 30_000;
@@ -110,6 +112,7 @@ impl Role {
         }
         let payload = |content_type: Option<String>| Payload { content_type: content_type.unwrap_or_default(), data };
         let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
+        let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());
         let action = match header {
             FromWorker::Complete { request, outcome, error, content_type } => {
                 let outcome = (outcome, payload(content_type), error.unwrap_or_default());
@@ -117,7 +120,7 @@ impl Role {
             }
             FromWorker::Stream { step: Some(request), content_type } => {
                 if let Some(step) = instance.steps.iter_mut().find(|step| step.request == request) {
-                    let item = logged(payload(content_type), "a stream item")?;
+                    let item = streamed(payload(content_type))?;
                     context.stream(track.role, &step.attempt.key, step.streamed, Some(item));
                     step.streamed += 1;
                 }
@@ -144,7 +147,7 @@ impl Role {
                 return Ok(());
             }
             FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),
-            FromWorker::Stream { content_type, .. } => Action::Stream(logged(payload(content_type), "a stream item")?),
+            FromWorker::Stream { content_type, .. } => Action::Stream(streamed(payload(content_type))?),
             FromWorker::Checkpoint { content_type } => {
                 self.checkpoint_at = next_checkpoint(self.checkpoint_interval_ms, context.now);
                 let abandoned = std::mem::take(&mut instance.sleeps);
@@ -231,9 +234,17 @@ impl Role {
                 // With an interval of its own, a role saves early only to stay within the limits.
                 let (events, bytes) = match self.checkpoint_interval_ms {
                     Some(_) => (limits::JOURNAL_EVENTS / 2, limits::RETAINED_BYTES / 2),
-                    None => (CHECKPOINT_EVENTS, CHECKPOINT_BYTES),
+                    None => (
+                        CHECKPOINT_EVENTS,
+                        (2 * context.checkpoint_bytes).clamp(CHECKPOINT_BYTES, limits::RETAINED_BYTES / 2),
+                    ),
                 };
-                context.now >= self.checkpoint_at
+                let delay_ms = if self.checkpoint_interval_ms.is_some() {
+                    0
+                } else {
+                    context.checkpoint_bytes / CHECKPOINT_BYTES_PER_MS
+                };
+                context.now.0 >= self.checkpoint_at.0.saturating_add(delay_ms as u64)
                     || track.len() >= events
                     || track.bytes() >= bytes.min(limits::JOURNAL_BYTES / 4)
                     || context.channels.retained_bytes() >= bytes

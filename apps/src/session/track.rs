@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use rekindle_protocol::image::{Direction, Edge, RoleId, StateId};
 use rekindle_protocol::network::{Cursor, Network, Participant, Transition};
-use rekindle_statemachine::apps::journal::{Checkpoint, Event, Journal, Progress, Verdict};
+use rekindle_statemachine::apps::journal::{Checkpoint, Event, Journal, Progress, StepOutcome, Verdict};
+use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
@@ -20,6 +21,8 @@ pub(super) struct Track {
     base: Progress,
     /// The state that was saved at `base`.
     saved: Option<Payload>,
+    /// Its size, if this agent has seen it saved.
+    pub(super) saved_bytes: usize,
     events: Vec<Event>,
     event_bytes: usize,
     pub(super) progress: Progress,
@@ -28,6 +31,8 @@ pub(super) struct Track {
     /// The loop heads to which the runtime's branches return, each with the position at which the role last left it.
     heads: Vec<(StateId, Option<u64>)>,
     ended: bool,
+    /// The checkpoint is at the same place as the one before it, so the place does not identify it.
+    is_repeated: bool,
 }
 
 impl Track {
@@ -39,8 +44,20 @@ impl Track {
         let targets = machine.nodes.iter().flat_map(|node| &node.fallbacks).map(|fallback| fallback.to);
         let heads = targets.filter(|to| !machine.node(*to).is_final()).map(|head| (head, None)).collect();
         let hidden = (base.position..).zip(&journal.events).filter_map(|(at, event)| hidden_round(event, at)).collect();
-        let (event_bytes, events) = (journal.events.iter().map(Event::bytes).sum(), journal.events);
-        Track { role, progress: base.clone(), base, saved, events, event_bytes, hidden, heads, ended: false }
+        let (event_bytes, events) = (journal.events.iter().map(logged_bytes).sum(), journal.events);
+        Track {
+            role,
+            progress: base.clone(),
+            base,
+            saved,
+            saved_bytes: 0,
+            events,
+            event_bytes,
+            hidden,
+            heads,
+            ended: false,
+            is_repeated: false,
+        }
     }
 
     pub(super) fn machine<'a>(&self, network: &'a Network) -> &'a Participant {
@@ -130,7 +147,7 @@ impl Track {
     /// Moves past the recorded event, or past this new one.
     pub(super) fn pass(&mut self, new: Option<Event>) {
         if let Some(event) = new {
-            self.event_bytes += event.bytes();
+            self.event_bytes += logged_bytes(&event);
             self.hidden.extend(hidden_round(&event, self.progress.position));
             self.events.push(event);
         }
@@ -145,9 +162,27 @@ impl Track {
     /// Makes a checkpoint the base, and drops the events before it.
     pub(super) fn commit(&mut self, checkpoint: &Checkpoint) {
         let passed = usize::try_from(checkpoint.progress.position - self.base.position).unwrap_or(usize::MAX);
-        self.event_bytes -= self.events.drain(..passed).map(|event| event.bytes()).sum::<usize>();
+        self.event_bytes -= self.events.drain(..passed).map(|event| logged_bytes(&event)).sum::<usize>();
         self.hidden.retain(|from, _| *from >= checkpoint.progress.position);
+        self.is_repeated = self.saved.is_some() && checkpoint.progress == self.base;
         (self.base, self.saved) = (checkpoint.progress.clone(), Some(checkpoint.state.clone()));
+    }
+
+    /// Takes the value of a recorded outcome from this copy of it.
+    pub(super) fn replace_outcome(&mut self, outcome: &StepOutcome) {
+        let is_same = |event: &&mut Event| matches!(event, Event::Step(own) if own.order == outcome.order);
+        if let Some(event) = self.events.iter_mut().rev().find(is_same) {
+            self.event_bytes -= logged_bytes(event);
+            *event = Event::Step(Box::new(outcome.clone()));
+            self.event_bytes += logged_bytes(event);
+        }
+    }
+
+    /// Takes the saved state from this copy of the checkpoint, unless a later one has replaced it.
+    pub(super) fn replace_state(&mut self, checkpoint: &Checkpoint) {
+        if checkpoint.progress == self.base && !self.is_repeated {
+            self.saved = Some(checkpoint.state.clone());
+        }
     }
 
     /// Moves the monitor, before the event is passed. Returns the peers whose next message a quorum discards.
@@ -165,6 +200,14 @@ impl Track {
         let mut listed: Vec<String> = transitions.by_ref().take(LISTED).map(|it| describe(network, it.edge)).collect();
         listed.extend(Some(transitions.count()).filter(|more| *more > 0).map(|more| format!("one of {more} more")));
         if listed.is_empty() { "return".to_owned() } else { listed.join(" or ") }
+    }
+}
+
+/// An outcome that is too large for the log takes only a reference there.
+fn logged_bytes(event: &Event) -> usize {
+    match event {
+        Event::Step(outcome) if outcome.value.data.len() > limits::VALUE_BYTES => event.bytes() - outcome.value.size(),
+        _ => event.bytes(),
     }
 }
 

@@ -365,7 +365,7 @@ class Context:
         Readers are told if a recovery or retry retracts it.
         """
         instance = self._instance
-        encoded = codecs.check_size(codecs.encode(value), "the streamed value")
+        encoded = codecs.check_size(codecs.encode(value), "the streamed value", codecs.LOGGED_BYTES)
         fields = '"type":"stream"'
         if (scope := current_step.get()) is None:
             self._enter("stream").progress.note_call()

@@ -66,7 +66,7 @@ pub enum Name {
 pub enum Lifetime {
     /// While replay needs it.
     Journal,
-    /// Until the session's history expires.
+    /// Until the session's history expires, and its parent or child no longer needs it.
     History,
 }
 
@@ -133,6 +133,9 @@ impl Record {
             Record::Store { message, .. } => Some((&mut message.message.payload, Lifetime::Journal, "a message")),
             Record::Checkpoint { checkpoint, .. } => Some((&mut checkpoint.state, Lifetime::Journal, "a checkpoint")),
             Record::Output { payload, .. } => Some((payload, Lifetime::History, "an output")),
+            Record::Child { request, .. } => {
+                Some((&mut request.input, Lifetime::History, "the input of a child session"))
+            }
             Record::Finish { result: Some(payload) } => Some((payload, Lifetime::History, "the result")),
             _ => None,
         }
@@ -144,6 +147,8 @@ impl Journal {
         let events = self.events.iter().filter_map(|event| match event {
             Event::Step(outcome) => Some(&outcome.value),
             Event::Signal(signal) => Some(&signal.payload),
+            Event::Taken(taken) => Some(&taken.payload),
+            Event::Fired(timer) => timer.outcome.as_ref().map(|child| &child.result),
             _ => None,
         });
         let stored = self.stored.iter().map(|stored| &stored.message.payload);
@@ -163,7 +168,10 @@ impl AppSession {
     fn blobs(&self) -> impl Iterator<Item = Name> {
         let journals = self.roles.iter().flat_map(|role| role.journal.values());
         let signals = self.signals.iter().map(|signal| &signal.payload);
-        [&self.input].into_iter().chain(journals).chain(signals).filter_map(Reference::of).map(|it| it.name)
+        let child_inputs = self.children.iter().map(|child| &child.request.input);
+        let child_results = self.timers.iter().filter_map(|timer| timer.outcome.as_ref()).map(|child| &child.result);
+        let values = [&self.input].into_iter().chain(journals).chain(signals).chain(child_inputs).chain(child_results);
+        values.filter_map(Reference::of).map(|it| it.name)
     }
 }
 

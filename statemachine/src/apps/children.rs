@@ -24,7 +24,7 @@ const PARENT_LABEL: &str = "parent";
 pub(super) struct Child {
     role: RoleId,
     /// Without its input once the child has started.
-    request: ChildRequest,
+    pub(super) request: ChildRequest,
     generation: Option<Generation>,
 }
 

@@ -54,6 +54,8 @@ def expected(echo, rounds):
 def test_values_come_back_equal_after_the_loss_of_the_agent_and_are_deleted(cluster, client, tmp_path, app):
     handle = client.start(app, {"directory": tmp_path, "size": SIZE, "rounds": 3, "text": TEXT})
     assert next(handle.outputs()) == DATA
+    # Of three checkpoints the last one stays, with the step's outcome and at most three messages.
+    until(lambda: 2 <= len(blobs(cluster, "journal-*")) <= 5)
     cluster.restart_agent()
     handle.signal("person", "note", TEXT[::-1])
     # The peer changed each array in place and crashed once, so the retained messages must have stayed as they were.
