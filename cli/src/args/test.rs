@@ -20,6 +20,12 @@ pub(crate) struct Test {
     /// A message of an app's external role; may be repeated
     #[arg(long, value_name = "ROLE:LABEL[:JSON]")]
     pub(crate) signal: Vec<String>,
+    /// The size of an app's role family, such as trainer=8; may be repeated
+    #[arg(long, value_name = "FAMILY=N")]
+    pub(crate) size: Vec<String>,
+    /// The app file of a child session; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub(crate) app: Vec<String>,
     /// Kill it after this many events only; may be given several times. Without it after each
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at: Vec<u64>,

@@ -32,6 +32,8 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         let mut command = python.command(&[OsStr::new("test"), args.file.as_os_str()])?;
         command.arg(format!("--input=@{}", input.path().display())).envs(args.env.iter().cloned());
         command.args(args.signal.iter().map(|signal| format!("--signal={signal}")));
+        command.args(args.size.iter().map(|size| format!("--size={size}")));
+        command.args(args.app.iter().map(|file| format!("--app={file}")));
         if output.is_text() {
             // The test keeps the terminal, so that a debugger works.
             let status = command.status().await.context("cannot run Python")?;
