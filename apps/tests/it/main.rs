@@ -1,6 +1,7 @@
 //! The replicated state machine and agents' engines together, with model workers in a deterministic world of faults.
 
 mod audit;
+mod jobs;
 mod rules;
 mod simulation;
 mod worker;
