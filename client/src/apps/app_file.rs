@@ -53,9 +53,10 @@ impl AppFile {
         let read = |path: &str| protocols::module(&self.directory.join(path).to_string_lossy());
         read(&main).with_context(|| format!("cannot read the protocol {main}"))?;
         let program = load(&main, &[], &mut |path| read(path).ok()).map_err(protocols::invalid)?;
-        program
-            .compile_network(self.get::<String>("global_protocol").as_deref(), &self.sizes())
-            .map_err(protocols::invalid)?;
+        let (program, name) = (program.with_sizes(self.sizes()), self.get::<String>("global_protocol"));
+        // A family without a `count` gets its size from each start.
+        let sizes = program.typical_sizes(name.as_deref()).unwrap_or_else(|| self.sizes());
+        program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)?;
         Ok(program.sources().iter().map(|source| (source.path.clone(), source.text.clone())).collect())
     }
 

@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_protocol::network::Network;
 use rekindle_protocol::program::Program;
 use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
 use rekindle_statemachine::limits::KEEP_MS;
-use rekindle_statemachine::shared::Shared;
 use serde::Deserialize;
 
 use super::schedules::Times;
-use super::sizes::{self, Sizes};
+use super::sizes::{self, Compiled, Sizes};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
@@ -112,10 +110,10 @@ pub(super) async fn revision(
         files: request.sources.into_iter().collect(),
         global_protocol: manifest.global_protocol.clone().filter(|name| !name.is_empty()),
     };
-    let network = sizes::compile_in_pool(cluster, source.clone(), manifest.sizes()).await?;
+    let compiled = sizes::compile_in_pool(cluster, source.clone(), manifest.sizes()).await?;
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
-    manifest.into_spec(source, network, code).map_err(RequestError::invalid)
+    manifest.into_spec(source, compiled, code).map_err(RequestError::invalid)
 }
 
 impl RoleManifest {
@@ -146,9 +144,12 @@ impl RoleManifest {
 pub fn local_revision(manifest: &str, program: &Program) -> Result<RevisionSpec, String> {
     let manifest: Manifest =
         serde_json::from_str(manifest).map_err(|error| format!("the manifest is not valid: {error}"))?;
-    let network = program.compile_network(manifest.global_protocol.as_deref(), &manifest.sizes());
-    let network = Shared::new(network.map_err(|report| report.to_string())?);
-    manifest.into_spec(ProtocolSource::default(), network, Code::Directory("/".to_owned()))
+    let compiled = sizes::compile(program, manifest.global_protocol.as_deref(), &manifest.sizes());
+    manifest.into_spec(
+        ProtocolSource::default(),
+        compiled.map_err(|report| report.to_string())?,
+        Code::Directory("/".to_owned()),
+    )
 }
 
 impl Manifest {
@@ -156,7 +157,8 @@ impl Manifest {
         self.roles.iter().flatten().filter_map(|(name, role)| Some((name.clone(), role.count?))).collect()
     }
 
-    fn into_spec(self, source: ProtocolSource, network: Shared<Network>, code: Code) -> Result<RevisionSpec, String> {
+    fn into_spec(self, source: ProtocolSource, compiled: Compiled, code: Code) -> Result<RevisionSpec, String> {
+        let Compiled { network, defaulted } = compiled;
         let names = network.declared();
         let defaults = || names.iter().map(|name| ((*name).to_owned(), RoleManifest::default())).collect();
         let mut declared: BTreeMap<String, RoleManifest> = self.roles.unwrap_or_else(defaults);
@@ -195,7 +197,7 @@ impl Manifest {
             durable_messages: self.durable_messages,
             schedules: self.schedules.into_iter().map(schedule).collect::<Result<_, _>>()?,
             source: if network.families.is_empty() { ProtocolSource::default() } else { source },
-            needs_sizes: Vec::new(),
+            needs_sizes: defaulted,
             network,
         })
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use rekindle_proto::payload::Format;
 use rekindle_proto::status::RequestError;
+use rekindle_protocol::diagnostics::Report;
 use rekindle_protocol::network::Network;
+use rekindle_protocol::program::{DeclaredFamily, DeclaredSize, Program};
 use rekindle_statemachine::apps::command::{Action, AppCommand, Refusal};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec, unknown_app};
@@ -20,55 +22,83 @@ use crate::services::cluster::{ClusterService, stopping};
 const INPUT: Format = Format::wire("input of the protocol compiler", 1);
 
 pub(super) type Sizes = BTreeMap<String, u16>;
-pub(crate) type CompiledNetwork = Result<Shared<Network>, RequestError>;
+pub(crate) type CompiledNetwork = Result<Compiled, RequestError>;
 
-/// `lasts` tells whether the result is still wanted.
-pub(super) fn compile(
-    source: &ProtocolSource,
-    sizes: &Sizes,
-    lasts: impl Fn() -> bool + Send + Sync + 'static,
-) -> CompiledNetwork {
-    let network =
-        source.load().and_then(|it| it.while_wanted(lasts).compile_network(source.global_protocol.as_deref(), sizes));
-    network.map(Shared::new).map_err(|report| RequestError::Invalid { reason: "PROTOCOL", message: report.to_string() })
+/// A compiled protocol.
+#[derive(Clone)]
+pub(crate) struct Compiled {
+    pub(super) network: Shared<Network>,
+    /// Families that were given no size, and have a small one so that the protocol could be checked.
+    pub(super) defaulted: Vec<String>,
+}
+
+pub(super) fn compile(program: &Program, name: Option<&str>, sizes: &Sizes) -> Result<Compiled, Report> {
+    let families = program.families(name);
+    let is_given = |family: &DeclaredFamily| {
+        matches!(family.size, DeclaredSize::Fixed(_))
+            || families.iter().any(|other| other.size == family.size && sizes.contains_key(&other.name))
+    };
+    let defaulted: Vec<String> = families.iter().filter(|it| !is_given(it)).map(|it| it.name.clone()).collect();
+    let mut sizes = sizes.clone();
+    if !defaulted.is_empty() {
+        sizes.extend(program.typical_sizes(name).into_iter().flatten().filter(|(it, _)| defaulted.contains(it)));
+    }
+    Ok(Compiled { network: Shared::new(program.compile_network(name, &sizes)?), defaulted })
 }
 
 pub(super) async fn compile_in_pool(cluster: &ClusterService, source: ProtocolSource, sizes: Sizes) -> CompiledNetwork {
     let key = *blake3::hash(&INPUT.encode(&(&source, &sizes))).as_bytes();
     let compiled = cluster.networks.result(key, move |demand| {
         let demand = Arc::clone(demand);
-        compile(&source, &sizes, move || demand.lasts())
+        let program = source.load().map(|program| program.while_wanted(move || demand.lasts()));
+        program
+            .and_then(|program| compile(&program, source.global_protocol.as_deref(), &sizes))
+            .map_err(|report| RequestError::Invalid { reason: "PROTOCOL", message: report.to_string() })
     });
     compiled.await.ok_or_else(stopping)?
 }
 
-/// The sizes of `network`, changed as asked.
-fn changed(spec: &RevisionSpec, network: &Network, asked: &HashMap<String, u32>) -> Result<Sizes, RequestError> {
-    let mut sizes = network.sizes();
-    for (name, size) in asked {
+/// The sizes that a client asks for, by family. A name may also be a size parameter, and sets every family that shares it.
+fn asked_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> Result<Sizes, RequestError> {
+    let name = spec.source.global_protocol.as_deref();
+    let families = spec.source.load().map(|program| program.families(name)).unwrap_or_default();
+    let mut sizes = Sizes::new();
+    for (name, size) in asked.iter().collect::<BTreeMap<_, _>>() {
         let shown = excerpt(name, limits::NAME_BYTES);
-        if !sizes.contains_key(name) {
-            let families = sizes.keys().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ");
-            let hint = if families.is_empty() {
-                "declare one as `role NAME[N]`".to_owned()
-            } else {
-                format!("it has {families}")
-            };
+        let is_named = |it: &&DeclaredFamily| it.name == *name || it.size == DeclaredSize::Parameter(name.clone());
+        let Some(named) = families.iter().find(is_named) else {
+            let names = families.iter().map(|it| format!("`{}`", it.name)).collect::<Vec<_>>().join(", ");
+            let hint =
+                if names.is_empty() { "declare one as `role NAME[N]`".to_owned() } else { format!("it has {names}") };
             return Err(RequestError::invalid(format!("app `{}` has no family `{shown}`\nhint: {hint}", spec.app)));
-        }
+        };
         let size = u16::try_from(*size).ok().filter(|size| (1..=limits::ROLES).contains(&usize::from(*size)));
         let size =
             size.ok_or_else(|| RequestError::invalid(format!("the size of `{shown}` must be 1 to {}", limits::ROLES)))?;
-        sizes.insert(name.clone(), size);
+        let is_tied = |it: &&DeclaredFamily| it.size == named.size && matches!(it.size, DeclaredSize::Parameter(_));
+        for family in families.iter().filter(is_tied).chain([named]) {
+            if sizes.insert(family.name.clone(), size).is_some_and(|other| other != size) {
+                return Err(RequestError::invalid(format!("family `{}` is given two different sizes", family.name)));
+            }
+        }
     }
     Ok(sizes)
 }
 
-async fn network(cluster: &ClusterService, spec: &RevisionSpec, sizes: Sizes) -> CompiledNetwork {
-    if sizes == spec.network.sizes() {
+/// The protocol at the first of these sizes that names each family, else at the revision's own.
+async fn network(
+    cluster: &ClusterService,
+    spec: &RevisionSpec,
+    wanted: &[Sizes],
+) -> Result<Shared<Network>, RequestError> {
+    let own = spec.network.sizes();
+    let size =
+        |(family, own): (&String, &u16)| (family.clone(), *wanted.iter().find_map(|it| it.get(family)).unwrap_or(own));
+    let sizes: Sizes = own.iter().map(size).collect();
+    if sizes == own {
         return Ok(spec.network.clone());
     }
-    compile_in_pool(cluster, spec.source.clone(), sizes).await
+    Ok(compile_in_pool(cluster, spec.source.clone(), sizes).await?.network)
 }
 
 fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId, Arc<RevisionSpec>), Refusal> {
@@ -87,11 +117,11 @@ pub(super) async fn for_start(
     }
     cluster.consensus.read_barrier().await?;
     let (revision, spec) = latest(cluster, app)?;
+    let asked = asked_sizes(&spec, asked)?;
     if let Some(family) = spec.needs_sizes.iter().find(|family| !asked.contains_key(*family)) {
         return Err(spec.missing_size(family).into());
     }
-    let sizes = changed(&spec, &spec.network, asked)?;
-    Ok(Some((revision, network(cluster, &spec, sizes).await?)))
+    Ok(Some((revision, network(cluster, &spec, &[asked]).await?)))
 }
 
 /// The command for a resize, or with `upgrades` for a move to the latest revision at the session's sizes.
@@ -116,10 +146,6 @@ pub(super) async fn reshape(
     if upgrades {
         (target, spec) = latest(cluster, &spec.app)?;
     }
-    let mut sizes = spec.network.sizes();
-    let wanted = changed(&spec, current, asked)?;
-    for (family, size) in &mut sizes {
-        *size = wanted.get(family).copied().unwrap_or(*size);
-    }
-    Ok(AppCommand::Reshape { id, revision: target, network: network(cluster, &spec, sizes).await? })
+    let wanted = [asked_sizes(&spec, asked)?, current.sizes()];
+    Ok(AppCommand::Reshape { id, revision: target, network: network(cluster, &spec, &wanted).await? })
 }
