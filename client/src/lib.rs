@@ -5,12 +5,14 @@
 //! * [`start`], [`snapshot`], [`external_role`]: starting a session, from the beginning or from a snapshot.
 //! * [`watch`], [`logs`], [`outputs`]: following a session's events, worker logs and outputs.
 //! * [`views`]: the JSON representations of the cluster and its sessions.
+//! * [`families`]: showing the members of a role family as one.
 //! * [`terminal`], [`exit`], [`runtime`]: output, error reports and signal handling for command-line programs.
 
 pub mod apps;
 pub mod deployment;
 pub mod exit;
 pub mod external_role;
+pub mod families;
 mod job_directory;
 pub mod logs;
 pub mod outputs;

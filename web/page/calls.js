@@ -33,12 +33,13 @@ export function setToken(token) {
   }
 }
 
-async function call(path, options) {
+export async function call(path, options, query) {
   const token = sessionStorage.getItem(TOKEN);
   const headers = token === null ? {} : { authorization: `Bearer ${token}` };
+  const search = query?.size > 0 ? `?${query}` : "";
   let answer;
   try {
-    answer = await fetch(`/api/${path.map(encodeURIComponent).join("/")}`, { ...options, headers });
+    answer = await fetch(`/api/${path.map(encodeURIComponent).join("/")}${search}`, { ...options, headers });
   } catch {
     throw new Problem(0, "nobody answers");
   }

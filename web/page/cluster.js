@@ -1,36 +1,8 @@
-// The nodes and local supervisors of a cluster, and its sessions.
+// The nodes and local supervisors of a cluster.
 
 import { ask, command, may } from "./calls.js";
 import { html, sure } from "./elements.js";
-import { ago, count, lasting, phase, table } from "./words.js";
-
-export class Sessions {
-  title = "Sessions";
-  pace = 1500;
-
-  async look() {
-    this.list = await ask("sessions");
-    this.seen = new Date();
-  }
-
-  draw() {
-    const { sessions, count: all } = this.list;
-    const rows = sessions.map((session) => [
-      html("a", { href: `#/sessions/${encodeURIComponent(session.session)}` }, session.session),
-      phase(session.phase),
-      session.protocol.split("@")[0],
-      ago(session.started_at_ms),
-      session.recoveries || "",
-      session.reason ?? "",
-    ]);
-    const none = "No sessions yet. “rekindle session start” starts one.";
-    return [
-      html("h1", {}, "Sessions"),
-      table(["Session", "Phase", "Protocol", "Started", "Recoveries", "Because"], rows, none),
-      all > rows.length && html("p", { class: "none" }, `and ${all - rows.length} more`),
-    ];
-  }
-}
+import { count, lasting, table } from "./words.js";
 
 export class Cluster {
   title = "Cluster";

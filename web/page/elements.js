@@ -1,7 +1,7 @@
 // Elements of the page. What others wrote is only ever the text of a text node or the value of an attribute.
 
 const SVG = "http://www.w3.org/2000/svg";
-const HANDLERS = ["onclick", "onchange", "onsubmit"];
+const HANDLERS = ["onclick", "onchange", "oninput", "onsubmit"];
 // They are the reader's.
 const LEFT_ALONE = ["open"];
 

@@ -1,7 +1,10 @@
 // Which view is shown, and how it is kept up to date.
 
+import { Overview } from "./apps/overview.js";
+import { Search } from "./apps/search.js";
+import { AppSession } from "./apps/session.js";
 import { Problem, allow, ask, hasToken, setToken } from "./calls.js";
-import { Cluster, Sessions } from "./cluster.js";
+import { Cluster } from "./cluster.js";
 import { html, show } from "./elements.js";
 import { Session } from "./session.js";
 import { count } from "./words.js";
@@ -17,9 +20,12 @@ let view;
 let wake = () => {};
 
 function chosen() {
-  const [kind, name] = location.hash.replace(/^#\//, "").split("/").map(decodeURIComponent);
+  const [path, query] = location.hash.replace(/^#\//, "").split(/\?(.*)/);
+  const [kind, name] = path.split("/").map(decodeURIComponent);
+  if (kind === "apps") return new Overview();
+  if (kind === "app-sessions" && name) return new AppSession(name);
   if (kind === "cluster") return new Cluster();
-  return kind === "sessions" && name ? new Session(name, news) : new Sessions();
+  return kind === "sessions" && name ? new Session(name, news) : new Search(new URLSearchParams(query));
 }
 
 const news = (text) => show(place("news"), text);

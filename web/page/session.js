@@ -1,5 +1,8 @@
 // One session: its roles, what passes between them, and what can be done with it.
 
+import { find } from "./apps/api.js";
+import { fold } from "./apps/families.js";
+import { appSessionUrl } from "./apps/parts.js";
 import { ask, command, may } from "./calls.js";
 import { chart } from "./chart.js";
 import { html, sure } from "./elements.js";
@@ -23,6 +26,10 @@ export class Session {
   }
 
   async look() {
+    if (!this.now && (await find(this.name)).app) {
+      location.replace(appSessionUrl(this.name));
+      return new Promise(() => {});
+    }
     if (!this.sequence) {
       const sequence = new Sequence();
       (await ask("sessions", this.name, "past")).forEach((look) => sequence.take(look));
@@ -147,7 +154,9 @@ export class Session {
       last_failure ?? "",
       now === "running" && may("operate") && button(role),
     ];
-    return table(["Role", "At", "Now", "Host", "Restarts", "Last failure", ""], roles.map(row));
+    const folded = fold(roles.map(row), ([role]) => role, (cells) => cells.slice(1, -1));
+    const rows = folded.map(({ name, items }) => (items.length > 1 ? [name, ...items[0].slice(1, -1), ""] : items[0]));
+    return table(["Role", "At", "Now", "Host", "Restarts", "Last failure", ""], rows);
   }
 }
 

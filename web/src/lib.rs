@@ -14,6 +14,7 @@ mod guard;
 mod recorder;
 mod responses;
 mod routes;
+mod search;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -69,6 +70,16 @@ files! {
     "/logs.js" SCRIPT "logs.js";
     "/sequence.js" SCRIPT "sequence.js";
     "/chart.js" SCRIPT "chart.js";
+    "/apps/api.js" SCRIPT "apps/api.js";
+    "/apps/chart.js" SCRIPT "apps/chart.js";
+    "/apps/families.js" SCRIPT "apps/families.js";
+    "/apps/feeds.js" SCRIPT "apps/feeds.js";
+    "/apps/overview.js" SCRIPT "apps/overview.js";
+    "/apps/parts.js" SCRIPT "apps/parts.js";
+    "/apps/search.js" SCRIPT "apps/search.js";
+    "/apps/session.js" SCRIPT "apps/session.js";
+    "/apps/signal.js" SCRIPT "apps/signal.js";
+    "/apps/style.css" CSS "apps/style.css";
 }
 
 /// Who may look.

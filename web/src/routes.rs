@@ -1,6 +1,5 @@
 //! What the page asks for. Answers are what commands print with `-o json`.
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 
 use axum::Router;
@@ -11,18 +10,16 @@ use axum::routing::{get, post};
 use rekindle_client::logs::{Reader, Wanted};
 use rekindle_client::views::cluster::Status;
 use rekindle_client::views::log::LogRow;
-use rekindle_client::views::session::{Row, Shown};
+use rekindle_client::views::session::Shown;
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::convert::closed::Closed;
 use rekindle_proto::v1;
 use rekindle_statemachine::command::Duty;
 use serde::{Deserialize, Serialize};
 
 use crate::responses::{Answer, Problem, json, text};
-use crate::{Site, Visitor};
+use crate::{Site, Visitor, search};
 
-/// Sessions in one answer: more than anybody reads.
-const SESSIONS: usize = 500;
 /// Of each role, the newest events that are told.
 pub(super) const EVENTS: u32 = 200;
 /// Of each process, the newest lines that are told.
@@ -32,7 +29,8 @@ pub(super) fn routes() -> Router<Arc<Site>> {
     Router::new()
         .route("/cluster", get(cluster))
         .route("/agents/{agent}/{duty}", post(assign))
-        .route("/sessions", get(sessions))
+        .route("/find", get(search::find))
+        .route("/sessions", get(search::deployments))
         .route("/sessions/{session}", get(session))
         .route("/sessions/{session}/past", get(past))
         .route("/sessions/{session}/logs", get(logs))
@@ -41,25 +39,6 @@ pub(super) fn routes() -> Router<Arc<Site>> {
 
 async fn cluster(Visitor(client): Visitor) -> Answer {
     json(&Status::look(&client, false).await?)
-}
-
-/// Those that live first, and among them the youngest.
-async fn sessions(Visitor(client): Visitor) -> Answer {
-    #[derive(Serialize)]
-    struct List {
-        sessions: Vec<Row>,
-        /// Also those that are left out.
-        count: usize,
-    }
-    let mut sessions = client.list_sessions(false).await?;
-    let is_over = |phase| match phase {
-        SessionPhase::Completed | SessionPhase::Failed | SessionPhase::Cancelled => true,
-        SessionPhase::Starting | SessionPhase::Running | SessionPhase::Recovering | SessionPhase::Paused => false,
-    };
-    sessions.sort_by_key(|known| (SessionPhase::from_wire(known.phase).is_ok_and(is_over), Reverse(known.generation)));
-    let count = sessions.len();
-    sessions.truncate(SESSIONS);
-    json(&List { sessions: sessions.into_iter().map(Row::try_from).collect::<Result<_, _>>()?, count })
 }
 
 async fn session(Visitor(client): Visitor, Path(session): Path<String>) -> Answer {

@@ -83,6 +83,9 @@ pub(crate) struct SessionFilter {
     /// Only app sessions with this label; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable, conflicts_with = "stale")]
     pub(crate) label: Vec<(String, String)>,
+    /// Only sessions whose id contains this text
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) search: Option<String>,
     /// Only sessions that started within this time, such as 2h, or since this UTC time, such as 2030-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = since_ms)]
     pub(crate) since: Option<u64>,

@@ -51,3 +51,4 @@ mod tokens;
 mod trust;
 mod waits;
 mod web;
+mod web_apps;

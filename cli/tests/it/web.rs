@@ -24,7 +24,7 @@ const CHART: &str = "[document.querySelectorAll('.head').length, document.queryS
                      document.querySelectorAll('.recovery text.restarted').length, \
                      document.querySelectorAll('#sequence .undone').length > 0]";
 /// Elements that can be pressed or filled in, and that a screen reader has no name for.
-const NAMELESS: &str = "[...document.querySelectorAll('a, button, input, select')].filter((element) => \
+pub(crate) const NAMELESS: &str = "[...document.querySelectorAll('a, button, input, select')].filter((element) => \
                         !element.innerText && !element.ariaLabel && !element.labels?.length).length";
 
 /// The status, the headers and the body.

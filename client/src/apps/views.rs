@@ -43,6 +43,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
         schedules.map(|it| json!({"name": it.name, "cron": it.cron, "timezone": it.timezone, "next_ms": it.next_ms}));
     json!({
         "name": app.name, "active": app.active, "queued": app.queued, "deleted": app.deleted,
+        "max_concurrent": app.max_concurrent, "queued_since_ms": app.queued_since_ms,
         "revisions": revisions.collect::<Vec<_>>(), "schedules": schedules.collect::<Vec<_>>(),
     })
 }

@@ -82,7 +82,12 @@ impl Observer {
         let Some(observed) = self.0.upgrade() else { return String::new() };
         let Observed { consensus, replica, leases } = &*observed;
         // They are counted while entries are applied.
-        let (applied, view, apps) = replica.look(|state, applied| (applied, state.view(), AppFigures::of(state)));
+        let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
+        let (applied, view, apps) = replica.look(|state, applied| {
+            of_sessions.observe(state, now);
+            (applied, state.view(), AppFigures::of(state))
+        });
+        of_sessions.set_paused_deployments(view.sessions().filter(|session| session.paused.is_some()).count());
         let sessions = view.sessions().count();
         drop(view);
         let leads = consensus.leading().is_ok();

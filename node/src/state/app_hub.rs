@@ -5,12 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::{Notify, watch};
 
 use super::app_stores::Stores;
 use super::app_streams::StreamBuffers;
 use super::history_buffer::HistoryBuffer;
+use super::history_index::HistoryIndex;
 
 #[derive(Default)]
 pub(crate) struct AppHub {
@@ -19,6 +22,7 @@ pub(crate) struct AppHub {
     /// The scheduler may have something to do.
     pub(crate) work: Notify,
     pub(crate) history: HistoryBuffer,
+    pub(crate) history_index: HistoryIndex,
     pub(crate) streams: StreamBuffers,
     pub(crate) stores: Stores,
 }
@@ -81,7 +85,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl AppHub {
     /// Called while the state is locked, so that a reader of the state finds what the history has of it.
-    pub(super) fn deliver(&self, effects: Vec<AppEffect>) {
+    pub(super) fn deliver(&self, effects: Vec<AppEffect>, finished: impl Fn(&Summary)) {
         for effect in effects {
             match effect {
                 AppEffect::Direct { host, session } => {
@@ -97,16 +101,32 @@ impl AppHub {
                     if matches!(write, HistoryWrite::Delete { .. }) {
                         self.stores.deletions.send_replace(());
                     }
-                    self.history.push(write);
+                    self.write_history(write, &finished);
                 }
             }
         }
     }
 
-    /// The state was replaced by a snapshot's; `obsolete` removes the records that only the old one had.
-    pub(super) fn replaced(&self, obsolete: Vec<HistoryWrite>) {
+    fn write_history(&self, write: HistoryWrite, finished: impl Fn(&Summary)) {
+        if let HistoryWrite::Put { key, value } = &write
+            && history::summary_generation(key).is_some()
+            && let Ok(summary) = history::decode(value)
+        {
+            self.history_index.insert(&summary);
+            finished(&summary);
+        } else if let HistoryWrite::Delete { key } = &write
+            && let Some(session) = history::summary_generation(key)
+        {
+            self.history_index.remove(session);
+        }
+        self.history.push(write);
+    }
+
+    /// The state was replaced by a snapshot up to `entry`; `obsolete` removes the records that only the old one had.
+    pub(super) fn replaced(&self, entry: u64, obsolete: Vec<HistoryWrite>) {
+        self.history_index.forget_up_to(entry);
         for write in obsolete {
-            self.history.push(write);
+            self.write_history(write, |_| ());
         }
         lock(&self.watchers).values().for_each(|watcher| watcher.send_replace(()));
     }

@@ -18,11 +18,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::events::Happened;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::recovery::{Record, Stage};
 use tokio::sync::watch;
 
 use crate::state::leadership::{Leadership, Progress};
+use crate::state::session_metrics::SessionMetrics;
 use crate::storage::{Disk, Durability, Op, Table, Visit};
 
 /// 50 µs to 3 s, each twice the one before.
@@ -58,6 +61,7 @@ struct Inner {
     spared: Counter,
     redone: Counter,
     levels: Levels,
+    sessions: SessionMetrics,
 }
 
 /// Looked at when somebody asks.
@@ -151,7 +155,8 @@ impl Metrics {
         r.register("takes_work", "0 while the disk is nearly full, or hangs", levels.takes_work.clone());
         let help = "Since an agent renewed its lease; known to the leader";
         r.register_with_unit("lease_age", help, seconds(), levels.lease_age.clone());
-        let leads = AtomicBool::new(false);
+        let (leads, sessions) = (AtomicBool::new(false), SessionMetrics::default());
+        sessions.register(r);
         Metrics(Arc::new(Inner {
             registry,
             leads,
@@ -164,6 +169,7 @@ impl Metrics {
             spared,
             redone,
             levels,
+            sessions,
         }))
     }
 
@@ -193,6 +199,22 @@ impl Metrics {
 
     pub(crate) fn applied(&self, since: Instant) {
         self.0.apply.observe(since.elapsed().as_secs_f64());
+    }
+
+    pub(crate) fn sessions(&self) -> &SessionMetrics {
+        &self.0.sessions
+    }
+
+    pub(super) fn app_finished(&self, summary: &Summary) {
+        if self.0.leads.load(Ordering::Relaxed) {
+            self.0.sessions.app_finished(summary);
+        }
+    }
+
+    pub(super) fn happened(&self, events: &[Happened]) {
+        if self.0.leads.load(Ordering::Relaxed) {
+            events.iter().for_each(|event| self.0.sessions.happened(event));
+        }
     }
 
     /// Whether recoveries are this node's to count.

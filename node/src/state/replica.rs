@@ -144,10 +144,11 @@ impl Replica {
         self.hub.deliver(applied.effects);
         // Entries about agents concern application sessions too.
         if !applied.app_effects.is_empty() || state.apps().unfinished() > 0 {
-            self.apps.deliver(applied.app_effects);
+            self.apps.deliver(applied.app_effects, |summary| self.metrics.app_finished(summary));
             self.apps.work.notify_one();
         }
         if !applied.happened.is_empty() {
+            self.metrics.happened(&applied.happened);
             self.journal.send_modify(|journal| journal.note(index, applied.happened));
         }
         self.time.applied(state.time(), self.clock.as_ref());
@@ -194,7 +195,7 @@ impl Replica {
             self.tell_behind(current.is_behind());
             let journal = self.journal.send_replace(Journal::beginning_after(index));
             self.applied.send_replace(index);
-            self.apps.replaced(obsolete);
+            self.apps.replaced(index, obsolete);
             (old, journal, before)
         };
         // To forget it takes as long as it is large.

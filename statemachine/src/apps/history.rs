@@ -205,6 +205,11 @@ pub fn summary_key(generation: Generation) -> Vec<u8> {
     [&[SUMMARIES][..], &(!generation.0).to_be_bytes()].concat()
 }
 
+/// The session whose summary has this key, if it is the key of a summary.
+pub fn summary_generation(key: &[u8]) -> Option<Generation> {
+    Some(Generation(!u64::from_be_bytes(key.strip_prefix(&[SUMMARIES])?.try_into().ok()?)))
+}
+
 /// The key after the last summary.
 pub const SUMMARIES_END: [u8; 1] = [SUMMARIES + 1];
 

@@ -35,7 +35,7 @@ pub struct AppSession {
     pub labels: BTreeMap<String, String>,
     pub started: EntryTime,
     /// The end of its delay.
-    pub(super) not_before: EntryTime,
+    pub not_before: EntryTime,
     pub(super) deadline: Option<EntryTime>,
     pub phase: Phase,
     /// Whether it counts against `max_concurrent`.

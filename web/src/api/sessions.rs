@@ -123,6 +123,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
         let invalid = |expected: &str| ApiError::invalid(&format!("`{name}` must be {expected}, but is `{value}`"));
         match name.as_str() {
             "app" => request.app = value,
+            "search" => request.search = value,
             "page_token" => request.page_token = value,
             "since_ms" => request.since_ms = value.parse().map_err(|_| invalid("a number"))?,
             "limit" => request.limit = value.parse().map_err(|_| invalid("a number"))?,
@@ -136,7 +137,7 @@ pub(super) async fn list(Caller(client): Caller, Parameters(parameters): Paramet
                 request.labels.insert(key.to_owned(), text.to_owned());
             }
             _ => {
-                let known = "app, status, label, since_ms, limit, page_token";
+                let known = "app, status, label, search, since_ms, limit, page_token";
                 return Err(ApiError::invalid(&format!("unknown parameter `{name}`, expected one of {known}")));
             }
         }

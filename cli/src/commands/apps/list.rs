@@ -57,9 +57,12 @@ pub(in crate::commands) fn run(
     let revision = deployments.as_ref().map(|reply| reply.revision);
     let rows = deployments.into_iter().flat_map(|reply| reply.sessions).map(Row::try_from);
     let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
+    let search = filter.search.as_deref().unwrap_or_default().to_ascii_lowercase();
     rows.retain(|row| {
         let has_status = filter.status.is_empty() || filter.status.iter().any(|it| status_name(*it) == row.phase);
-        has_status && row.started_at_ms >= filter.since.unwrap_or(0)
+        has_status
+            && row.started_at_ms >= filter.since.unwrap_or(0)
+            && row.session.to_ascii_lowercase().contains(&search)
     });
     let of_apps = apps.sessions.iter().map(|it| Listed::App(Box::new(Keyed::new(it, Summary::of(it)))));
     let sessions = rows.iter().map(Listed::Deployment).chain(of_apps).collect();
@@ -82,6 +85,7 @@ async fn app_sessions(client: &Client, filter: &SessionFilter) -> Result<v1::App
             status: filter.status.iter().map(|status| i32::from(*status)).collect(),
             labels: filter.label.iter().cloned().collect(),
             since_ms: filter.since.unwrap_or(0),
+            search: filter.search.clone().unwrap_or_default(),
             limit: missing,
             page_token: all.next_page_token,
         };

@@ -4,6 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rekindle_client::apps::payload::Value;
 use rekindle_client::apps::views::status_name;
+use rekindle_client::families::{fold_names, fold_rows};
 use rekindle_client::terminal::output::{Output, Tone, columns, shown};
 use rekindle_proto::v1;
 use rekindle_statemachine::printable::{excerpt, printable};
@@ -45,7 +46,7 @@ pub(super) fn log_line(line: &v1::AppLogLine) -> String {
 }
 
 pub(super) fn recovery(recovery: &v1::AppRecovery) -> String {
-    let names = |roles: &[String]| if roles.is_empty() { "none".to_owned() } else { shown(&roles.join(", ")) };
+    let names = |roles: &[String]| if roles.is_empty() { "none".to_owned() } else { shown(&fold_names(roles)) };
     let (restarted, unaffected) = (names(&recovery.restarted), names(&recovery.unaffected));
     format!("{} (restarted: {restarted}; unaffected: {unaffected})", indented(&recovery.cause))
 }
@@ -86,17 +87,22 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
 }
 
 fn steps(steps: &[v1::AppStep]) -> String {
-    let mut rows = vec![["ROLE", "STEP", "ATTEMPTS", "OUTCOME", "ERRORS"].map(str::to_owned).to_vec()];
-    for step in steps {
+    let heading = ["ROLE", "STEP", "ATTEMPTS", "OUTCOME", "ERRORS"];
+    let cells = |step: &v1::AppStep| {
         let outcome = match (step.running, step.succeeded) {
             (true, _) => "running",
             (false, true) => "succeeded",
             (false, false) => "failed",
         };
-        let mut errors = step.errors.iter().cloned();
-        let first = errors.next().unwrap_or_default();
-        rows.push(vec![step.role.clone(), step.name.clone(), step.attempts.to_string(), outcome.to_owned(), first]);
-        rows.extend(errors.map(|error| vec![String::new(), String::new(), String::new(), String::new(), error]));
+        let cells = [step.role.clone(), step.name.clone(), step.attempts.to_string(), outcome.to_owned()];
+        cells.into_iter().chain(step.errors.iter().cloned()).collect()
+    };
+    let mut rows = vec![heading.map(str::to_owned).to_vec()];
+    for mut row in fold_rows(steps.iter().map(cells)) {
+        let further_errors = row.split_off(row.len().min(heading.len()));
+        rows.push(row);
+        let continuation = |error| std::iter::repeat_n(String::new(), heading.len() - 1).chain([error]).collect();
+        rows.extend(further_errors.into_iter().map(continuation));
     }
     columns(&rows)
 }

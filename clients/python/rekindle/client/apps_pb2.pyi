@@ -104,20 +104,24 @@ class ListAppsReply(_message.Message):
     def __init__(self, apps: _Optional[_Iterable[_Union[AppInfo, _Mapping]]] = ...) -> None: ...
 
 class AppInfo(_message.Message):
-    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted")
+    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms")
     NAME_FIELD_NUMBER: _ClassVar[int]
     REVISIONS_FIELD_NUMBER: _ClassVar[int]
     ACTIVE_FIELD_NUMBER: _ClassVar[int]
     QUEUED_FIELD_NUMBER: _ClassVar[int]
     SCHEDULES_FIELD_NUMBER: _ClassVar[int]
     DELETED_FIELD_NUMBER: _ClassVar[int]
+    MAX_CONCURRENT_FIELD_NUMBER: _ClassVar[int]
+    QUEUED_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     revisions: _containers.RepeatedCompositeFieldContainer[AppRevision]
     active: int
     queued: int
     schedules: _containers.RepeatedCompositeFieldContainer[AppSchedule]
     deleted: bool
-    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ...) -> None: ...
+    max_concurrent: int
+    queued_since_ms: int
+    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ...) -> None: ...
 
 class AppRevision(_message.Message):
     __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles")
@@ -305,7 +309,7 @@ class AppRecovery(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., cause: _Optional[str] = ..., restarted: _Optional[_Iterable[str]] = ..., unaffected: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppListRequest(_message.Message):
-    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token")
+    __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -319,13 +323,15 @@ class AppListRequest(_message.Message):
     SINCE_MS_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    SEARCH_FIELD_NUMBER: _ClassVar[int]
     app: str
     status: _containers.RepeatedScalarFieldContainer[AppStatus]
     labels: _containers.ScalarMap[str, str]
     since_ms: int
     limit: int
     page_token: str
-    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ...) -> None: ...
+    search: str
+    def __init__(self, app: _Optional[str] = ..., status: _Optional[_Iterable[_Union[AppStatus, str]]] = ..., labels: _Optional[_Mapping[str, str]] = ..., since_ms: _Optional[int] = ..., limit: _Optional[int] = ..., page_token: _Optional[str] = ..., search: _Optional[str] = ...) -> None: ...
 
 class AppListReply(_message.Message):
     __slots__ = ("sessions", "next_page_token")

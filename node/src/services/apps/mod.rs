@@ -12,6 +12,7 @@ mod schedules;
 pub(crate) mod sizes;
 mod stores;
 mod values;
+mod search;
 
 use std::sync::Arc;
 
@@ -134,7 +135,7 @@ impl v1::applications_server::Applications for AppsService {
     async fn list(&self, request: Request<v1::AppListRequest>) -> Answer<v1::AppListReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
-        Ok(Response::new(listing::sessions(&self.cluster, caller.access()?, request).await?))
+        Ok(Response::new(search::sessions(&self.cluster, caller.access()?, request).await?))
     }
 
     async fn signal(&self, request: Request<v1::AppSignalRequest>) -> Answer<v1::AppSignalReply> {

@@ -1,0 +1,18 @@
+// Draws a session with a family of 1,000 members, of which one has restarted. Evaluated in the web UI's page.
+(async () => {
+  const { chart } = await import(`${globalThis.location.origin}/apps/chart.js`);
+  const { foldNames } = await import(`${globalThis.location.origin}/apps/families.js`);
+  const names = ["ps", ...Array.from({ length: 1000 }, (_, at) => `trainer[${at + 1}]`)];
+  const unaffected = names.filter((name) => name !== "trainer[7]");
+  const session = {
+    status: "running",
+    started_ms: 0,
+    finished_ms: null,
+    questions: [],
+    roles: names.map((name) => ({ name, external: false, outputs: 0 })),
+    steps: names.slice(10, 60).map((role) => ({ role, name: "grad", attempts: 1, succeeded: true, errors: [], time_ms: 1 })),
+    recoveries: [{ time_ms: 2, cause: "out of memory", restarted: ["trainer[7]"], unaffected }],
+  };
+  const texts = (selector) => [...chart(session, 900).querySelectorAll(selector)].map((it) => it.textContent);
+  return [texts(".head b"), texts(".step text"), texts(".recovery text"), foldNames(unaffected)];
+})();

@@ -1,0 +1,166 @@
+//! Pages of sessions that match a filter: the unfinished ones from the state, merged with the summaries in the history.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rekindle_proto::convert::apps as convert;
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::access::Access;
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
+use rekindle_statemachine::apps::summary::{Status, Summary};
+use rekindle_statemachine::ids::{Generation, SessionId};
+
+use crate::raft::history::HistoryStore;
+use crate::services::archived::unreadable;
+use crate::services::cluster::{ClusterService, stopping};
+use crate::state::history_index::{HistoryIndex, Signature};
+
+const DEFAULT_PAGE: usize = 100;
+const MAX_PAGE: usize = 1_000;
+/// Sessions that one call reads from each source, so that a filter that no index helps takes several calls and not one long one.
+const EXAMINED: usize = 200_000;
+/// Summaries that a scan reads at once.
+const CHUNK: usize = 1_000;
+
+pub(super) async fn sessions(
+    cluster: &ClusterService,
+    access: Access,
+    mut request: v1::AppListRequest,
+) -> Result<v1::AppListReply, RequestError> {
+    let newest = Generation(match request.page_token.as_str() {
+        "" => u64::MAX,
+        token => token.parse().map_err(|_| RequestError::invalid("the page token is not from an earlier page"))?,
+    });
+    request.search.make_ascii_lowercase();
+    let limit = if request.limit == 0 { DEFAULT_PAGE } else { (request.limit as usize).min(MAX_PAGE) };
+    let (apps, store) = (cluster.replica.state().apps().clone(), cluster.consensus.history().clone());
+    let (search, hub) = (Search { apps, access, request, limit }, Arc::clone(cluster.replica.apps()));
+    let page = move || {
+        let finished = search.finished(&store, &hub.history_index, newest)?;
+        Ok(search.unfinished(newest).merge(finished, limit))
+    };
+    cluster.room.work(page).await.ok_or_else(stopping)?
+}
+
+struct Search {
+    apps: Apps,
+    access: Access,
+    /// Its `search` is in lower case.
+    request: v1::AppListRequest,
+    limit: usize,
+}
+
+/// The matches in one source, newest first.
+#[derive(Default)]
+struct Matches {
+    sessions: Vec<Summary>,
+    examined: usize,
+    /// The source has been searched above this generation; completely if `None`.
+    next: Option<Generation>,
+}
+
+impl Matches {
+    /// Whether there is room to examine this session. If not, the next page begins with it.
+    fn admits(&mut self, session: Generation, limit: usize) -> bool {
+        self.examined += 1;
+        // One more than a page shows whether another page follows.
+        self.next = Some(session).filter(|_| self.sessions.len() > limit || self.examined > EXAMINED);
+        self.next.is_none()
+    }
+
+    fn merge(self, other: Matches, limit: usize) -> v1::AppListReply {
+        let next = self.next.max(other.next);
+        let mut sessions: Vec<_> = self.sessions.into_iter().chain(other.sessions).collect();
+        sessions.retain(|summary| Some(summary.generation) > next);
+        sessions.sort_by_key(|summary| Reverse(summary.generation));
+        let next = sessions.get(limit).map(|summary| summary.generation).or(next);
+        v1::AppListReply {
+            sessions: sessions.into_iter().take(limit).map(convert::summary).collect(),
+            next_page_token: next.map(|generation| generation.to_string()).unwrap_or_default(),
+        }
+    }
+}
+
+impl Search {
+    fn wants(&self, finished: bool) -> bool {
+        let is_final = |status| status >= v1::AppStatus::Completed;
+        self.request.status.is_empty() || self.request.status().any(|status| is_final(status) == finished)
+    }
+
+    fn matches(&self, id: &SessionId, app: &str, status: Status, labels: &BTreeMap<String, String>) -> bool {
+        let request = &self.request;
+        (request.status.is_empty() || request.status.contains(&convert::status(status).into()))
+            && (request.app.is_empty() || request.app == app)
+            && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+            && (request.search.is_empty() || id.0.to_ascii_lowercase().contains(&request.search))
+            && self.access.covers(&id.0)
+    }
+
+    fn unfinished(&self, newest: Generation) -> Matches {
+        let mut found = Matches::default();
+        if !self.wants(false) {
+            return found;
+        }
+        // Sessions start in the order of their generations.
+        for session in self.apps.sessions_from(newest).take_while(|it| it.started.0 >= self.request.since_ms) {
+            if !found.admits(session.generation, self.limit) {
+                break;
+            }
+            if let Some(revision) = self.apps.revision(session.revision)
+                && self.matches(&session.id, &revision.spec.app, Status::of(&session.phase), &session.labels)
+            {
+                found.sessions.push(Summary::of(session, revision));
+            }
+        }
+        found
+    }
+
+    fn finished(
+        &self,
+        store: &HistoryStore,
+        index: &HistoryIndex,
+        newest: Generation,
+    ) -> Result<Matches, RequestError> {
+        let (mut found, wanted) = (Matches::default(), Signature::wanted(&self.request));
+        let decode = |value: &[u8]| history::decode::<Summary>(value).map_err(unreadable);
+        let mut next = Some(newest).filter(|_| self.wants(true));
+        while let Some(from) = next {
+            if let Some(candidates) = index.candidates(from, &wanted) {
+                for session in candidates.sessions {
+                    if let Some(value) = store.get(&history::summary_key(session)).map_err(unreadable)?
+                        && !self.examine(decode(&value)?, &mut found)
+                    {
+                        return Ok(found);
+                    }
+                }
+                next = candidates.next;
+            } else {
+                let records = store.scan(&history::summary_key(from), &SUMMARIES_END, CHUNK).map_err(unreadable)?;
+                let summaries = records.iter().map(|(_, value)| decode(value)).collect::<Result<Vec<_>, _>>()?;
+                index.extend(from, &summaries);
+                next = summaries.last().and_then(|oldest| oldest.generation.0.checked_sub(1)).map(Generation);
+                if !summaries.into_iter().all(|summary| self.examine(summary, &mut found)) {
+                    break;
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Keeps a finished session if it matches, and returns whether the search continues.
+    fn examine(&self, summary: Summary, found: &mut Matches) -> bool {
+        if summary.started.0 < self.request.since_ms || !found.admits(summary.generation, self.limit) {
+            return false;
+        }
+        // The disk may be ahead of this copy of the state, or behind it.
+        if self.matches(&summary.id, &summary.app, summary.status, &summary.labels)
+            && self.apps.history().get(&summary.id).is_some_and(|known| known.generation == summary.generation)
+        {
+            found.sessions.push(summary);
+        }
+        true
+    }
+}

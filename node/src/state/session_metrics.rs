@@ -1,0 +1,102 @@
+//! The metrics that say whether sessions need attention: how they finish, and how long they queue.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::{Registry, Unit};
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::summary::{Status, Summary};
+use rekindle_statemachine::command::Outcome;
+use rekindle_statemachine::events::{Happened, SessionEventKind};
+use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+
+const FINAL_STATUSES: [(Status, &str); 5] = [
+    (Status::Completed, "completed"),
+    (Status::Failed, "failed"),
+    (Status::Cancelled, "cancelled"),
+    (Status::TimedOut, "timed_out"),
+    (Status::Terminated, "terminated"),
+];
+/// The label `app` of a deployment file's session.
+const NO_APP: &str = "";
+/// Of the sessions that wait for an agent, the oldest that a scrape looks at while it holds the state.
+const READY_SESSIONS: usize = 1_024;
+
+#[derive(Default)]
+pub(crate) struct SessionMetrics {
+    finished: Family<[(&'static str, String); 2], Counter>,
+    queue_age: Family<[(&'static str, String); 1], Gauge<f64, AtomicU64>>,
+    paused_deployments: Gauge,
+    /// When a scrape first found each session waiting for an agent. The state does not record that for a session that has run before.
+    ready_since: Mutex<BTreeMap<(Generation, Epoch), EntryTime>>,
+}
+
+impl SessionMetrics {
+    pub(super) fn register(&self, registry: &mut Registry) {
+        let help = "Finished sessions, by app and status; counted by the leader";
+        registry.register("sessions_finished", help, self.finished.clone());
+        let help = "How long the oldest queued session of an app has waited for max_concurrent or for an agent";
+        registry.register_with_unit("app_queue_age", help, Unit::Seconds, self.queue_age.clone());
+        let help = "Paused sessions of deployment files";
+        registry.register("deployment_sessions_paused", help, self.paused_deployments.clone());
+    }
+
+    fn count(&self, app: &str, status: Status, sessions: u64) {
+        if let Some((_, name)) = FINAL_STATUSES.iter().find(|(known, _)| *known == status) {
+            self.finished.get_or_create(&[("app", app.to_owned()), ("status", (*name).to_owned())]).inc_by(sessions);
+        }
+    }
+
+    pub(super) fn app_finished(&self, summary: &Summary) {
+        self.count(&summary.app, summary.status, 1);
+    }
+
+    pub(super) fn happened(&self, happened: &Happened) {
+        if let SessionEventKind::Ended { outcome, .. } = &happened.event.kind {
+            let status = match outcome {
+                Outcome::Completed => Status::Completed,
+                Outcome::Failed => Status::Failed,
+                Outcome::Cancelled => Status::Cancelled,
+            };
+            self.count(NO_APP, status, 1);
+        }
+    }
+
+    pub(crate) fn set_paused_deployments(&self, sessions: usize) {
+        self.paused_deployments.set(i64::try_from(sessions).unwrap_or(i64::MAX));
+    }
+
+    /// Updates the series of apps before a scrape.
+    pub(crate) fn observe(&self, state: &StateMachine, now: EntryTime) {
+        let (apps, index) = (state.apps(), state.app_index());
+        let mut oldest: BTreeMap<&str, EntryTime> = apps.apps().map(|(name, _)| (name.as_str(), now)).collect();
+        let mut ready_since = self.ready_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = std::mem::take(&mut *ready_since);
+        let heads = index.queues().filter_map(|(_, queue)| queue.first().copied());
+        for session in heads.chain(index.ready().take(READY_SESSIONS)).filter_map(|it| apps.session(it)) {
+            let key = (session.generation, session.epoch);
+            let since = if session.epoch.0 == 0 {
+                session.not_before
+            } else {
+                *ready_since.entry(key).or_insert(known.get(&key).copied().unwrap_or(now))
+            };
+            oldest.entry(&apps.spec_of(session).app).and_modify(|oldest| *oldest = since.min(*oldest));
+        }
+        self.queue_age.clear();
+        for (app, since) in &oldest {
+            let age = Duration::from_millis(now.0.saturating_sub(since.0));
+            self.queue_age.get_or_create(&[("app", (*app).to_owned())]).set(age.as_secs_f64());
+        }
+        // Prometheus sees no increase in a series' first sample, so each series exists before its first session finishes.
+        for app in oldest.into_keys().chain([NO_APP]) {
+            for (status, _) in FINAL_STATUSES {
+                self.count(app, status, 0);
+            }
+        }
+    }
+}

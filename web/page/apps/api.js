@@ -1,0 +1,106 @@
+// The HTTP API as the views use it. `/api/v1/openapi.json` describes the objects.
+
+import { Problem, call } from "../calls.js";
+
+/**
+ * @typedef {{id: string, app: string, revision: number, status: string, reason: string, started_ms: number,
+ *   finished_ms: number | null, labels: Record<string, string>, agent: string | null}} Summary
+ * @typedef {{name: string, external: boolean, outputs: number}} Role
+ * @typedef {{role: string, number: number, sender: string, label: string, answers: string[], payload: unknown,
+ *   payload_content_type?: string}} Question
+ * @typedef {{role: string, name: string, attempts: number, succeeded: boolean, running: boolean, errors: string[],
+ *   time_ms: number}} Step
+ * @typedef {{time_ms: number, cause: string, restarted: string[], unaffected: string[]}} Recovery
+ * @typedef {Summary & {input: unknown, input_content_type?: string, result: unknown, result_content_type?: string,
+ *   roles: Role[], questions: Question[], steps: Step[], recoveries: Recovery[]}} Session
+ * @typedef {{number: number, deployed_ms: number, sessions: number, protocol: string, roles: string[]}} Revision
+ * @typedef {{name: string, cron: string, timezone: string, next_ms: number}} Schedule
+ * @typedef {{name: string, active: number, queued: number, max_concurrent: number, queued_since_ms: number,
+ *   deleted: boolean, revisions: Revision[], schedules: Schedule[]}} App
+ * @typedef {{session: string, protocol: string, phase: string, started_at_ms: number, recoveries: number,
+ *   reason?: string}} DeploymentSession
+ * @typedef {{number: number, payload: unknown, payload_content_type?: string}} Output
+ * @typedef {{number: number, time_ms: number, role: string, level: string, text: string}} LogLine
+ * @typedef {Record<string, string | number | string[]>} Query
+ * @typedef {(action: () => unknown) => Promise<void>} Act Runs an action, then refreshes the view.
+ */
+
+/**
+ * Leaves out empty values, and repeats the name for each element of an array.
+ * @param {Query} query
+ */
+export function parameters(query) {
+  const pairs = Object.entries(query).flatMap(([name, values]) => [values].flat().map((value) => [name, String(value)]));
+  return new URLSearchParams(pairs.filter(([, value]) => value !== ""));
+}
+
+const rawJSON = /** @type {{rawJSON?: (text: string) => unknown}} */ (/** @type {unknown} */ (JSON)).rawJSON;
+
+/**
+ * Keeps the digits of numbers that a double would change, such as 64-bit ids in payloads.
+ * @param {string} _key
+ * @param {unknown} value
+ * @param {{source?: string}} [context]
+ */
+function exactNumbers(_key, value, context) {
+  const source = typeof value === "number" ? context?.source : undefined;
+  return rawJSON && source !== undefined && source !== String(value) ? rawJSON(source) : value;
+}
+
+/**
+ * @template T
+ * @param {string[]} path Below `/api`.
+ * @param {Query} query
+ * @returns {Promise<T>}
+ */
+export async function get(path, query = {}) {
+  const response = await call(path, {}, parameters(query));
+  return JSON.parse(await response.text().catch(disconnected), exactNumbers);
+}
+
+/**
+ * The session with exactly this id, under the key of its kind.
+ * @param {string} id
+ * @returns {Promise<{app?: Summary, deployment?: DeploymentSession | null}>}
+ */
+export const find = (id) => get(["find"], { id });
+
+/** @returns {Promise<App[]>} */
+export const listApps = async () => /** @type {{apps: App[]}} */ (await get(["v1", "apps"])).apps;
+
+/**
+ * Reads the stored outputs or log lines of a session, and closes the stream after `limit` of them.
+ * @template T
+ * @param {string} id
+ * @param {"outputs" | "logs"} feed
+ * @param {Query} query
+ * @param {number} limit
+ * @returns {Promise<T[]>}
+ */
+export async function readFeed(id, feed, query, limit) {
+  const response = await call(["v1", "sessions", id, feed], {}, parameters({ ...query, follow: "false" }));
+  const [reader, decoder] = [(response.body ?? disconnected()).getReader(), new TextDecoder()];
+  const items = [];
+  let pending = "";
+  try {
+    for (;;) {
+      const { value = disconnected() } = await reader.read().catch(disconnected);
+      const events = (pending + decoder.decode(value, { stream: true })).split("\n\n");
+      pending = events.pop() ?? "";
+      for (const event of events) {
+        const field = (/** @type {string} */ name) => event.split("\n").find((line) => line.startsWith(name))?.slice(name.length);
+        const [name, data] = [field("event: "), field("data: ")];
+        if (data === undefined) continue;
+        if (name === "error") throw new Problem(500, JSON.parse(data).error);
+        if (name === "end" || items.push(JSON.parse(data, exactNumbers)) >= limit) return items;
+      }
+    }
+  } finally {
+    reader.cancel().catch(() => {});
+  }
+}
+
+/** @returns {never} */
+function disconnected() {
+  throw new Problem(0, "the connection was lost");
+}

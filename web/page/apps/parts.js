@@ -1,0 +1,81 @@
+// Small elements that several views share.
+
+import { html } from "../elements.js";
+import { ago } from "../words.js";
+import { parameters } from "./api.js";
+
+/** Characters of a value on the page. A browser takes seconds to lay out megabytes. */
+const VALUE_CHARS = 20_000;
+
+/** @param {import("./api.js").Query} query */
+export const searchUrl = (query) => `#/sessions?${parameters(query)}`.replace(/\?$/, "");
+
+/** @param {string} id */
+export const appSessionUrl = (id) => `#/app-sessions/${encodeURIComponent(id)}`;
+
+/** @param {string} status */
+export const badge = (status) => html("span", { class: `phase ${status}` }, status.replace("_", " "));
+
+/** @param {string} text */
+export const note = (text) => html("p", { class: "none" }, text);
+
+/** @param {number} ms */
+export const age = (ms) => html("time", { class: "whole", title: new Date(ms).toISOString() }, ago(ms));
+
+/**
+ * The time of day in UTC, as worker logs have it.
+ * @param {number} ms
+ */
+export function clock(ms) {
+  const text = new Date(ms).toISOString();
+  return html("time", { title: text }, text.slice(11, 23));
+}
+
+/**
+ * Each label links to the sessions that have it.
+ * @param {Record<string, string>} labels
+ */
+export const labelLinks = (labels) =>
+  Object.entries(labels).map(([name, value]) => {
+    const label = `${name}=${value}`;
+    return html("a", { class: "label", href: searchUrl({ label }) }, label);
+  });
+
+/**
+ * A payload: JSON as text, and anything else as its type and size.
+ * @param {unknown} value
+ * @param {string} [contentType] Set if `value` is base64.
+ */
+export function payload(value, contentType) {
+  if (contentType !== undefined) {
+    const bytes = Math.floor((String(value).replace(/=*$/, "").length * 3) / 4);
+    return note(`${contentType}, ${bytes.toLocaleString("en")} bytes`);
+  }
+  const line = JSON.stringify(value);
+  const text = line.length <= 100 ? line : JSON.stringify(value, null, 2);
+  const rest = text.length > VALUE_CHARS ? "\n… truncated; the CLI and the HTTP API return all of it" : "";
+  return html("pre", { class: "value", tabindex: 0 }, text.slice(0, VALUE_CHARS) + rest);
+}
+
+/**
+ * A control with its label.
+ * @param {string} label
+ * @param {HTMLElement} control
+ */
+export const field = (label, control) => html("label", { class: "field" }, html("span", {}, label), control);
+
+/**
+ * @param {string[][]} choices Values and their texts.
+ * @param {string} chosen
+ */
+export const options = (choices, chosen) =>
+  choices.map(([value, text = value]) => html("option", { value, selected: value === chosen }, text));
+
+/**
+ * @param {string} text
+ * @param {(() => unknown) | false} onclick `false` disables the button.
+ */
+export const button = (text, onclick) => html("button", { type: "button", onclick, disabled: !onclick }, text);
+
+/** @param {Event} event */
+export const valueOf = (event) => /** @type {HTMLInputElement} */ (event.target).value;

@@ -1,0 +1,226 @@
+// The list of sessions: filters, the sessions that need attention, and pages of the rest. The filters are part of the URL.
+
+import { html } from "../elements.js";
+import { lasting, table } from "../words.js";
+import { find, get, listApps } from "./api.js";
+import { age, appSessionUrl, badge, button, field, labelLinks, note, options, searchUrl, valueOf } from "./parts.js";
+
+/**
+ * @typedef {import("./api.js").Summary} Summary
+ * @typedef {import("./api.js").DeploymentSession} DeploymentSession
+ * @typedef {import("./api.js").Act} Act
+ * @typedef {{search: string, app: string, status: string, label: string, since: string}} Filter
+ * @typedef {{sessions: Summary[], next_page_token: string | null}} AppPage
+ * @typedef {{sessions: DeploymentSession[], count: number}} DeploymentPage
+ * @typedef {{status: string, started: number, cells: import("../elements.js").Child[]}} Row
+ */
+
+const PAGE = 50;
+/** Paused sessions, and failed ones, above the list. */
+const ATTENTION = 5;
+const DAY_MS = 86_400_000;
+const STATUSES = "running waiting queued delayed paused completed failed timed_out cancelled terminated".split(" ");
+const NEEDS_ATTENTION = "paused,failed,timed_out";
+const PERIODS = [["", "any time"], ["900", "last 15 minutes"], ["3600", "last hour"], ["86400", "last day"], ["604800", "last week"]];
+const HEADINGS = ["Session", "Status", "App or protocol", "Started", "Took", "Details"];
+
+export class Search {
+  title = "Sessions";
+  pace = 2000;
+  /** @type {Date | undefined} */
+  seen;
+  /** @type {Filter} */
+  #filter;
+  /** The tokens of the app pages from the first to the current one. */
+  #tokens = [""];
+  /** Of the page of deployment files' sessions. */
+  #offset = 0;
+  /** Counts changes of the filter and the page. */
+  #version = 0;
+  /** @type {Awaited<ReturnType<typeof load>> | undefined} */
+  #found;
+
+  /** @param {URLSearchParams} query */
+  constructor(query) {
+    const value = (/** @type {string} */ name) => query.get(name) ?? "";
+    this.#filter = { search: value("search"), app: value("app"), status: value("status"), label: value("label"), since: value("since") };
+  }
+
+  async look() {
+    let version;
+    // The filter may change while a request is in flight.
+    while (version !== this.#version) {
+      version = this.#version;
+      this.#found = await load(this.#filter, this.#tokens.at(-1) ?? "", this.#offset);
+    }
+    this.seen = new Date();
+  }
+
+  /** @param {Act} act */
+  draw(act) {
+    if (!this.#found) return [];
+    const { apps, exact, attention, page, deployments } = this.#found;
+    const change = (/** @type {() => unknown} */ action) => () => {
+      this.#version += 1;
+      return act(action);
+    };
+    const next = page.next_page_token;
+    const hasApps = page.sessions.length > 0 || this.#tokens.length > 1;
+    const hasDeployments = deployments.count > 0;
+    const isFiltered = Object.values(this.#filter).some(Boolean);
+    return [
+      html("h1", {}, "Sessions"),
+      this.#form(apps.map(({ name }) => name), act),
+      exact.length > 0 && section("exact", "Exact id", exact),
+      attention.length > 0 &&
+        section("attention", "Need attention", attention, html("a", { href: searchUrl({ status: NEEDS_ATTENTION }) }, "All paused and failed sessions")),
+      hasApps &&
+        section("of-apps", "App sessions, newest first", page.sessions.map(appRow), pager(
+          `Page ${this.#tokens.length}`,
+          this.#tokens.length > 1 && change(() => this.#tokens.pop()),
+          next !== null && change(() => this.#tokens.at(-1) !== next && this.#tokens.push(next)),
+        )),
+      hasDeployments &&
+        section("of-files", "Sessions of deployment files", deployments.sessions.map(deploymentRow), pager(
+          `Page ${this.#offset / PAGE + 1} of ${Math.ceil(deployments.count / PAGE)}`,
+          this.#offset > 0 && change(() => (this.#offset = Math.max(0, this.#offset - PAGE))),
+          this.#offset + PAGE < deployments.count && change(() => (this.#offset += PAGE)),
+        )),
+      !hasApps && !hasDeployments && exact.length === 0 &&
+        note(isFiltered ? "No session matches these filters." : "No sessions yet. Start one with “rekindle session start”."),
+    ];
+  }
+
+  /**
+   * @param {string[]} apps
+   * @param {Act} act
+   */
+  #form(apps, act) {
+    const filter = this.#filter;
+    const set = (/** @type {keyof Filter} */ name) => (/** @type {Event} */ event) => {
+      this.#filter = { ...this.#filter, [name]: valueOf(event) };
+      [this.#tokens, this.#offset] = [[""], 0];
+      this.#version += 1;
+      history.replaceState(null, "", searchUrl(this.#filter));
+      return act(() => {});
+    };
+    const input = (/** @type {keyof Filter} */ name, /** @type {string} */ placeholder) =>
+      html("input", { id: name, type: "search", value: filter[name], placeholder, autocomplete: "off", oninput: set(name) });
+    const select = (/** @type {keyof Filter} */ name, /** @type {string[][]} */ choices) => {
+      const other = choices.some(([value]) => value === filter[name]) ? [] : [[filter[name]]];
+      return html("select", { id: name, onchange: set(name) }, options([...choices, ...other], filter[name]));
+    };
+    const statuses = STATUSES.map((status) => [status, status.replace("_", " ")]);
+    return html(
+      "form",
+      { class: "filters", role: "search", onsubmit: (event) => event.preventDefault() },
+      field("Id", input("search", "any part of an id")),
+      field("App", select("app", [["", "all"], ...apps.map((name) => [name])])),
+      field("Status", select("status", [["", "all"], [NEEDS_ATTENTION, "needs attention"], ...statuses])),
+      field("Labels", input("label", "name=value, …")),
+      field("Started", select("since", PERIODS)),
+    );
+  }
+}
+
+/**
+ * @param {Filter} filter
+ * @param {string} token
+ * @param {number} offset
+ */
+async function load(filter, token, offset) {
+  const search = filter.search.trim();
+  const since_ms = Number(filter.since) > 0 ? Math.max(0, Math.round(Date.now() - Number(filter.since) * 1000)) : "";
+  // A comma starts another label only before `name=`. A name without a value is ignored, because it is still being typed.
+  const label = filter.label.split(/,(?=[^,]*=)/).map((pair) => pair.trim()).filter((pair) => pair.includes("="));
+  /** @type {(status: string, limit: number, page_token?: string) => Promise<AppPage>} */
+  const ofApps = async (status, limit, page_token = "") => {
+    /** @type {AppPage} */
+    const page = { sessions: [], next_page_token: page_token };
+    // A page of the API may be short.
+    while (page.next_page_token !== null && page.sessions.length < limit) {
+      const position = { limit: limit - page.sessions.length, page_token: page.next_page_token };
+      /** @type {AppPage} */
+      const more = await get(["v1", "sessions"], { search, app: filter.app, status, label, since_ms, ...position });
+      page.sessions.push(...more.sessions);
+      page.next_page_token = more.next_page_token;
+    }
+    return page;
+  };
+  /** @type {(status: string, limit: number, offset?: number) => Promise<DeploymentPage>} */
+  const ofFiles = async (status, limit, offset = 0) => {
+    if (filter.app || label.length > 0) return { sessions: [], count: 0 };
+    const phases = status.replace("running", "running,starting,recovering");
+    return get(["sessions"], { search, status: phases, since_ms, limit, offset });
+  };
+  const attention = async () => {
+    if (filter.status || search || token || offset > 0) return [];
+    const [paused, failed, files] = await Promise.all([
+      ofApps("paused", ATTENTION),
+      ofApps("failed,timed_out", ATTENTION),
+      ofFiles("paused,failed", ATTENTION),
+    ]);
+    // A failure cannot be resolved, so it leaves this section after a day.
+    const recent = Date.now() - DAY_MS;
+    const rows = [
+      ...[...paused.sessions, ...failed.sessions].filter((it) => (it.finished_ms ?? Infinity) > recent).map(appRow),
+      ...files.sessions.filter((it) => it.phase === "paused" || it.started_at_ms > recent).map(deploymentRow),
+    ];
+    return rows.sort((one, other) => Number(other.status === "paused") - Number(one.status === "paused") || other.started - one.started);
+  };
+  const exact = async () => {
+    const { app, deployment } = search ? await find(search) : { app: undefined, deployment: undefined };
+    return app ? [appRow(app)] : deployment ? [deploymentRow(deployment)] : [];
+  };
+  const all = await Promise.all([ofApps(filter.status, PAGE, token), ofFiles(filter.status, PAGE, offset), exact(), attention(), listApps()]);
+  return { page: all[0], deployments: all[1], exact: all[2], attention: all[3], apps: all[4] };
+}
+
+/**
+ * @param {Summary} session
+ * @returns {Row}
+ */
+function appRow({ id, app, revision, status, reason, started_ms, finished_ms, labels }) {
+  const cells = [
+    html("a", { href: appSessionUrl(id) }, id),
+    badge(status),
+    [app, html("small", {}, ` rev. ${revision}`)],
+    age(started_ms),
+    finished_ms === null ? "" : lasting(finished_ms - started_ms),
+    [html("span", { class: "brief" }, reason), labelLinks(labels)],
+  ];
+  return { status, started: started_ms, cells };
+}
+
+/**
+ * @param {DeploymentSession} session
+ * @returns {Row}
+ */
+function deploymentRow({ session, protocol, phase, started_at_ms, recoveries, reason }) {
+  const link = html("a", { href: `#/sessions/${encodeURIComponent(session)}` }, session);
+  const details = html("span", { class: "brief" }, reason ?? (recoveries > 0 && `recoveries: ${recoveries}`));
+  return { status: phase, started: started_at_ms, cells: [link, badge(phase), protocol.split("@")[0], age(started_at_ms), "", details] };
+}
+
+/**
+ * @param {string} id
+ * @param {string} heading
+ * @param {Row[]} rows
+ * @param {HTMLElement | false} [footer]
+ */
+const section = (id, heading, rows, footer) =>
+  html(
+    "section",
+    { id, class: "sessions" },
+    html("h2", {}, heading),
+    table(HEADINGS, rows.map(({ cells }) => cells), "No more sessions."),
+    footer && html("p", { class: "pager" }, footer),
+  );
+
+/**
+ * @param {string} position
+ * @param {(() => unknown) | false} previous
+ * @param {(() => unknown) | false} next
+ */
+const pager = (position, previous, next) =>
+  (previous || next) && html("span", { class: "choice" }, button("Previous", previous), position, button("Next", next));

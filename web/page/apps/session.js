@@ -1,0 +1,191 @@
+// One app session: its recovery chart, values, steps, outputs and log, and the actions on it.
+
+import { Problem, call, may } from "../calls.js";
+import { html, sure } from "../elements.js";
+import { lasting, table } from "../words.js";
+import { get } from "./api.js";
+import { chart, outcome } from "./chart.js";
+import { fold, foldNames } from "./families.js";
+import { Log, Outputs } from "./feeds.js";
+import { age, badge, button, clock, labelLinks, note, payload, searchUrl } from "./parts.js";
+import { signals } from "./signal.js";
+
+/**
+ * @typedef {import("./api.js").Session} Session
+ * @typedef {import("./api.js").Act} Act
+ * @typedef {import("./signal.js").Perform} Perform
+ */
+
+/** The steps, and the recoveries, that the cluster keeps of a session. */
+const KEPT = 64;
+
+export class AppSession {
+  pace = 700;
+  /** @type {Date | undefined} */
+  seen;
+  /** @type {Session | undefined} */
+  #session;
+  #outputs = new Outputs();
+  #log = new Log();
+  /** The outcome of the last action. */
+  #notice = { text: "", isError: false };
+  #isBusy = false;
+  #width = 0;
+  #followsEnd = true;
+
+  /** @param {string} id */
+  constructor(id) {
+    this.title = id;
+  }
+
+  async look() {
+    /** @type {Session} */
+    const session = await get(["v1", "sessions", this.title]);
+    if (session.started_ms !== this.#session?.started_ms) {
+      // An id can be deleted and used again.
+      [this.#outputs, this.#log] = [new Outputs(), new Log()];
+    }
+    await Promise.all([this.#outputs.load(session), this.#log.load(session)]);
+    this.#session = session;
+    this.seen = new Date();
+    this.pace = session.finished_ms === null ? 700 : 10_000;
+  }
+
+  /** @param {Act} act */
+  draw(act) {
+    const session = this.#session;
+    if (!session) return [];
+    /** @type {Perform} */
+    const perform = (request) => act(() => this.#perform(request));
+    const section = (/** @type {string} */ heading, /** @type {import("../elements.js").Child} */ content) =>
+      html("section", { id: heading.toLowerCase() }, html("h2", {}, heading), content);
+    const result = session.status === "completed" ? payload(session.result, session.result_content_type) : note("No result.");
+    // Every child keeps its position, so that a refresh leaves forms and scroll positions alone.
+    return [
+      html("div", { class: "title" }, html("h1", {}, session.id), badge(session.status), about(session), actions(session, perform)),
+      html("p", { class: this.#notice.isError ? "notice error" : "notice", role: "status" }, this.#notice.text || undefined),
+      html("div", {}, html("p", { class: "reason" }, session.reason || undefined), labelLinks(session.labels)),
+      html(
+        "div",
+        { class: "columns" },
+        html(
+          "figure",
+          {},
+          html("div", { id: "sequence", class: "sequence", tabindex: 0, role: "region", "aria-label": "Recovery chart" }, chart(session, this.#width)),
+          html("figcaption", {}, "Time runs downwards. A restarted role replays its journal, so recorded steps do not run again."),
+        ),
+        html("section", { class: "recoveries" }, html("h2", {}, "Recoveries"), recoveries(session)),
+      ),
+      html("div", {}, signals(session, perform)),
+      html("div", { class: "halves" }, section("Input", payload(session.input, session.input_content_type)), section("Result", result)),
+      section("Steps", steps(session)),
+      section("Outputs", this.#outputs.draw(session, act)),
+      section("Log", this.#log.draw(act)),
+    ];
+  }
+
+  /** Keeps the end of the chart in view unless the user has scrolled away. Returns whether its width has changed. */
+  drawn() {
+    const frame = document.getElementById("sequence");
+    if (!frame) return false;
+    const hasChanged = this.#width !== frame.clientWidth;
+    this.#width = frame.clientWidth;
+    frame.onscroll = () => (this.#followsEnd = frame.scrollHeight - frame.scrollTop - frame.clientHeight < 30);
+    if (this.#followsEnd) frame.scrollTop = frame.scrollHeight;
+    return hasChanged;
+  }
+
+  /** @param {() => Promise<string>} request */
+  async #perform(request) {
+    // A double click sends one request.
+    if (this.#isBusy) return;
+    this.#isBusy = true;
+    try {
+      this.#notice = { text: await request(), isError: false };
+    } catch (error) {
+      if (!(error instanceof Problem)) throw error;
+      const isUnknown = error.status === 0 || error.status === 504;
+      this.#notice = { text: `${isUnknown ? "The outcome is unknown" : "Rejected"}: ${error.message}`, isError: true };
+    } finally {
+      this.#isBusy = false;
+    }
+  }
+}
+
+/** @param {Session} session */
+const about = ({ app, revision, started_ms, finished_ms, agent }) =>
+  html(
+    "p",
+    { class: "about" },
+    html("a", { href: searchUrl({ app }) }, app),
+    `, revision ${revision}, started `,
+    age(started_ms),
+    finished_ms !== null && `, took ${lasting(finished_ms - started_ms)}`,
+    agent !== null && `, on ${agent}`,
+  );
+
+/**
+ * @param {Session} session
+ * @param {Perform} perform
+ */
+function actions({ id, status, finished_ms }, perform) {
+  if (!may("operate")) return undefined;
+  const action = (/** @type {string} */ name, /** @type {string} */ question = "") =>
+    button(name, async () => {
+      if (question && !(await sure(question, `${name} the session`))) return;
+      await perform(async () => {
+        if (name === "Delete") {
+          await call(["v1", "sessions", id], { method: "DELETE" });
+          location.hash = "#/sessions";
+        } else {
+          await call(["v1", "sessions", id, name.toLowerCase()], { method: "POST" });
+        }
+        return `${name} requested.`;
+      });
+    });
+  const buttons = finished_ms !== null
+    ? [action("Delete", `Delete ${id} with its result and outputs? Its id can then run again.`)]
+    : [
+        status === "paused" ? [action("Resume"), action("Upgrade", `Move ${id} to the latest revision of its app?`)] : action("Pause"),
+        action("Cancel", `Cancel ${id}? Its roles clean up, and compensations run.`),
+        action("Terminate", `Stop ${id} at once, without cleanup or compensations?`),
+      ];
+  return html("div", { class: "buttons" }, buttons);
+}
+
+/** @param {Session} session */
+function recoveries({ recoveries, started_ms }) {
+  if (recoveries.length === 0) return note("Nothing has failed.");
+  const fates = (/** @type {string[]} */ roles, /** @type {string} */ kind, /** @type {string} */ text) =>
+    foldNames(roles).map((name) => html("li", { class: kind }, html("b", {}, name), html("span", {}, text)));
+  const cards = recoveries.map(({ time_ms, cause, restarted, unaffected }, at) => {
+    const reveal = () => document.getElementById(`recovery-${at + 1}`)?.scrollIntoView({ block: "center" });
+    return html(
+      "article",
+      {},
+      html(
+        "h3",
+        {},
+        html("button", { type: "button", class: "plain", onclick: reveal, title: "Show it in the chart" }, `Recovery ${at + 1}`),
+        html("small", {}, " at ", clock(time_ms), `, after ${lasting(Math.max(0, time_ms - started_ms))}`),
+      ),
+      html("pre", {}, cause),
+      html("ul", {}, fates(restarted, "restarted", "restarted"), fates(unaffected, "spared", "unaffected")),
+    );
+  });
+  return [cards.reverse(), recoveries.length >= KEPT && note(`Only the last ${KEPT} recoveries are kept.`)];
+}
+
+/** @param {Session} session */
+function steps({ steps }) {
+  const groups = fold(steps, (step) => step.role, (step) => [step.name, step.attempts, outcome(step), step.errors]);
+  const rows = groups.map(({ name, items }) => {
+    const step = items[items.length - 1];
+    const errors = step.errors.map((error) => html("div", { class: "failure" }, error));
+    return [name, step.name, badge(outcome(step)), step.attempts, step.running ? "" : clock(step.time_ms), errors];
+  });
+  return [
+    table(["Role", "Step", "Outcome", "Attempts", "Ended (UTC)", "Errors of failed attempts"], rows, "No steps."),
+    steps.length >= KEPT && note(`Only the last ${KEPT} steps are kept.`),
+  ];
+}

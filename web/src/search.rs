@@ -1,0 +1,68 @@
+//! The web UI's searches that the HTTP API does not cover: sessions of deployment files, and an id of either kind.
+
+use std::cmp::Reverse;
+
+use axum::extract::Query;
+use rekindle_client::apps::views::Summary;
+use rekindle_client::views::session::Row;
+use rekindle_proto::client::ClientError;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::Visitor;
+use crate::responses::{Answer, json};
+
+const MAX_PAGE: usize = 500;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Filter {
+    /// A part of the name.
+    search: String,
+    /// Phases, separated by commas.
+    status: String,
+    since_ms: u64,
+    offset: usize,
+    limit: Option<usize>,
+}
+
+/// A page of the sessions of deployment files: paused ones first, then unfinished ones, each newest first. `count` is of all pages.
+pub(super) async fn deployments(Visitor(client): Visitor, Query(filter): Query<Filter>) -> Answer {
+    let rows = client.list_sessions(false).await?.into_iter().map(Row::try_from);
+    let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
+    let search = filter.search.to_ascii_lowercase();
+    rows.retain(|row| {
+        (filter.status.is_empty() || filter.status.split(',').any(|phase| phase == row.phase))
+            && row.started_at_ms >= filter.since_ms
+            && row.session.to_ascii_lowercase().contains(&search)
+    });
+    let is_finished = |row: &Row| matches!(row.phase, "completed" | "failed" | "cancelled");
+    rows.sort_by_key(|row| (row.phase != "paused", is_finished(row), Reverse(row.generation)));
+    let limit = filter.limit.unwrap_or(MAX_PAGE).min(MAX_PAGE);
+    let page: Vec<&Row> = rows.iter().skip(filter.offset).take(limit).collect();
+    json(&json!({"sessions": page, "count": rows.len()}))
+}
+
+#[derive(Deserialize)]
+pub(super) struct Exact {
+    id: String,
+}
+
+/// The session with this id, under the key of its kind. An id that is unknown or outside the token's prefix finds nothing.
+pub(super) async fn find(Visitor(client): Visitor, Query(Exact { id }): Query<Exact>) -> Answer {
+    if let Some(session) = found(client.get_app_session(&id).await)? {
+        return json(&json!({"app": Summary::of(&session)}));
+    }
+    let summary = found(client.get_session(&id, false).await)?.and_then(|session| session.summary);
+    json(&json!({"deployment": summary.map(Row::try_from).transpose()?}))
+}
+
+fn found<T>(reply: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    use tonic::Code::{InvalidArgument, NotFound, PermissionDenied, Unimplemented};
+    match reply {
+        Err(ClientError::Refused { code: NotFound | InvalidArgument | PermissionDenied | Unimplemented, .. }) => {
+            Ok(None)
+        }
+        reply => reply.map(Some),
+    }
+}
