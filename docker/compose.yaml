@@ -80,7 +80,7 @@ services:
   prometheus:
     image: ${PROMETHEUS_IMAGE:-prom/prometheus:v3.5.0}
     profiles: [watch]
-    volumes: ["./prometheus.yaml:/etc/prometheus/prometheus.yml:ro"]
+    volumes: ["./prometheus.yaml:/etc/prometheus/prometheus.yml:ro", "./alerts.yaml:/etc/prometheus/alerts.yaml:ro"]
     ports: ["127.0.0.1:9090:9090"]
   grafana:
     image: ${GRAFANA_IMAGE:-grafana/grafana:12.1.0}

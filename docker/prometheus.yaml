@@ -1,6 +1,7 @@
 # Asks the nodes and agents of compose.yaml.
 global:
   scrape_interval: 5s
+rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: nodes
     static_configs:

@@ -178,6 +178,7 @@ impl Agent {
         let (leader, led) = watch::channel(None);
         let hook = config.hook;
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(ClusterSecret::follow_file(config.secret.clone())));
         let host = Arc::new(Host {
             apps: Apps::new(keeper.clone(), Arc::clone(&config.log), config.limits.clone(), config.data_dir.as_deref())
                 .with_blobs(blobs.clone()),

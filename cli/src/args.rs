@@ -30,7 +30,7 @@ use rekindle_proto::convert::request::session_id;
 use self::settings::Setting;
 
 pub(crate) use self::agent::{Agent, AgentStart};
-pub(crate) use self::cluster::{Cluster, Newcomer, Right, SnapshotCommand, TokenCommand};
+pub(crate) use self::cluster::{Cluster, Newcomer, Rebuild, Right, RotateSecret, SnapshotCommand, TokenCommand};
 pub(crate) use self::debug::{Bundle, DebugCommand};
 pub(crate) use self::node::{Node, NodeJoin, NodeStart};
 pub(crate) use self::protocol::{

@@ -2,6 +2,7 @@
 
 mod args;
 mod commands;
+mod der;
 mod descriptors;
 mod embedded;
 mod join_token;

@@ -12,7 +12,10 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use rekindle_client::terminal::stderr_log;
+use rekindle_net::transport::Transport;
 use rekindle_web::connection_limit::Door;
+
+use crate::der;
 
 /// Of the text format, in the version that Prometheus reads.
 const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -37,12 +40,12 @@ pub(crate) fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>>
 }
 
 /// Answers for as long as the process runs.
-pub(crate) fn serve(listener: Option<TcpListener>, observed: impl Observed) -> Result<()> {
+pub(crate) fn serve(listener: Option<TcpListener>, observed: impl Observed, transport: Transport) -> Result<()> {
     let Some(listener) = listener else { return Ok(()) };
     let door = Door::new(listener)?;
     let observed: Arc<dyn Observed> = Arc::new(observed);
     let routes = Router::new()
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(move |State(observed)| metrics(observed, transport.clone())))
         .route("/livez", get(|| async { "it runs\n" }))
         .route("/readyz", get(ready))
         .with_state(observed);
@@ -54,13 +57,24 @@ pub(crate) fn serve(listener: Option<TcpListener>, observed: impl Observed) -> R
     Ok(())
 }
 
-async fn metrics(State(observed): State<Arc<dyn Observed>>) -> impl IntoResponse {
+async fn metrics(observed: Arc<dyn Observed>, transport: Transport) -> impl IntoResponse {
     let mut text = observed.metrics();
     text.truncate(text.trim_end_matches(END).len());
+    text.push_str(&certificate_expiry(&transport));
     text.push_str("# HELP rekindle_log_lines_dropped Lines for standard error that nobody read in time.\n");
     text.push_str("# TYPE rekindle_log_lines_dropped counter\n");
     text.push_str(&format!("rekindle_log_lines_dropped_total {}\n{END}", stderr_log::dropped()));
     ([(header::CONTENT_TYPE, TEXT)], text)
+}
+
+fn certificate_expiry(transport: &Transport) -> String {
+    const NAME: &str = "rekindle_certificate_expiry_timestamp_seconds";
+    let Some(certificates) = transport.certificates() else { return String::new() };
+    let samples = [("own", &certificates.chain), ("ca", &certificates.authorities)].map(|(kind, all)| {
+        let first = all.iter().filter_map(|certificate| der::not_after(certificate)).min();
+        first.map(|seconds| format!("{NAME}{{certificate=\"{kind}\"}} {seconds}\n")).unwrap_or_default()
+    });
+    format!("# HELP {NAME} When the first certificate in use expires.\n# TYPE {NAME} gauge\n{}", samples.concat())
 }
 
 async fn ready(State(observed): State<Arc<dyn Observed>>) -> impl IntoResponse {

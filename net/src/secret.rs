@@ -5,6 +5,7 @@
 //! * both are compared in constant time, and never shown: not in a log, not in an error, not by `Debug`.
 
 mod file;
+mod keyring;
 mod token;
 
 use std::net::SocketAddr;
@@ -20,6 +21,8 @@ use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
 pub use self::file::read as read_private;
+use self::keyring::{Keyring, MAX_SECRETS};
+pub use self::keyring::{read_all, replace_all};
 pub use self::token::Token;
 use crate::log_throttle::Complaints;
 use crate::relaying::{origin, pass_on};
@@ -50,9 +53,9 @@ pub mod variables {
     pub const ALL: [&str; 6] = [SECRET_FILE, TOKEN_FILE, TLS_DIR, TLS_CA, TLS_CERT, TLS_KEY];
 }
 
-/// A secret. Cheap to clone.
+/// A secret. One that was read from a file stands for all the secrets that the file has now. Cheap to clone.
 #[derive(Clone)]
-pub struct ClusterSecret(Arc<[u8; DIGITS]>);
+pub struct ClusterSecret(Arc<[u8; DIGITS]>, Option<Arc<Keyring>>);
 
 impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -105,16 +108,26 @@ impl ClusterSecret {
             digits[0] = digit(byte >> 4);
             digits[1] = digit(byte & 0xf);
         }
-        ClusterSecret(Arc::new(text))
+        ClusterSecret(Arc::new(text), None)
     }
 
     /// The secret in a file that only its owner can read.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
-        let malformed = || SecretError::Malformed {
-            path: path.to_owned(),
-            expected: "secret of a cluster: make one with `rekindle cluster secret FILE`",
-        };
-        digits(&file::read(path, malformed)?).ok_or_else(malformed)
+        let keyring = Keyring::read(path)?;
+        let oldest = Arc::clone(&keyring.secrets()[0].0);
+        Ok(ClusterSecret(oldest, Some(Arc::new(keyring))))
+    }
+
+    /// Reloads the file that a secret was read from, for as long as this is polled. All its clones see the change.
+    pub async fn follow_file(secret: Option<Self>) {
+        if let Some(ClusterSecret(_, Some(keyring))) = secret {
+            keyring.follow().await;
+        }
+    }
+
+    /// The secrets to send and to accept.
+    fn current(&self) -> Arc<[ClusterSecret]> {
+        self.1.as_ref().map_or_else(|| Arc::from([self.clone()]), |keyring| keyring.secrets())
     }
 
     /// Writes it to a new file that only its owner can read.
@@ -134,7 +147,7 @@ impl ClusterSecret {
 
 fn digits(text: &[u8]) -> Option<ClusterSecret> {
     let text: [u8; DIGITS] = text.try_into().ok()?;
-    text.iter().all(u8::is_ascii_hexdigit).then(|| ClusterSecret(Arc::new(text)))
+    text.iter().all(u8::is_ascii_hexdigit).then(|| ClusterSecret(Arc::new(text), None))
 }
 
 /// Whether two secrets are the same, in a time that does not tell where they differ.
@@ -161,21 +174,22 @@ pub fn check_exposure(address: SocketAddr, secret: Option<&ClusterSecret>, insec
 /// Writes the secret, or a token, on every call.
 #[derive(Clone, Debug, Default)]
 pub struct Credential {
-    /// What is written, and under which name.
-    shown: Option<(&'static str, MetadataValue<Ascii>)>,
+    token: Option<MetadataValue<Ascii>>,
     /// Where somebody is for whom the calls are made.
     from: Option<SocketAddr>,
+    /// Looked up for each call, since it may be rotated.
+    secret: Option<ClusterSecret>,
 }
 
 impl Credential {
     /// Without a secret, calls go as they are.
     pub fn new(secret: Option<&ClusterSecret>) -> Self {
-        secret.map_or_else(Credential::default, |secret| Credential::written(SECRET, secret.digits()))
+        Credential { secret: secret.cloned(), ..Credential::default() }
     }
 
     /// Of who may do what the token says.
     pub fn bearer(token: &Token) -> Self {
-        Credential::written(TOKEN, &[BEARER, &token.text()].concat())
+        Credential { token: sensitive(&[BEARER, &token.text()].concat()), ..Credential::default() }
     }
 
     /// What somebody showed with an HTTP request; `None` if it is nothing that could be a token.
@@ -189,24 +203,29 @@ impl Credential {
         Credential { from: Some(from), ..self }
     }
 
-    /// Digits, and names that a token was made for, are always a value of metadata.
-    fn written(under: &'static str, text: &[u8]) -> Self {
-        let shown = MetadataValue::try_from(text).ok().map(|mut value| {
-            value.set_sensitive(true);
-            (under, value)
-        });
-        Credential { shown, from: None }
-    }
-
     /// Writes it on one call.
     pub fn sign<T>(&self, request: &mut Request<T>) {
-        if let Some((under, value)) = &self.shown {
-            request.metadata_mut().insert(*under, value.clone());
+        let metadata = request.metadata_mut();
+        if let Some(token) = &self.token {
+            metadata.insert(TOKEN, token.clone());
+        }
+        if let Some(secret) = &self.secret {
+            metadata.remove(SECRET);
+            for value in secret.current().iter().filter_map(|secret| sensitive(secret.digits())) {
+                metadata.append(SECRET, value);
+            }
         }
         if let Some(from) = self.from {
             pass_on(request, from);
         }
     }
+}
+
+/// Digits, and names that a token was made for, are always a valid value.
+fn sensitive(text: &[u8]) -> Option<MetadataValue<Ascii>> {
+    let mut value = MetadataValue::try_from(text).ok()?;
+    value.set_sensitive(true);
+    Some(value)
 }
 
 impl Interceptor for Credential {
@@ -250,8 +269,9 @@ impl Guard {
     /// What a call with these headers shows.
     pub fn look_at(&self, headers: &HeaderMap) -> Shown {
         let Some(secret) = &self.secret else { return Shown::NoNeed };
-        if let Some(presented) = headers.get(SECRET) {
-            let known = secret.is(presented.as_bytes());
+        if headers.contains_key(SECRET) {
+            let (accepted, mut presented) = (secret.current(), headers.get_all(SECRET).iter().take(MAX_SECRETS));
+            let known = presented.any(|presented| accepted.iter().any(|secret| secret.is(presented.as_bytes())));
             return if known { Shown::Secret } else { Shown::Nothing("the secret of another cluster") };
         }
         match headers.get(TOKEN) {

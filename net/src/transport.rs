@@ -36,7 +36,7 @@ use tonic::transport::{Channel, Endpoint};
 pub use self::coalescing::Coalescing;
 pub use self::errors::is_refusal;
 use self::files::Loaded;
-pub use self::files::{TlsError, TlsFiles, certificates};
+pub use self::files::{Certificates, TlsError, TlsFiles, certificates};
 use self::network::Through;
 pub use self::network::{Line, Network};
 pub use self::opened::Opened;
@@ -108,6 +108,11 @@ impl Transport {
     /// Whether there are certificates.
     pub fn is_tls(&self) -> bool {
         matches!(self.0, Kind::Tls(_))
+    }
+
+    /// The certificates that new connections use, which may be older than the files.
+    pub fn certificates(&self) -> Option<Arc<Certificates>> {
+        if let Kind::Tls(tls) = &self.0 { Some(tls.now().certificates) } else { None }
     }
 
     /// A connection that stands.

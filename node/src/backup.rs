@@ -10,6 +10,8 @@
 //!   there counts here;
 //! * no index of its log stands for something else in the old cluster, so that names made of one mean the same for good.
 
+mod survivor;
+
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
@@ -21,11 +23,12 @@ use rekindle_statemachine::saved::Blob;
 use rekindle_statemachine::{StateMachine, View};
 use serde::{Deserialize, Serialize};
 
+pub use self::survivor::Survivor;
 use crate::error::StartError;
 use crate::membership::participation::{self, ClusterIdentity};
 use crate::raft::history::{self, HistoryStore};
 use crate::raft::restore;
-use crate::storage::{Durability, Op, data_dir};
+use crate::storage::{Disk, Durability, Op, data_dir};
 
 const MAGIC: &[u8] = b"rekindle cluster snapshot\n";
 /// Starts the checkpoints that follow the state.
@@ -192,6 +195,16 @@ impl Restoration {
     /// Reads a file and checks that `folder` is unused. The cluster keeps its name unless another one is given.
     pub fn prepare(file: &Path, folder: &Path, name: Option<&str>) -> Result<Self, BackupError> {
         let (from, state, history) = read(file)?;
+        Restoration::new(from, state, history, folder, name)
+    }
+
+    fn new(
+        from: Contents,
+        state: StateMachine,
+        history: Vec<Op>,
+        folder: &Path,
+        name: Option<&str>,
+    ) -> Result<Self, BackupError> {
         let cluster = name.unwrap_or(&from.cluster).to_owned();
         data_dir::check_cluster(&cluster)?;
         data_dir::check_unused(folder)?;
@@ -207,12 +220,22 @@ impl Restoration {
 
     /// Creates the data directory of the first node, which others reach at `endpoint`, `host:port`.
     pub fn write(self, endpoint: &str) -> Result<Restored, BackupError> {
+        self.write_after(endpoint, |_| Ok(()))
+    }
+
+    /// `older_history` writes the records that precede those in memory.
+    fn write_after(
+        self,
+        endpoint: &str,
+        older_history: impl FnOnce(&dyn Disk) -> io::Result<()>,
+    ) -> Result<Restored, BackupError> {
         let Restoration { restored, identity, mut state, history, folder } = self;
         let node = NodeId(restored.node);
         state.note_nodes([node]);
         state.go_on_elsewhere(node, &rand::random());
         let data = Bytes::from(state.snapshot());
         data_dir::fill(&folder, &restored.cluster, node, |disk| {
+            older_history(disk)?;
             disk.write(&history, Durability::Buffered)?;
             let mut marks = restore::write(disk, node, endpoint, restored.from.index + SKIPPED, &data)?;
             marks.push(participation::keep(identity));

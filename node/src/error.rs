@@ -36,6 +36,19 @@ pub enum StartError {
         /// The data folder.
         path: PathBuf,
     },
+    /// A new cluster was rebuilt from the directory.
+    #[error(
+        "a new cluster was rebuilt from {}, so using it again could run every session twice\nhint: use the directory that {} names; \
+         delete that file only if the new cluster has never run",
+        path.display(),
+        marker.display()
+    )]
+    Retired {
+        /// The data directory.
+        path: PathBuf,
+        /// The file that marks it.
+        marker: PathBuf,
+    },
     /// The folder is in use.
     #[error("{} is in use: a node runs on it already; stop that one first", path.display())]
     Locked {
@@ -155,6 +168,7 @@ impl StartError {
             StartError::Config(_)
             | StartError::Foreign { .. }
             | StartError::InUse { .. }
+            | StartError::Retired { .. }
             | StartError::Locked { .. }
             | StartError::Corrupt { .. }
             | StartError::DataDir { .. }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::Stream;
 use futures::future::BoxFuture;
 use rekindle_net::log_throttle::Complaints;
-use rekindle_net::secret::Guard;
+use rekindle_net::secret::{ClusterSecret, Guard};
 use rekindle_net::server::incoming::incoming;
 use rekindle_proto::v1::agents_server::AgentsServer;
 use rekindle_proto::v1::app_hosts_server::AppHostsServer;
@@ -193,6 +193,7 @@ where
         RoundTrips { consensus: consensus.clone(), timings: config.timings, connector: Arc::clone(&connector) };
     run(Box::pin(round_trips.run()));
     run(Box::pin(config.transport.clone().follow_files()));
+    run(Box::pin(ClusterSecret::follow_file(config.secret.clone())));
     run(Box::pin(replica.metrics().clone().follow(consensus.leadership())));
     let gate = Gate::of(&participation);
     let (members, refused) = be_a_member(&config, consensus, (participation, &replica), &connector, run);

@@ -66,9 +66,49 @@ pub(crate) enum Cluster {
         /// The file to write it to, readable by its owner only; it must not exist
         file: PathBuf,
     },
+    /// Replace the secret in --secret-file while the cluster runs
+    #[command(subcommand)]
+    RotateSecret(RotateSecret),
+    /// Create a new cluster from the one node that survived the loss of the quorum
+    ///
+    /// Stop that node first. Without --accept-data-loss this only prints what may be lost.
+    Rebuild(Rebuild),
     /// Tokens, by which clients show what they may do
     #[command(subcommand)]
     Token(TokenCommand),
+}
+
+/// `cluster rotate-secret`
+#[derive(Subcommand, Debug)]
+pub(crate) enum RotateSecret {
+    /// Add a new secret to the file; then copy the file to every node and agent
+    Begin,
+    /// Check that every node and agent accepts the new secret, and remove the old one from the file; then copy the file again
+    Finish {
+        /// Skip the check
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+/// `cluster rebuild`
+#[derive(Args, Debug)]
+pub(crate) struct Rebuild {
+    /// Data directory of the surviving node. It keeps its data, but no node starts on it afterwards
+    #[arg(long, value_name = "DIR")]
+    pub(crate) from: PathBuf,
+    /// Directory of the new node
+    #[arg(long)]
+    pub(crate) data_dir: PathBuf,
+    /// Where others will reach the new node, host:port
+    #[arg(long, value_name = "ENDPOINT")]
+    pub(crate) at: String,
+    /// A blob store of the agents, in which large checkpoints are copied for the new cluster; can be repeated
+    #[arg(long, value_name = "URL")]
+    pub(crate) blobs: Vec<String>,
+    /// Rebuild, although changes that only the lost nodes had are undone
+    #[arg(long)]
+    pub(crate) accept_data_loss: bool,
 }
 
 /// `cluster snapshot`

@@ -194,9 +194,10 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
     };
     block_on_beside_workers(async {
         let mut interrupts = Interrupts::new()?;
+        let transport = config.transport.clone();
         let agent = Supervisor::start(config, listener, address.clone()).await?;
         tracing::info!(address, "agent is up");
-        monitoring::serve(monitor, counters.clone())?;
+        monitoring::serve(monitor, counters.clone(), transport)?;
         tokio::select! {
             never = counters.follow(&agent), if start.monitoring.metrics.is_some() => match never {},
             signal = interrupts.next() => {

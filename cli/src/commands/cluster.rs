@@ -4,6 +4,8 @@ mod checkpoints;
 mod level;
 pub(crate) mod members;
 mod node_command;
+mod rebuild;
+mod rotation;
 mod snapshots;
 mod tokens;
 
@@ -32,6 +34,8 @@ pub(crate) fn run(cluster: &Cluster, global: &Global, output: &Output) -> Result
         Cluster::Level { raise } => level::run(*raise, global, output),
         Cluster::Snapshot(command) => snapshots::run(command, global, output),
         Cluster::Secret { file } => secret(file, output),
+        Cluster::RotateSecret(step) => rotation::run(step, global, output),
+        Cluster::Rebuild(args) => rebuild::run(args, global, output),
         Cluster::Token(command) => tokens::run(command, global, output),
     }
 }

@@ -103,10 +103,10 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         let joins = client_of(&config.join, global);
         let endpoint = config.peers.get(&config.id).cloned().unwrap_or_default();
         let page = page.map(|page| shown(page, &config, guarded)).transpose()?;
-        let cluster = config.cluster.clone();
+        let (cluster, transport) = (config.cluster.clone(), config.transport.clone());
         let mut node = rekindle_node::start(config, listener).await?;
         tracing::info!(id = %node.id(), address = %node.local_addr(), "node is up");
-        monitoring::serve(monitor, node.observer())?;
+        monitoring::serve(monitor, node.observer(), transport)?;
         if let Some((page, site)) = page {
             rekindle_web::serve(page, site)?;
         }

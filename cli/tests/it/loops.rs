@@ -172,6 +172,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("proto/src/client/watch.rs", "reopen", &[Retries("self.after(")]),
     ("net/src/server/incoming.rs", "next", &[Retries("self.wait(")]),
     ("net/src/transport.rs", "await_admission", &[For("the other side to let it in, with a deadline")]),
+    ("net/src/secret/keyring.rs", "follow", &[For("a change of the secret file")]),
     ("net/src/transport.rs", "follow_files", &[For("new certificates, looked at")]),
     ("agent/src/agent.rs", "outlive_processes", &[For("killed processes to end, with a deadline")]),
     ("agent/src/blobs/mod.rs", "save_patiently", &[Retries("backoff.next_wait()")]),

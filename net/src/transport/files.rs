@@ -80,6 +80,16 @@ pub(super) struct Loaded {
     stamp: Stamp,
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
+    pub(super) certificates: Arc<Certificates>,
+}
+
+/// The certificates that a process uses.
+#[derive(Debug)]
+pub struct Certificates {
+    /// Of the CAs that it trusts.
+    pub authorities: Vec<CertificateDer<'static>>,
+    /// Its own, and the intermediate ones.
+    pub chain: Vec<CertificateDer<'static>>,
 }
 
 impl Loaded {
@@ -96,8 +106,9 @@ impl Loaded {
         let key = crate::secret::read_private(&files.key, malformed)?;
         let key = PrivateKeyDer::from_pem_slice(&key).map_err(|_| malformed())?;
         let unfit = |reason: String| TlsError::Unfit { path: files.certificate.clone(), reason };
+        let certificates = Arc::new(Certificates { authorities: authorities.clone(), chain: chain.clone() });
         let (client, server) = configure(authorities, chain, key).map_err(unfit)?;
-        Ok(Loaded { stamp, client: Arc::new(client), server: Arc::new(server) })
+        Ok(Loaded { stamp, client: Arc::new(client), server: Arc::new(server), certificates })
     }
 }
 

@@ -99,10 +99,8 @@ pub(crate) enum JoinError {
 impl Participation {
     /// As the disk has it; `history` is whether there is a log.
     pub(crate) fn open(disk: &dyn Disk, writer: Writer, peers: Peers, history: bool) -> io::Result<Self> {
-        let part = match disk.get(Table::Meta, IDENTITY)? {
-            Some(bytes) => Part::Of(
-                IDENTITY_FORMAT.decode(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
-            ),
+        let part = match stored(disk)? {
+            Some(identity) => Part::Of(identity),
             None if history => Part::Unnamed,
             None => Part::None,
         };
@@ -131,6 +129,15 @@ impl Participation {
         self.part.send_replace(Part::Of(identity));
         Ok(())
     }
+}
+
+/// The cluster that a disk belongs to.
+pub(crate) fn stored(disk: &dyn Disk) -> io::Result<Option<ClusterIdentity>> {
+    let decode = |bytes: Vec<u8>| IDENTITY_FORMAT.decode(&bytes);
+    disk.get(Table::Meta, IDENTITY)?
+        .map(decode)
+        .transpose()
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// Makes a folder part of a cluster.

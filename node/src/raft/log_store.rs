@@ -433,6 +433,25 @@ pub(super) fn begin(last: &LogId, vote: &Vote) -> Vec<Op> {
     vec![put_mark(PURGED, last), put_mark(VOTE, vote)]
 }
 
+/// The last entry that a stopped node knew to be committed.
+pub(super) fn committed(disk: &dyn Disk) -> io::Result<Option<LogId>> {
+    mark(disk, COMMITTED)
+}
+
+/// Visits the entries of a stopped node from an index on, until the first error.
+pub(super) fn for_each(
+    disk: &dyn Disk,
+    from: u64,
+    mut visit: impl FnMut(LogEntry) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut outcome = Ok(());
+    disk.scan(Table::Log, &key(from), &key(u64::MAX), &mut |key, value| {
+        outcome = decode_entry(key, value).and_then(&mut visit);
+        if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    outcome
+}
+
 fn put_mark<T: Serialize>(name: &'static [u8], value: &T) -> Op {
     Op::Put { table: Table::Meta, key: Bytes::from_static(name), value: MARK.encode(value).into() }
 }

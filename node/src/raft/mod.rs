@@ -4,7 +4,7 @@
 //!   [`submission`] and [`reads`].
 //! * [`log_store`], [`state_store`], [`snapshots`]: openraft's storage on the [`Disk`](crate::storage::Disk).
 //! * [`compaction`]: when a snapshot takes the place of the log.
-//! * [`restore`]: what they hold in a cluster that begins with a saved state.
+//! * [`restore`]: what they hold in a cluster that begins with a saved state; [`replay`]: the state of a stopped node.
 //! * [`network`], [`service`]: openraft's network on gRPC, the two ends of it; [`directory`]: where the other nodes are.
 //! * [`membership`]: who the nodes are, and how that is changed; [`unknown_peers`]: those that the log here does not name yet.
 //! * [`reachability`]: which nodes answer, and when one that does not is tried again;
@@ -30,6 +30,7 @@ mod network;
 mod quorum_acks;
 mod reachability;
 mod reads;
+pub(crate) mod replay;
 pub(crate) mod restore;
 pub(crate) mod runtime;
 mod service;

@@ -62,7 +62,7 @@ impl Data {
         };
         let its = || snapshots.description().map(|now| now.filter(|now| now.meta.last_log_id == last));
         let Some(Description { generation, bytes, .. }) = its()? else { return Ok(None) };
-        match snapshots.read(generation, bytes) {
+        match read(snapshots.disk.as_ref(), generation, bytes) {
             Err(_) if its()?.is_none() => Ok(None),
             read => snapshots.writer.damage.note(read).map(Some),
         }
@@ -144,24 +144,32 @@ impl Snapshots {
         Snapshot { snapshot: Data::Stored { snapshots: self.clone(), last: meta.last_log_id }, meta }
     }
 
-    fn read(&self, generation: u64, bytes: u64) -> io::Result<Bytes> {
-        let length = usize::try_from(bytes).map_err(corrupt)?;
-        let mut data = Vec::with_capacity(length);
-        self.disk.scan(Table::Snapshot, &key(generation, 0), &key(generation + 1, 0), &mut |_, chunk| {
-            data.extend_from_slice(chunk);
-            ControlFlow::Continue(())
-        })?;
-        if data.len() != length {
-            return Err(corrupt(format!("the snapshot has {} bytes, {length} were stored", data.len())));
-        }
-        Ok(freed_last(data))
-    }
-
     fn description(&self) -> io::Result<Option<Description>> {
-        let decode =
-            |bytes: Option<Vec<u8>>| bytes.map(|bytes| DESCRIPTION.decode(&bytes).map_err(corrupt)).transpose();
-        self.writer.damage.note(self.disk.get(Table::Meta, CURRENT).and_then(decode))
+        self.writer.damage.note(description(self.disk.as_ref()))
     }
+}
+
+fn description(disk: &dyn Disk) -> io::Result<Option<Description>> {
+    disk.get(Table::Meta, CURRENT)?.map(|bytes| DESCRIPTION.decode(&bytes).map_err(corrupt)).transpose()
+}
+
+fn read(disk: &dyn Disk, generation: u64, bytes: u64) -> io::Result<Bytes> {
+    let length = usize::try_from(bytes).map_err(corrupt)?;
+    let mut data = Vec::with_capacity(length);
+    disk.scan(Table::Snapshot, &key(generation, 0), &key(generation + 1, 0), &mut |_, chunk| {
+        data.extend_from_slice(chunk);
+        ControlFlow::Continue(())
+    })?;
+    if data.len() != length {
+        return Err(corrupt(format!("the snapshot has {} bytes, {length} were stored", data.len())));
+    }
+    Ok(freed_last(data))
+}
+
+/// The current snapshot of a stopped node.
+pub(super) fn load(disk: &dyn Disk) -> io::Result<Option<(SnapshotMeta, Bytes)>> {
+    let Some(Description { generation, bytes, meta }) = description(disk)? else { return Ok(None) };
+    Ok(Some((meta, read(disk, generation, bytes)?)))
 }
 
 fn clear(generations: Range<u64>) -> Op {

@@ -33,7 +33,7 @@ impl HistoryBuffer {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn push(&self, write: HistoryWrite) {
+    pub(crate) fn push(&self, write: HistoryWrite) {
         let mut buffered = self.lock();
         let op = match write {
             HistoryWrite::Put { key, value } => {

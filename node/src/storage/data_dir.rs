@@ -23,6 +23,8 @@ const IDENTITY: &str = "IDENTITY";
 /// Many times what it has.
 const IDENTITY_BYTES: u64 = 4 << 10;
 const DATABASE: &str = "db";
+/// No node starts in a directory that has this file.
+const RETIRED: &str = "RETIRED";
 const FORMAT: &str = "rekindle data 1";
 /// Between two looks whether the folder is still there.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -45,6 +47,9 @@ pub(crate) fn claim(folder: &Path) -> io::Result<()> {
 pub(crate) fn open(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> Result<Arc<dyn Disk>, StartError> {
     let io = |source| StartError::DataDir { path: folder.to_owned(), source };
     claim(folder).map_err(io)?;
+    if folder.join(RETIRED).try_exists().map_err(io)? {
+        return Err(StartError::Retired { path: folder.to_owned(), marker: folder.join(RETIRED) });
+    }
     let own = text(cluster, id);
     let known = read(folder)?;
     if let Some(known) = &known {
@@ -88,6 +93,13 @@ pub(crate) fn fill(
     disk.write(&last, Durability::Synced).map_err(io)?;
     drop(disk);
     write_identity(folder, &text(cluster, id)).map_err(io)
+}
+
+/// Keeps nodes from starting in a directory whose state continues in `successor`.
+pub(crate) fn retire(folder: &Path, successor: &Path) -> io::Result<()> {
+    let text =
+        format!("The cluster was rebuilt from this directory into {}.\n", std::path::absolute(successor)?.display());
+    rekindle_files::replace(&folder.join(RETIRED), text.as_bytes())
 }
 
 /// Refuses a directory that holds data of a node.

@@ -106,6 +106,15 @@ impl Client {
         join_all(self.seeds.iter().map(async |endpoint| (endpoint.clone(), ask(endpoint).await))).await
     }
 
+    /// Whether the agent at this address accepts this client's credential; the error says why not.
+    pub async fn reach_agent(&self, address: &str) -> Result<(), String> {
+        let channel = self.approach.connect(address, DIAL).await.map_err(|error| error.to_string())?;
+        let mut agent =
+            v1::channels_client::ChannelsClient::with_interceptor(channel, self.approach.credential.clone());
+        let answer = timeout(SELF_REPORT, agent.carry(futures::stream::empty())).await;
+        answer.map_err(|_| "no answer in time".to_owned())?.map(drop).map_err(|status| status.message().to_owned())
+    }
+
     /// What any one of the endpoints measures, in the text format of Prometheus.
     pub async fn get_metrics(&self) -> Result<String, ClientError> {
         let request = v1::GetMetricsRequest {};

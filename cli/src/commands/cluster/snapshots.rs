@@ -140,7 +140,11 @@ fn unwritten(file: &Path) -> String {
 }
 
 /// Returns the stores that were written to, and how many checkpoints the file lacks.
-async fn restore_checkpoints(file: &Path, new: &Restored, blobs: Option<&str>) -> Result<(Vec<String>, usize)> {
+pub(super) async fn restore_checkpoints(
+    file: &Path,
+    new: &Restored,
+    blobs: Option<&str>,
+) -> Result<(Vec<String>, usize)> {
     let included = checkpoints::verify(file, &new.from)?;
     let urls: BTreeSet<&str> = included.iter().map(|checkpoint| blobs.unwrap_or(&checkpoint.url)).collect();
     for url in &urls {
@@ -154,7 +158,7 @@ async fn restore_checkpoints(file: &Path, new: &Restored, blobs: Option<&str>) -
     Ok((urls.into_iter().map(str::to_owned).collect(), new.from.blobs.len() - included.len()))
 }
 
-fn about_checkpoints(restored: &Restored, stores: &[String], missing: usize) -> String {
+pub(super) fn about_checkpoints(restored: &Restored, stores: &[String], missing: usize) -> String {
     let mut text = String::new();
     for url in stores {
         let _ = writeln!(
@@ -174,7 +178,7 @@ fn about_checkpoints(restored: &Restored, stores: &[String], missing: usize) -> 
     text
 }
 
-fn how_it_begins(restored: &Restored, folder: &Path, endpoint: &str, global: &Global) -> String {
+pub(super) fn how_it_begins(restored: &Restored, folder: &Path, endpoint: &str, global: &Global) -> String {
     let Restored { node, cluster, from, .. } = restored;
     let command = super::node_command::founding(*node, endpoint, cluster, folder, global);
     let folder = shell_word(folder);

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use rekindle_net::transport::certificates;
 
 use super::{AUTHORITY_KEY, PARTS};
+use crate::der::element;
 
 /// The DER encoding of the object identifier of the extension `subjectAltName`.
 const SUBJECT_ALT_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];
@@ -68,17 +69,4 @@ fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
         }
     }
     Some(names)
-}
-
-/// Splits the first DER element off: its tag, its content, and what follows it.
-fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let ([tag, first], rest) = bytes.split_first_chunk()?;
-    let (length, rest) = if *first < 0x80 {
-        (usize::from(*first), rest)
-    } else {
-        let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-        (digits.iter().fold(0, |length: usize, digit| length << 8 | usize::from(*digit)), rest)
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((*tag, content, rest))
 }

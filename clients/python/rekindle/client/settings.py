@@ -49,7 +49,9 @@ def resolve(
     elif token_file:
         metadata = (("authorization", f"Bearer {_credential(_read(token_file), token_file)}"),)
     elif secret_file:
-        metadata = (("rekindle-secret", _credential(_read(secret_file), secret_file)),)
+        # During a rotation the file has two lines, and the cluster accepts either.
+        lines = _read(secret_file).split() or [b""]
+        metadata = tuple(("rekindle-secret", _credential(line, secret_file)) for line in lines)
     limit = timeout if timeout is not None else os.environ.get("REKINDLE_TIMEOUT") or 30
     return Settings(addresses, seconds(limit), metadata, _tls(tls_dir))
 

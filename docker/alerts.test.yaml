@@ -1,0 +1,28 @@
+# promtool test rules alerts.test.yaml
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - name: each alert fires after its fault, and none before
+    interval: 1m
+    input_series:
+      - {series: 'rekindle_app_sessions{job="nodes", instance="a", status="paused"}', values: 0x10 2x20}
+      - {series: 'rekindle_deployment_sessions_paused{job="nodes", instance="a"}', values: 0x31}
+      - {series: 'rekindle_sessions_finished_total{job="nodes", instance="a", app="shop", status="completed"}', values: 0+9x31}
+      - {series: 'rekindle_sessions_finished_total{job="nodes", instance="a", app="shop", status="failed"}', values: 0x20 1x10}
+      - {series: 'rekindle_app_queue_age_seconds{job="nodes", instance="a", app="shop"}', values: 0+60x31}
+      - {series: 'rekindle_certificate_expiry_timestamp_seconds{job="nodes", instance="a", certificate="own"}', values: 1815600x31}
+      - {series: 'rekindle_leading{job="nodes", instance="a"}', values: 1x10 0x20}
+      - {series: 'rekindle_takes_work{job="nodes", instance="a"}', values: 1x10 0x20}
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="RekindleSessionsPaused"}', value: 1}
+          - {labels: '{alertname="RekindleSessionsFailed"}', value: 1}
+          - {labels: '{alertname="RekindleQueueOld"}', value: 1}
+          - {labels: '{alertname="RekindleCertificateExpiring"}', value: 1}
+          - {labels: '{alertname="RekindleNoLeader"}', value: 1}
+          - {labels: '{alertname="RekindleDiskUnavailable"}', value: 1}

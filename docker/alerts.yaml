@@ -1,0 +1,44 @@
+# Prometheus alert rules for a Rekindle cluster. Check changes with `promtool test rules alerts.test.yaml`.
+# If one Prometheus scrapes several clusters, add the label that tells them apart to each `by`.
+groups:
+  - name: rekindle
+    rules:
+      - alert: RekindleSessionsPaused
+        expr: max by (job) (rekindle_app_sessions{status="paused"} + ignoring (status) rekindle_deployment_sessions_paused) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} sessions are paused until an operator resumes them"
+          description: "`rekindle session list --status paused` shows the reasons."
+      - alert: RekindleSessionsFailed
+        expr: sum by (job, app, status) (increase(rekindle_sessions_finished_total{status=~"failed|timed_out"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'Sessions of {{ or $labels.app "deployment files" }} ended as {{ $labels.status }}'
+          description: "`rekindle session list --status failed,timed_out` shows the reasons."
+      - alert: RekindleQueueOld
+        expr: max by (job, app) (rekindle_app_queue_age_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A session of {{ $labels.app }} has been queued for more than 10 minutes"
+          description: "`rekindle session list --status queued` shows what it waits for."
+      - alert: RekindleCertificateExpiring
+        expr: rekindle_certificate_expiry_timestamp_seconds - time() < 21 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within three weeks"
+          description: "Renew it with `rekindle tls create`. Processes reload certificates without a restart."
+      - alert: RekindleNoLeader
+        expr: max by (job) (rekindle_leading) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has no leader"
+          description: "`rekindle cluster status --stale` shows which nodes answer."
+      - alert: RekindleDiskUnavailable
+        expr: rekindle_takes_work == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full or hangs"

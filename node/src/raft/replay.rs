@@ -1,0 +1,70 @@
+//! The state that a stopped node's snapshot and log lead to, computed without the consensus.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use openraft::EntryPayload;
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::AppEffect;
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::NodeId;
+
+use super::consensus::endpoints;
+use super::level_check::Spoken;
+use super::log_store::{self, corrupt};
+use super::snapshots;
+use super::types::Membership;
+use crate::state::history_buffer::HistoryBuffer;
+use crate::storage::{Disk, Op};
+
+pub(crate) struct Replayed {
+    pub(crate) state: StateMachine,
+    /// Of the last entry.
+    pub(crate) index: u64,
+    /// Of the last entry that the node knew to be committed.
+    pub(crate) committed: u64,
+    pub(crate) members: BTreeMap<NodeId, String>,
+    pub(crate) voters: BTreeSet<NodeId>,
+    /// What the entries after the snapshot write to the history.
+    pub(crate) history: Vec<Op>,
+}
+
+/// Applies the whole log. An entry that this node did not know to be committed may have been acknowledged to a client all the same.
+pub(crate) fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
+    let spoken = Spoken(Level::HIGHEST);
+    let (mut state, mut membership, in_snapshot) = match snapshots::load(disk)? {
+        Some((meta, data)) => (spoken.state(&data).map_err(corrupt)?, meta.last_membership, meta.last_log_id),
+        None => (StateMachine::default(), Membership::default(), None),
+    };
+    state.note_nodes(endpoints(&membership).into_keys());
+    let (history, mut next) = (HistoryBuffer::default(), in_snapshot.map_or(0, |last| last.index + 1));
+    log_store::for_each(disk, next, |entry| {
+        if entry.log_id.index != next {
+            return Err(corrupt(format!("the log has no entry {next}")));
+        }
+        match entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Normal(bytes) => {
+                for effect in state.apply(next, &spoken.entry(&bytes.0).map_err(corrupt)?).app_effects {
+                    if let AppEffect::History(write) = effect {
+                        history.push(write);
+                    }
+                }
+            }
+            EntryPayload::Membership(members) => {
+                membership = Membership::new(Some(entry.log_id), members);
+                state.note_nodes(endpoints(&membership).into_keys());
+            }
+        }
+        next += 1;
+        Ok(())
+    })?;
+    Ok(Replayed {
+        state,
+        index: next.checked_sub(1).ok_or_else(|| corrupt("the log is empty"))?,
+        committed: log_store::committed(disk)?.max(in_snapshot).map_or(0, |last| last.index),
+        members: endpoints(&membership),
+        voters: membership.voter_ids().map(NodeId).collect(),
+        history: history.take_ops(),
+    })
+}
