@@ -9,10 +9,10 @@ pub(crate) mod manifest;
 mod placement;
 pub(crate) mod scheduler;
 mod schedules;
+mod search;
 pub(crate) mod sizes;
 mod stores;
 mod values;
-mod search;
 
 use std::sync::Arc;
 
