@@ -91,7 +91,7 @@ pub(crate) fn expand(
         inliner.feature(Feature::Connections, protocol.name.span);
     }
     let mut root = Vec::new();
-    inliner.call(Call { protocol: id, roles: declared, arguments: Vec::new() }, protocol.name.span, &mut root)?;
+    inliner.call(&Call { protocol: id, roles: declared, arguments: Vec::new() }, protocol.name.span, &mut root)?;
     inliner.global.root = root;
     crashes::mark(program, &mut inliner.global);
     Ok(inliner.global)
@@ -139,11 +139,22 @@ struct Inliner<'a> {
 type Inlined<T> = Result<T, Diagnostic>;
 
 impl Inliner<'_> {
-    fn call(&mut self, call: Call, span: Span, out: &mut Vec<NodeId>) -> Inlined<()> {
-        if let Some(&target) = self.calls.get(&call) {
+    fn call(&mut self, call: &Call, span: Span, out: &mut Vec<NodeId>) -> Inlined<()> {
+        let Some((mut frame, node)) = self.open(call, span, out)? else { return Ok(()) };
+        let protocol = self.program.protocol(call.protocol);
+        let body = self.block(&mut frame, &protocol.body)?;
+        self.calls.remove(call);
+        self.close((node, protocol.name.name), body, out);
+        self.depth -= 1;
+        Ok(())
+    }
+
+    /// Begins a call with a loop, unless it continues one that is in progress.
+    fn open(&mut self, call: &Call, span: Span, out: &mut Vec<NodeId>) -> Inlined<Option<(Box<Frame>, NodeId)>> {
+        if let Some(&target) = self.calls.get(call) {
             self.continued.insert(target);
             out.push(self.push(NodeKind::Continue { target }, span)?);
-            return Ok(());
+            return Ok(None);
         }
         self.enter(span)?;
         let protocol = self.program.protocol(call.protocol);
@@ -158,13 +169,8 @@ impl Inliner<'_> {
             frame.parameters.insert(parameter.name.name, value.clone());
         }
         let node = self.push(NodeKind::Rec { body: Vec::new() }, span)?;
-        let key = call.clone();
-        self.calls.insert(call, node);
-        let body = self.block(&mut frame, &protocol.body)?;
-        self.calls.remove(&key);
-        self.close((node, protocol.name.name), body, out);
-        self.depth -= 1;
-        Ok(())
+        self.calls.insert(call.clone(), node);
+        Ok(Some((Box::new(frame), node)))
     }
 
     /// Ends a loop: its body takes its place if nothing continues it.
@@ -241,12 +247,20 @@ impl Inliner<'_> {
         out
     }
 
-    /// A block of a `par`, or a copy of the block of a `foreach`.
+    /// A copy of the block of a `foreach` or a `par i in`.
     fn part(&mut self, frame: &mut Frame, block: &Block, span: Span) -> Inlined<Vec<NodeId>> {
         self.parts += 1;
         let out = self.nested(frame, block, span);
         self.parts -= 1;
         out
+    }
+
+    fn parts(&mut self, frame: &mut Frame, blocks: &[Block], span: Span) -> Inlined<Vec<Vec<NodeId>>> {
+        self.feature(Feature::Par, span);
+        self.parts += 1;
+        let parts = self.branches(frame, blocks, span);
+        self.parts -= 1;
+        parts
     }
 
     fn par(&mut self, mut blocks: Vec<Vec<NodeId>>, span: Span, out: &mut Vec<NodeId>) -> Inlined<()> {
@@ -322,41 +336,45 @@ impl Inliner<'_> {
     fn statement(&mut self, frame: &mut Frame, statement: &Statement, out: &mut Vec<NodeId>) -> Inlined<()> {
         let span = statement.span;
         match &statement.kind {
-            StatementKind::Choice { at, blocks, opens, triggers } => {
-                let branches = self.branches(frame, blocks, span)?;
-                self.choice(frame, (at, span), (opens, triggers), branches, out)?;
-            }
+            StatementKind::Choice { at, blocks, opens, triggers } => self
+                .branches(frame, blocks, span)
+                .and_then(|branches| self.choice(frame, (at, span), (opens, triggers), branches, out)),
             StatementKind::Par { blocks } => {
-                self.feature(Feature::Par, span);
-                let blocks = blocks.iter().map(|block| self.part(frame, block, span)).collect::<Inlined<_>>()?;
-                self.par(blocks, span, out)?;
+                self.parts(frame, blocks, span).and_then(|parts| self.par(parts, span, out))
             }
-            StatementKind::Each { parallel, variable, range, body } => {
-                let copies = self.copies(frame, (*parallel, *variable, range), (body, span))?;
-                if *parallel {
-                    self.par(copies, span, out)?;
-                } else {
-                    out.extend(copies.concat());
-                }
+            StatementKind::Each { parallel: true, variable, range, body } => {
+                self.copies(frame, (true, *variable, range), (body, span)).and_then(|lanes| self.par(lanes, span, out))
             }
-            StatementKind::Rec { variable, body } => {
-                let node = self.push(NodeKind::Rec { body: Vec::new() }, span)?;
-                frame.loops.push((variable.name, node));
-                let body = self.nested(frame, body, span)?;
-                frame.loops.pop();
-                self.close((node, variable.name), body, out);
+            StatementKind::Each { parallel: false, variable, range, body } => {
+                self.copies(frame, (false, *variable, range), (body, span)).map(|copies| out.extend(copies.concat()))
             }
+            StatementKind::Rec { variable, body } => self.rec(frame, variable.name, (body, span), out),
             StatementKind::Do { protocol, arguments, roles } => {
-                if let Some(call) = self.prepared(frame, span, protocol, arguments, roles)? {
-                    self.call(call, span, out)?;
+                match self.prepared(frame, span, protocol, arguments, roles) {
+                    Ok(Some(call)) => self.call(&call, span, out),
+                    other => other.map(drop),
                 }
             }
             StatementKind::Message { .. }
             | StatementKind::Connect { .. }
             | StatementKind::Disconnect { .. }
             | StatementKind::Wrap { .. }
-            | StatementKind::Continue { .. } => self.simple(frame, statement, out)?,
+            | StatementKind::Continue { .. } => self.simple(frame, statement, out),
         }
+    }
+
+    fn rec(
+        &mut self,
+        frame: &mut Frame,
+        name: Name,
+        (body, span): (&Block, Span),
+        out: &mut Vec<NodeId>,
+    ) -> Inlined<()> {
+        let node = self.push(NodeKind::Rec { body: Vec::new() }, span)?;
+        frame.loops.push((name, node));
+        let body = self.nested(frame, body, span)?;
+        frame.loops.pop();
+        self.close((node, name), body, out);
         Ok(())
     }
 
