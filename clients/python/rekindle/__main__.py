@@ -52,6 +52,7 @@ def _dispatch(arguments: list[str]) -> None:
     codegen.add_argument("file", help="the Scribble file")
     codegen.add_argument("--protocol", help="which global protocol of the file")
     codegen.add_argument("--types", metavar="MODULE", help="the module that defines the payload types")
+    codegen.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
     codegen.add_argument("--out", metavar="PATH", help="write to this file instead of standard output")
     options = parser.parse_args(arguments)
 
@@ -63,7 +64,7 @@ def _dispatch(arguments: list[str]) -> None:
         from .codegen import generate
         from .machines import project
 
-        machines = project(options.file, options.protocol)
+        machines = project(options.file, options.protocol, options.size)
         _write(generate(machines, os.path.basename(options.file), options.types), options.out)
     elif options.command == "test":
         _test(options.file, options.input, options.signal, options.crash, options.size, options.app)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from .errors import UsageError
 
 if TYPE_CHECKING:
     from .context import Context
+    from .message import Message
 
 T = TypeVar("T", covariant=True)
 V = TypeVar("V")
@@ -40,6 +41,20 @@ class State:
         if ctx.restored is None:
             raise UsageError(f"`{cls.__name__}.restored` needs a role that resumes from a checkpoint")
         return cls(ctx)
+
+    def _member(self, family: str, offset: int) -> str:
+        return f"{family}[{(self.ctx.index - 1 + offset) % self.ctx.size(family) + 1}]"
+
+    async def _scatter(self, family: str, label: str, payloads: Sequence[Any]) -> None:
+        if len(payloads) != self.ctx.size(family):
+            raise UsageError(f"`{family}` has {self.ctx.size(family)} members, but got {len(payloads)} payloads")
+        for index, payload in enumerate(payloads, 1):
+            await self.ctx.send(f"{family}[{index}]", label, payload)
+
+    async def _rest(self, first: Message[Any], family: str) -> list[Message[Any]]:
+        """Completes a gather whose first message has revealed the branch."""
+        members = [f"{family}[{index}]" for index in range(1, self.ctx.size(family) + 1)]
+        return [first if member == first.sender else await self.ctx.receive(member) for member in members]
 
     async def _once(self, call: Callable[..., Awaitable[V]], *arguments: Any) -> V:
         # A type checker cannot see that a state is used twice.

@@ -90,3 +90,68 @@ def test_mypy_rejects_exactly_the_faulty_programs(project):
         (project / f"{name}.py").write_text(APP.replace(right, wrong))
     output = python(project, "-m", "mypy", "--strict", "--follow-imports=silent", ".").stdout
     assert {line.partition(".py")[0] for line in output.splitlines() if ": error:" in line} == set(FAULTS), output
+
+
+FAMILIES = """
+global protocol Squares(role boss, role worker[N], role checker[N]) {
+  choice at boss {
+    number(int) from boss to worker[*];
+    par i in worker { square(int) from worker[i] to checker[i]; }
+    square(int) from checker[*] to boss;
+    par i in checker { thanks() from boss to checker[i]; bye() from checker[i] to boss; }
+  } or { nothing() from boss to worker[*]; par i in worker { nothing() from worker[i] to checker[i]; } }
+}
+"""
+FAMILY_APP = """
+import rekindle
+import states
+from rekindle.typed import Done
+
+app = rekindle.App("squares")
+
+
+async def thank(ctx: rekindle.Context) -> None:
+    for index in range(ctx.size("checker"), 0, -1):
+        await ctx.send(f"checker[{index}]", "thanks")
+        await ctx.receive(f"checker[{index}]")
+
+
+@app.role("boss")
+@states.boss
+async def boss(state: states.BossStart) -> Done[list[int]]:
+    squares = await (await state.scatter_number(range(state.ctx.size("worker")))).receive()
+    _, end = await squares.then.lanes(thank)
+    return end.done(squares.payloads)
+
+
+@app.role("worker", count=4)
+@states.worker
+async def worker(state: states.WorkerStart) -> Done[None]:
+    message = await state.receive()
+    if message.label == "nothing":
+        return (await message.then.send_nothing()).done()
+    return (await message.then.send_square(message.payload**2)).done()
+
+
+@app.role("checker", count=4)
+@states.checker
+async def checker(state: states.CheckerStart) -> Done[None]:
+    message = await state.receive()
+    if message.label == "nothing":
+        return message.then.done()
+    thanks = await (await message.then.send_square(message.payload)).receive()
+    return (await thanks.then.send_bye()).done()
+"""
+
+
+def test_the_states_of_a_family_hold_for_any_size(tmp_path):
+    (tmp_path / "squares.scr").write_text(FAMILIES)
+    (tmp_path / "squares.py").write_text(FAMILY_APP)
+    (tmp_path / "wrong.py").write_text(FAMILY_APP.replace("squares.payloads", "squares.payloads[0]"))
+    process = python(tmp_path, "-m", "rekindle", "codegen", "squares.scr", "--out", "states.py")
+    assert process.returncode == 0, process.stderr
+    assert "--size" not in (tmp_path / "states.py").read_text()
+    process = python(tmp_path, "-m", "rekindle", "test", "squares.py", "--crash", "nowhere")
+    assert process.stdout.replace(" ", "") == "[0,1,4,9]\n", process.stderr
+    output = python(tmp_path, "-m", "mypy", "--strict", "--follow-imports=silent", ".").stdout
+    assert {line.partition(".py")[0] for line in output.splitlines() if ": error:" in line} == {"wrong"}, output
