@@ -38,12 +38,12 @@ impl Frontier {
         self.level.is_empty() && self.further.is_empty()
     }
 
-    /// Begins a round: at most two pages, of the same distance from the front page.
-    pub(crate) fn pair(&mut self) -> [Option<String>; 2] {
+    /// Begins a round: at most `pages` pages, of the same distance from the front page.
+    pub(crate) fn round(&mut self, pages: usize) -> Vec<Option<String>> {
         if self.level.is_empty() {
             self.level = std::mem::take(&mut self.further);
         }
-        [self.next(), self.next()]
+        (0..pages).map(|_| self.next()).collect()
     }
 
     /// Ends a round with the links that were found in it.
@@ -90,13 +90,13 @@ mod tests {
     #[test]
     fn goes_breadth_first_in_text_order() {
         let mut frontier = Frontier::new("/".into(), 100);
-        assert_eq!(frontier.pair(), pair("/", ""));
+        assert_eq!(frontier.round(2), pair("/", ""));
         frontier.admit(links(&["/c", "/a", "/b"]));
-        assert_eq!(frontier.pair(), pair("/a", "/b"));
+        assert_eq!(frontier.round(2), pair("/a", "/b"));
         // Found earlier than `/c` is visited, and first in text order, yet one link further away.
         frontier.admit(links(&["/a/1"]));
-        assert_eq!(frontier.pair(), pair("/c", ""));
-        assert_eq!(frontier.pair(), pair("/a/1", ""));
+        assert_eq!(frontier.round(2), pair("/c", ""));
+        assert_eq!(frontier.round(2), pair("/a/1", ""));
         assert!(frontier.is_empty());
         assert_eq!(frontier.visited(), 5);
     }
@@ -105,12 +105,12 @@ mod tests {
     fn the_order_of_discovery_within_a_level_does_not_matter() {
         let order = |first: &[&str], second: &[&str]| {
             let mut frontier = Frontier::new("/".into(), 100);
-            frontier.pair();
+            frontier.round(2);
             frontier.admit(links(first));
             frontier.admit(links(second));
             let mut order = Vec::new();
             while !frontier.is_empty() {
-                order.push(frontier.pair());
+                order.push(frontier.round(2));
             }
             order
         };
@@ -120,9 +120,9 @@ mod tests {
     #[test]
     fn hands_each_page_out_once() {
         let mut frontier = Frontier::new("/".into(), 100);
-        frontier.pair();
+        frontier.round(2);
         frontier.admit(links(&["/", "/a"]));
-        assert_eq!(frontier.pair(), pair("/a", ""));
+        assert_eq!(frontier.round(2), pair("/a", ""));
         frontier.admit(links(&["/", "/a"]));
         assert!(frontier.is_empty());
     }
@@ -130,22 +130,22 @@ mod tests {
     #[test]
     fn admits_no_more_than_its_limit_and_no_traps() {
         let mut frontier = Frontier::new("/".into(), 3);
-        frontier.pair();
+        frontier.round(2);
         frontier.admit(links(&[&format!("/{}", "0".repeat(LONGEST)), "/a", "/b", "/c"]));
-        assert_eq!(frontier.pair(), pair("/a", "/b"));
+        assert_eq!(frontier.round(2), pair("/a", "/b"));
         assert!(frontier.is_empty());
     }
 
     #[test]
     fn goes_on_as_before_from_its_saved_state() {
         let mut frontier = Frontier::new("/".into(), 100);
-        frontier.pair();
+        frontier.round(2);
         frontier.admit(links(&["/a", "/b", "/c"]));
-        frontier.pair();
+        frontier.round(2);
         frontier.admit(links(&["/d"]));
         let saved = serde_json::to_value(&frontier).expect("JSON");
         let mut restored: Frontier = serde_json::from_value(saved).expect("a frontier");
         assert_eq!(restored, frontier);
-        assert_eq!(restored.pair(), pair("/c", ""));
+        assert_eq!(restored.round(2), pair("/c", ""));
     }
 }

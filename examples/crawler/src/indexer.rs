@@ -6,6 +6,7 @@ use anyhow::{Context, bail};
 use rekindle_examples::setting;
 use rekindle_worker::Worker;
 
+use crate::PARSERS;
 use crate::index::Index;
 use crate::message::{Document, Progress, Summary};
 
@@ -14,15 +15,20 @@ pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
     let mut index: Index = worker.checkpoint()?.unwrap_or_default();
     loop {
         worker.at_border(&index)?;
-        let first = worker.receive_from("P1")?;
+        let first = worker.receive_from(&PARSERS[0])?;
         match first.label.as_str() {
             "text" => {
-                let documents: [Document; 2] = [first.decode()?, worker.receive_from("P2")?.expect("text")?];
+                let mut documents: Vec<Document> = vec![first.decode()?];
+                for parser in &PARSERS[1..] {
+                    documents.push(worker.receive_from(parser)?.expect("text")?);
+                }
                 documents.into_iter().flatten().for_each(|document| index.add(document));
                 worker.send("M", "indexed", &Progress { pages: index.pages() })?;
             }
             "stop" => {
-                worker.receive_from("P2")?.expect::<()>("stop")?;
+                for parser in &PARSERS[1..] {
+                    worker.receive_from(parser)?.expect::<()>("stop")?;
+                }
                 index.write(Path::new(&file)).with_context(|| format!("writing the index to {file}"))?;
                 let summary = Summary {
                     pages: index.pages(),

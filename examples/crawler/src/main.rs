@@ -15,17 +15,27 @@ mod parser;
 mod robots;
 mod site;
 
+use std::sync::LazyLock;
+
 use anyhow::bail;
+use rekindle_examples::family;
 use rekindle_worker::Worker;
+
+static FETCHERS: LazyLock<Vec<String>> = LazyLock::new(|| family::members("F", 2));
+
+/// One for each fetcher.
+static PARSERS: LazyLock<Vec<String>> = LazyLock::new(|| family::members("P", 2));
 
 fn main() -> anyhow::Result<()> {
     let mut worker = Worker::from_stdio()?;
+    if let Some(place) = family::place(&FETCHERS, worker.role()) {
+        return fetcher::run(&mut worker, &PARSERS[place]);
+    }
+    if let Some(place) = family::place(&PARSERS, worker.role()) {
+        return parser::run(&mut worker, &FETCHERS[place]);
+    }
     match worker.role() {
         "M" => master::run(&mut worker),
-        "F1" => fetcher::run(&mut worker, "P1"),
-        "F2" => fetcher::run(&mut worker, "P2"),
-        "P1" => parser::run(&mut worker, "F1"),
-        "P2" => parser::run(&mut worker, "F2"),
         "I" => indexer::run(&mut worker),
         other => bail!("the crawler has no role {other}"),
     }

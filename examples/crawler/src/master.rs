@@ -7,6 +7,7 @@ use rekindle_worker::{Error, Worker};
 use crate::frontier::Frontier;
 use crate::message::{Job, Links, Progress, Summary};
 use crate::site::Site;
+use crate::{FETCHERS, PARSERS};
 
 pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
     let mut frontier = match worker.checkpoint()? {
@@ -17,7 +18,7 @@ pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
         save(worker, &frontier)?;
         round(worker, &mut frontier)?;
     }
-    for fetcher in ["F1", "F2"] {
+    for fetcher in &*FETCHERS {
         worker.send(fetcher, "stop", &())?;
     }
     let summary: Summary = worker.receive_from("I")?.expect("summary")?;
@@ -31,18 +32,18 @@ pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
         "crawled {} addresses ({} broken), {} words, {} links: {}",
         summary.pages, summary.broken, summary.words, summary.links, summary.index
     ))?;
-    for fetcher in ["F1", "F2"] {
+    for fetcher in &*FETCHERS {
         worker.send(fetcher, "done", &())?;
     }
     Ok(())
 }
 
 fn round(worker: &mut Worker, frontier: &mut Frontier) -> anyhow::Result<()> {
-    let jobs: [Job; 2] = frontier.pair();
-    for (fetcher, job) in ["F1", "F2"].into_iter().zip(&jobs) {
+    let jobs: Vec<Job> = frontier.round(FETCHERS.len());
+    for (fetcher, job) in FETCHERS.iter().zip(&jobs) {
         worker.send(fetcher, "fetch", job)?;
     }
-    for parser in ["P1", "P2"] {
+    for parser in &*PARSERS {
         let links: Links = worker.receive_from(parser)?.expect("links")?;
         frontier.admit(links);
     }

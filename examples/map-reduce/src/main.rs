@@ -5,23 +5,26 @@ mod master;
 mod reducer;
 mod texts;
 
+use std::sync::LazyLock;
+
 use anyhow::bail;
+use rekindle_examples::family;
 use rekindle_worker::Worker;
 
 /// The mappers, in the order in which they get pieces.
-const MAPPERS: [&str; 3] = ["W1", "W2", "W3"];
+static MAPPERS: LazyLock<Vec<String>> = LazyLock::new(|| family::members("W", 3));
 
 /// The reducers: each word belongs to one.
-const REDUCERS: [&str; 2] = ["R1", "R2"];
+static REDUCERS: LazyLock<Vec<String>> = LazyLock::new(|| family::members("R", 2));
 
 fn main() -> anyhow::Result<()> {
     let mut worker = Worker::from_stdio()?;
+    if let Some(place) = family::place(&MAPPERS, worker.role()) {
+        return mapper::run(&mut worker, place);
+    }
     match worker.role() {
         "M" => master::run(&mut worker),
-        "W1" => mapper::run(&mut worker, 0),
-        "W2" => mapper::run(&mut worker, 1),
-        "W3" => mapper::run(&mut worker, 2),
-        "R1" | "R2" => reducer::run(&mut worker),
+        role if family::place(&REDUCERS, role).is_some() => reducer::run(&mut worker),
         other => bail!("map-reduce has no role {other}"),
     }
 }

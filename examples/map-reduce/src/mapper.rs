@@ -1,4 +1,4 @@
-//! Roles W1 to W3: count the words of pieces of text.
+//! The mappers: count the words of pieces of text.
 //!
 //! Stateless: a mapper that is started again knows from its position which round it is in, and from the events that
 //! may come next what it has to do in it. So nothing may depend on an earlier message: `map` and `finish` carry nothing.
@@ -14,12 +14,10 @@ use crate::{MAPPERS, REDUCERS};
 /// How often each word occurs.
 pub(crate) type Counts = BTreeMap<String, u64>;
 
-/// Events of a mapper in a round: `map` comes, counts go to each reducer.
-const EVENTS_PER_ROUND: u64 = 1 + REDUCERS.len() as u64;
-
 pub(crate) fn run(worker: &mut Worker, place: usize) -> anyhow::Result<()> {
     let pieces = texts::pieces()?;
-    let mut round = usize::try_from(worker.base() / EVENTS_PER_ROUND)?;
+    // In a round, `map` comes and counts go to each reducer.
+    let mut round = usize::try_from(worker.base())? / (1 + REDUCERS.len());
     let mut task = Task::named_by(worker.next())?;
     loop {
         match task {
@@ -78,8 +76,8 @@ impl Task {
 }
 
 /// The counts of a piece, in shares for the reducers.
-fn count(piece: Option<&Piece>) -> anyhow::Result<[Counts; REDUCERS.len()]> {
-    let mut shares = [const { Counts::new() }; REDUCERS.len()];
+fn count(piece: Option<&Piece>) -> anyhow::Result<Vec<Counts>> {
+    let mut shares = vec![Counts::new(); REDUCERS.len()];
     if let Some(piece) = piece {
         piece.each_word(|word| *shares[owner(&word)].entry(word).or_insert(0) += 1)?;
     }

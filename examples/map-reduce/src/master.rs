@@ -10,18 +10,18 @@ use crate::{MAPPERS, REDUCERS};
 pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
     let pieces = texts::pieces()?;
     for _ in 0..pieces.len().div_ceil(MAPPERS.len()) {
-        for mapper in MAPPERS {
+        for mapper in &*MAPPERS {
             worker.send(mapper, "map", &())?;
         }
-        for reducer in REDUCERS {
+        for reducer in &*REDUCERS {
             worker.receive_from(reducer)?.expect::<()>("reduced")?;
         }
     }
-    for mapper in MAPPERS {
+    for mapper in &*MAPPERS {
         worker.send(mapper, "finish", &())?;
     }
     let (mut words, mut different, mut files) = (0, 0, Vec::new());
-    for reducer in REDUCERS {
+    for reducer in &*REDUCERS {
         let total: Total = worker.receive_from(reducer)?.expect("total")?;
         words += total.words;
         different += total.different;

@@ -1,4 +1,4 @@
-//! Roles R1 and R2: add up counts.
+//! The reducers: add up counts.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -25,7 +25,7 @@ pub(crate) struct Total {
 pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
     let mut sums: Counts = worker.checkpoint()?.unwrap_or_default();
     loop {
-        let first = worker.receive_from(MAPPERS[0])?;
+        let first = worker.receive_from(&MAPPERS[0])?;
         match first.label.as_str() {
             "counts" => {
                 add(&mut sums, first)?;
