@@ -13,6 +13,7 @@ mod recovery;
 mod run;
 mod session;
 pub(crate) mod settings;
+mod sizes;
 pub(crate) mod starter;
 pub(crate) mod test;
 mod tls;
@@ -40,6 +41,7 @@ pub(crate) use self::protocol::{
 pub(crate) use self::recovery::Recovery;
 pub(crate) use self::run::{Crash, Run};
 pub(crate) use self::session::{Many, ResumeFrom, Session, SessionLogs, SessionOutput};
+pub(crate) use self::sizes::Sizes;
 pub(crate) use self::tls::{Tls, TlsCreate};
 
 /// Restarts just what must be restarted when one of several cooperating processes crashes.

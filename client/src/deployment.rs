@@ -2,6 +2,7 @@
 //!
 //! Every key is listed in `docs/reference/deployment.md`; a test compares the two.
 
+mod families;
 mod values;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use rekindle_files::{has_extension, parse_path};
 use rekindle_proto::convert::request::{BACKOFF, LOST_AFTER_MS};
 use rekindle_protocol::image::Image;
+use rekindle_protocol::network::{declared_name, folded};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::agents::check_label;
 use rekindle_statemachine::ids::AgentId;
@@ -89,6 +91,9 @@ pub struct DeploymentFile {
 #[serde(deny_unknown_fields)]
 pub struct RoleTable {
     pub command: CommandLine,
+    /// The size of a family.
+    #[serde(default)]
+    pub count: Option<u16>,
     #[serde(default, alias = "recovery")]
     pub mode: Mode,
     #[serde(default)]
@@ -414,7 +419,12 @@ impl DeploymentFile {
         for (name, role) in &self.roles {
             role.command.check(folder).with_context(|| format!("[roles.{name}]"))?;
         }
-        let roles = image.roles.iter().filter_map(|name| self.roles.get(name)).map(|role| self.role_spec(role));
+        let sizes = families::size_variables(image);
+        let roles = image.roles.iter().filter_map(|name| {
+            let mut spec = self.role_spec(self.table(name)?);
+            spec.environment.extend(sizes.clone().into_iter().chain(families::index_variable(name)));
+            Some(spec)
+        });
         Ok(SessionSpec {
             retention: self.retention,
             roles: roles.collect(),
@@ -441,9 +451,10 @@ impl DeploymentFile {
     fn placement(&self, image: &Image) -> Result<Placement> {
         let mut labels = BTreeMap::new();
         for (id, name) in image.role_ids().zip(&image.roles) {
-            let Some((role, place)) = self.roles.get(name).and_then(|role| Some((role, role.place.as_ref()?))) else {
+            let Some((role, place)) = self.table(name).and_then(|role| Some((role, role.place.as_ref()?))) else {
                 continue;
             };
+            let name = declared_name(name);
             if role.agent.is_some() {
                 bail!(
                     "[roles.{name}]: `agent` names the only host of the role, and `place` says how to choose one: keep one of them"
@@ -466,7 +477,7 @@ impl DeploymentFile {
     /// The mode of each role, and whether it is fresh at borders, in the order of the protocol.
     pub fn policy(&self, image: &Image) -> Result<Vec<(Mode, bool)>> {
         self.check_roles(image)?;
-        let roles = image.roles.iter().filter_map(|name| self.roles.get(name));
+        let roles = image.roles.iter().filter_map(|name| self.table(name));
         let policy = |role: &RoleTable| {
             if external_role::is_meant(&role.command.0) {
                 external_role::POLICY
@@ -478,15 +489,19 @@ impl DeploymentFile {
     }
 
     fn check_roles(&self, image: &Image) -> Result<()> {
-        let unknown: Vec<_> = self.roles.keys().filter(|name| image.role(name).is_none()).collect();
-        if let Some(name) = unknown.first() {
+        let declared = || image.roles.iter().map(|role| declared_name(role));
+        if let Some(name) = self.roles.keys().find(|name| declared().all(|role| role != *name)) {
+            if image.role(name).is_some() {
+                let family = declared_name(name);
+                bail!("[roles.\"{name}\"]: members of a family share one table\nhint: write [roles.{family}]");
+            }
             bail!(
                 "[roles.{name}]: protocol `{}` has no role `{name}`\nhint: its roles are {}",
                 image.name,
-                image.roles.join(", ")
+                folded(&image.roles)
             );
         }
-        if let Some(name) = image.roles.iter().find(|name| !self.roles.contains_key(*name)) {
+        if let Some(name) = declared().find(|name| !self.roles.contains_key(*name)) {
             bail!(
                 "role `{name}` of protocol `{}` has no worker\nhint: add [roles.{name}] with a `command`",
                 image.name

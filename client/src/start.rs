@@ -1,5 +1,6 @@
 //! From a deployment file to a started session.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
@@ -44,10 +45,15 @@ pub struct Prepared {
 ///
 /// `environment` is what the command line adds to that of every worker, and goes before the file.
 pub fn prepare(file: &Path, environment: &[(String, String)]) -> Result<Prepared> {
+    prepare_sized(file, environment, &BTreeMap::new())
+}
+
+/// Like [`prepare`]; `sizes` override the `count` of families.
+pub fn prepare_sized(file: &Path, environment: &[(String, String)], sizes: &BTreeMap<String, u16>) -> Result<Prepared> {
     let deployment = DeploymentFile::read(file)?;
     let folder = job_directory::of(file)?;
     let include: Vec<_> = deployment.include.iter().map(|path| folder.join(path)).collect();
-    let (program, image) = deployment.protocol(&folder)?;
+    let (program, image) = deployment.protocol(&folder, sizes)?;
     let mut spec = deployment.spec(&image, &folder).with_context(|| format!("in {}", file.display()))?;
     for (id, role) in image.role_ids().zip(&mut spec.roles) {
         role.environment.extend(environment.iter().cloned());
@@ -64,11 +70,13 @@ pub fn random_session() -> String {
 }
 
 impl DeploymentFile {
-    /// Reads the protocol that the file names.
-    pub fn protocol(&self, folder: &Path) -> Result<(Program, Image)> {
+    /// Reads the protocol that the file names. `sizes` override the `count` of families.
+    pub fn protocol(&self, folder: &Path, sizes: &BTreeMap<String, u16>) -> Result<(Program, Image)> {
         let main = folder.join(&self.protocol);
         let include: Vec<_> = self.include.iter().map(|path| folder.join(path)).collect();
         let program = protocols::read(&main, &include)?.map_err(protocols::invalid)?;
+        let sizes = self.family_sizes(&program.families(self.name.as_deref()), sizes);
+        let program = program.with_sizes(sizes);
         let image = program.compile(self.name.as_deref()).map_err(protocols::invalid)?;
         Ok((program, image))
     }
@@ -272,6 +280,7 @@ pub fn registration(program: &Program, include: &[PathBuf], protocol: Option<&st
         sources,
         protocol: protocol.unwrap_or_default().to_owned(),
         include: include.iter().map(|folder| folder.to_string_lossy().into_owned()).collect(),
+        sizes: program.sizes().iter().map(|(family, size)| (family.clone(), u32::from(*size))).collect(),
         ..Default::default()
     }
 }

@@ -6,6 +6,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use rekindle_client::parse::{from_name, retention};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 
+use super::Sizes;
+
 /// `protocol`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Protocol {
@@ -23,6 +25,8 @@ pub(crate) enum Protocol {
     Plan {
         /// The run
         file: PathBuf,
+        #[command(flatten)]
+        sizes: Sizes,
     },
     /// Write an API for the workers of a role, with which a type checker refuses whatever the protocol does not allow
     Codegen(ProtocolCodegen),
@@ -57,6 +61,8 @@ pub(crate) struct ProtocolFile {
     /// Directory in which imported modules are looked up; may be given several times
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) sizes: Sizes,
 }
 
 /// What `--deny` makes an error.
@@ -75,6 +81,8 @@ pub(crate) struct ProtocolCheck {
     /// Directory in which imported modules are looked up; may be given several times
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) sizes: Sizes,
     /// Take choices to be fair: skip the check against one that always goes the same way
     #[arg(long)]
     pub(crate) fair: bool,
@@ -118,6 +126,8 @@ pub(crate) struct ProtocolTable {
     /// Directory in which imported modules are looked up; may be given several times
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) sizes: Sizes,
     /// Recovery mode of all roles
     #[arg(long, value_parser = mode)]
     pub(crate) mode: Option<Mode>,
@@ -165,6 +175,8 @@ pub(crate) struct ProtocolCodegen {
     /// Directory in which imported modules are looked up; may be given several times
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) sizes: Sizes,
 }
 
 /// Languages of `protocol codegen`.

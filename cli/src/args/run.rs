@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::limits::AgentLimits;
-use super::variable;
+use super::{Sizes, variable};
 
 /// Any free port of this machine.
 const ANY_PORT: &str = "127.0.0.1:0";
@@ -40,6 +40,8 @@ pub(crate) struct Run {
     /// shown: a secret goes into `secrets` of the file
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) env: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) sizes: Sizes,
     /// Begin where another session of the protocol stood: a file that `session snapshot` wrote
     #[arg(long, value_name = "SNAPSHOT")]
     pub(crate) from: Option<PathBuf>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::apps::{AppSession, AppStart, SessionFilter};
-use super::variable;
+use super::{Sizes, variable};
 
 /// From where a paused session goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -40,6 +40,8 @@ pub(crate) enum Session {
         /// shown: a secret goes into `secrets` of the file
         #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
         env: Vec<(String, String)>,
+        #[command(flatten)]
+        sizes: Sizes,
         /// Time until the deadline, such as `30s`. Workers are told the deadline; the session does not end at it
         #[arg(long = "deadline", alias = "within", value_name = "TIME", value_parser = rekindle_files::parse_duration)]
         within: Option<Duration>,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::variable;
+use super::{Sizes, variable};
 
 /// `test`
 #[derive(Args, Debug)]
@@ -20,9 +20,6 @@ pub(crate) struct Test {
     /// A message of an app's external role; may be repeated
     #[arg(long, value_name = "ROLE:LABEL[:JSON]")]
     pub(crate) signal: Vec<String>,
-    /// The size of an app's role family, such as trainer=8; may be repeated
-    #[arg(long, value_name = "FAMILY=N")]
-    pub(crate) size: Vec<String>,
     /// The app file of a child session; may be repeated
     #[arg(long, value_name = "FILE")]
     pub(crate) app: Vec<String>,
@@ -36,6 +33,8 @@ pub(crate) struct Test {
     /// shown: a secret goes into `secrets` of the file
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) env: Vec<(String, String)>,
+    #[command(flatten)]
+    pub(crate) sizes: Sizes,
 }
 
 impl Test {

@@ -9,17 +9,22 @@ mod plan;
 mod project;
 mod table;
 
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Result;
 use rekindle_client::protocols;
 use rekindle_client::start::registration;
 use rekindle_client::terminal::output::{Output, columns};
+use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::v1;
+use rekindle_protocol::Program;
+use rekindle_protocol::check::sizes_text;
+use rekindle_protocol::network::folded;
 use serde::Serialize;
 
 use super::{block_on, client};
-use crate::args::{Global, Protocol, ProtocolFile};
+use crate::args::{Global, Protocol, ProtocolFile, Sizes};
 
 pub(crate) fn run(protocol: Protocol, global: &Global, output: &Output) -> Result<ExitCode> {
     match protocol {
@@ -28,7 +33,7 @@ pub(crate) fn run(protocol: Protocol, global: &Global, output: &Output) -> Resul
         Protocol::Project(project) => project::run(&project, output)?,
         Protocol::Table(table) => table::run(&table, output)?,
         Protocol::Analyze(source) => analyze::run(&source, output)?,
-        Protocol::Plan { file } => plan::run(&file, output)?,
+        Protocol::Plan { file, sizes } => plan::run(&file, &sizes, output)?,
         Protocol::Codegen(codegen) => codegen::run(&codegen, output)?,
         Protocol::Explain { code } => check::explain(&code, output)?,
         Protocol::Register(file) => register(&file, global, output)?,
@@ -38,12 +43,22 @@ pub(crate) fn run(protocol: Protocol, global: &Global, output: &Output) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
+/// Reads a module in order to show a protocol of it. A family without a size gets a small one, and a note says so.
+pub(super) fn read(file: &Path, include: &[PathBuf], protocol: Option<&str>, sizes: &Sizes) -> Result<Program> {
+    let program = protocols::read(file, include)?.map_err(protocols::invalid)?.with_sizes(sizes.by_family());
+    let Some(typical) = program.typical_sizes(protocol) else { return Ok(program) };
+    say(&format!("note: using {}; choose another size with --size", sizes_text(&typical)));
+    let sizes = typical.into_iter().chain(program.sizes().clone()).collect();
+    Ok(program.with_sizes(sizes))
+}
+
 fn register(file: &ProtocolFile, global: &Global, output: &Output) -> Result<()> {
     #[derive(Serialize)]
     struct Registered {
         protocol_id: String,
     }
-    let program = protocols::read(&file.file, &file.include)?.map_err(protocols::invalid)?;
+    let program =
+        protocols::read(&file.file, &file.include)?.map_err(protocols::invalid)?.with_sizes(file.sizes.by_family());
     program.compile(file.protocol.as_deref()).map_err(protocols::invalid)?;
     let request = registration(&program, &file.include, file.protocol.as_deref());
     let protocol_id = block_on(async { Ok(client(global)?.register_protocol(request).await?) })?;
@@ -83,8 +98,10 @@ fn list(stale: bool, global: &Global, output: &Output) -> Result<()> {
             return "no protocols".to_owned();
         }
         let heading = ["PROTOCOL", "NAME", "ROLES"].map(str::to_owned).to_vec();
-        let rows =
-            list.protocols.iter().map(|row| vec![row.protocol_id.clone(), row.name.clone(), row.roles.join(",")]);
+        let rows = list
+            .protocols
+            .iter()
+            .map(|row| vec![row.protocol_id.clone(), row.name.clone(), folded(&row.roles).replace(' ', "")]);
         columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
     })
 }

@@ -21,7 +21,7 @@ use rekindle_client::apps::app_file::is_app_file;
 use rekindle_client::exit;
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
-use rekindle_client::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare, report_existing};
+use rekindle_client::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare_sized, report_existing};
 use rekindle_client::terminal::live::{self, Live};
 use rekindle_client::terminal::output::{Output, Tone, not_whole, shown};
 use rekindle_client::terminal::queue::Queue;
@@ -57,7 +57,7 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
         return Err(exit::usage("--input applies to app files, not to deployment files"));
     }
     check_session_name(args.session.as_deref())?;
-    let mut prepared = prepare(&args.file, &args.env)?;
+    let mut prepared = prepare_sized(&args.file, &args.env, &args.sizes.by_family())?;
     if let Some(from) = &args.from {
         prepared.begin(Snapshot::read(from)?);
     }

@@ -18,7 +18,7 @@ use rekindle_client::logs::{Reader, Until, Wanted};
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
 use rekindle_client::start::{
-    Prepared, TAKES_OVER, Warning, is_name_in_use, is_name_taken, prepare, random_session, report_existing,
+    Prepared, TAKES_OVER, Warning, is_name_in_use, is_name_taken, prepare_sized, random_session, report_existing,
 };
 use rekindle_client::terminal::output::{Output, Tone, columns, shown};
 use rekindle_client::terminal::stderr_log::say;
@@ -49,16 +49,16 @@ pub(crate) fn run(session: &Session, global: &Global, output: &Output) -> Result
 fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCode> {
     match session {
         Session::App(command) => apps::session::run(&command, global, output),
-        Session::Start { file: None, app, session, watch, .. } => {
-            apps::session::start(&app, session.as_deref(), watch, global, output)
+        Session::Start { file: None, app, sizes, session, watch, .. } => {
+            apps::session::start(&app, &sizes, session.as_deref(), watch, global, output)
         }
         Session::Start { file: Some(file), .. } if is_app_file(&file) => Err(exit::usage(
             "`session start` takes no app file\nhint: run `rekindle deploy FILE`, then `rekindle session start --app NAME`",
         )),
-        Session::Start { file: Some(file), session, watch, plain, mut env, within, from, blobs, .. } => {
+        Session::Start { file: Some(file), session, watch, plain, mut env, sizes, within, from, blobs, .. } => {
             check_session_name(session.as_deref())?;
             env.extend(within.map(wanted_by));
-            let mut prepared = prepare(&file, &env)?;
+            let mut prepared = prepare_sized(&file, &env, &sizes.by_family())?;
             if let Some(from) = from {
                 prepared.begin(Snapshot::read(&from)?);
                 prepared.blobs = blobs;

@@ -58,8 +58,8 @@ pub(crate) fn run(args: &Test, global: &Global, output: &Output) -> Result<ExitC
     if args.input.is_some() || !args.signal.is_empty() {
         return Err(exit::usage("--input and --signal apply to app files (.py), not to deployment files"));
     }
-    if !args.size.is_empty() || !args.app.is_empty() {
-        return Err(exit::usage("--size and --app apply to app files (.py), not to deployment files"));
+    if !args.app.is_empty() {
+        return Err(exit::usage("--app applies to app files (.py), not to deployment files"));
     }
     block_on(async {
         let folder = tempfile::Builder::new().prefix("rekindle-test-").tempdir()?;

@@ -19,6 +19,7 @@ mod double_fault;
 mod durable;
 mod effects;
 mod failures_page;
+mod families;
 mod files;
 mod graph;
 mod health;

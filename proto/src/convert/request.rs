@@ -54,8 +54,9 @@ pub fn register_protocol(
     }
     let mut read = |path: &str| sources.get(path).map(|text| (*text).to_owned());
     let name = Some(request.protocol.as_str()).filter(|name| !name.is_empty());
+    let sizes = request.sizes.iter().map(|(family, size)| (family.clone(), u16::try_from(*size).unwrap_or(u16::MAX)));
     let image = load(&request.main, &request.include, &mut read)
-        .and_then(|program| program.while_wanted(lasts).compile(name))
+        .and_then(|program| program.with_sizes(sizes.collect()).while_wanted(lasts).compile(name))
         .map_err(|report| RequestError::Invalid { reason: "PROTOCOL", message: report.to_string() })?;
     Ok(Command::RegisterProtocol { image })
 }

@@ -32,8 +32,8 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         let mut command = python.command(&[OsStr::new("test"), args.file.as_os_str()])?;
         command.arg(format!("--input=@{}", input.path().display())).envs(args.env.iter().cloned());
         command.args(args.signal.iter().map(|signal| format!("--signal={signal}")));
-        command.args(args.size.iter().map(|size| format!("--size={size}")));
         command.args(args.app.iter().map(|file| format!("--app={file}")));
+        command.args(args.sizes.flags());
         if output.is_text() {
             // The test keeps the terminal, so that a debugger works.
             let status = command.status().await.context("cannot run Python")?;
@@ -54,13 +54,15 @@ pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> R
     if !rekindle_files::has_extension(&args.file, "scr") {
         return Err(exit::usage("`--lang python-app` takes the app's Scribble file (.scr)"));
     }
-    let program = protocols::read(&args.file, &[])?.map_err(protocols::invalid)?;
-    program.compile(args.protocol.as_deref()).map_err(protocols::invalid)?;
+    let program = protocols::read(&args.file, &[])?.map_err(protocols::invalid)?.with_sizes(args.sizes.by_family());
+    let sizes = program.typical_sizes(args.protocol.as_deref()).into_iter().flatten().chain(program.sizes().clone());
+    program.compile_network(args.protocol.as_deref(), &sizes.collect()).map_err(protocols::invalid)?;
     let code = block_on(async {
         let python = Python::for_file(&args.file)?;
         let mut command = python.command(&[OsStr::new("codegen"), args.file.as_os_str()])?;
         command.args(args.protocol.iter().map(|name| format!("--protocol={name}")));
         command.args(args.types.iter().map(|module| format!("--types={module}")));
+        command.args(args.sizes.flags());
         Ok(String::from_utf8(python.output(command).await?)?)
     })?;
     let stem = args.file.file_stem().unwrap_or_default().to_string_lossy();

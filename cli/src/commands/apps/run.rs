@@ -45,7 +45,7 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
             ..SiteConfig::new(data.path().to_owned(), &global.log)
         };
         let site = embedded::start(config).await?;
-        let start = v1::AppStartRequest { id: id.clone(), input, ..Default::default() };
+        let start = v1::AppStartRequest { id: id.clone(), input, sizes: args.sizes.to_wire(), ..Default::default() };
         let (outcome, is_unfinished) = tokio::select! {
             signal = interrupts.next() => (Ok(signalled(signal)), true),
             session = play(&site, global, revision, start, web) => {

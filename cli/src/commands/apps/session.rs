@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{feeds, read_payload, refuse_flags, text, watch};
 use crate::args::apps::{AppSession, AppStart, Stop};
-use crate::args::{Global, ResumeFrom, Session};
+use crate::args::{Global, ResumeFrom, Session, Sizes};
 use crate::commands::{Interrupts, block_on, client};
 
 /// A view of an app session with the keys that scripts read from the sessions of deployment files.
@@ -58,6 +58,7 @@ pub(super) fn conclude(session: &v1::AppSession, output: &Output) -> Result<Exit
 /// `session start --app`
 pub(in crate::commands) fn start(
     args: &AppStart,
+    sizes: &Sizes,
     id: Option<&str>,
     watches: bool,
     global: &Global,
@@ -71,7 +72,7 @@ pub(in crate::commands) fn start(
         timeout_ms: args.session_timeout.map_or(0, millis),
         delay_ms: args.delay.map_or(0, millis),
         labels: args.label.iter().cloned().collect(),
-        ..Default::default()
+        sizes: sizes.to_wire(),
     };
     block_on(async {
         let client = client(global)?;

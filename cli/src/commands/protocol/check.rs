@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::start::{Warning, prepare};
+use rekindle_client::start::{Warning, prepare_sized};
 use rekindle_client::terminal::output::{Output, Tone};
 use rekindle_client::{exit, protocols};
-use rekindle_protocol::check::{Accepted, CheckOptions, Method, Verdict};
+use rekindle_protocol::check::{Accepted, CheckOptions, Method, Verdict, sizes_text};
 use rekindle_protocol::code::Code;
 use rekindle_protocol::corpus::{self, CorpusReport};
 use rekindle_protocol::diagnostics::{Colour, Diagnostic, Located, Report, Severity, SourceFile, Span};
@@ -74,6 +74,7 @@ fn check(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
     let dialect = if args.strict { Dialect::Strict } else { Dialect::Lenient };
     let (Verdict { mut report, accepted }, not_run) = match protocols::read_as(dialect, file, &args.include) {
         Ok(Ok(program)) => {
+            let program = program.with_sizes(args.sizes.by_family());
             let verdict = program.verdict(options);
             let not_run = not_run(&program, &verdict.accepted);
             (verdict, not_run)
@@ -112,7 +113,7 @@ fn check_deployment(file: &Path, args: &ProtocolCheck, output: &Output) -> Resul
         error: Option<String>,
         warnings: Vec<Warning>,
     }
-    let checked = prepare(file, &[]).and_then(|prepared| {
+    let checked = prepare_sized(file, &[], &args.sizes.by_family()).and_then(|prepared| {
         prepared.check()?;
         Ok([prepared.warnings(), preflight::check(&prepared)?].concat())
     });
@@ -153,6 +154,11 @@ fn text(verdict: &FileVerdict, report: &Report, output: &Output) -> String {
         return text;
     }
     text.push_str(&format!("{file}: {}", output.paint(Tone::Good, "valid")));
+    for accepted in verdict.accepted.iter().filter(|accepted| !accepted.sizes.is_empty()) {
+        let sizes: Vec<String> = accepted.sizes.iter().map(sizes_text).collect();
+        let how = format!("  {}: checked with {}", accepted.protocol, sizes.join(", "));
+        text.push_str(&format!("\n{}", output.paint(Tone::Dim, how)));
+    }
     for accepted in verdict.accepted.iter().filter(|accepted| accepted.method == Method::Implementability) {
         let how = format!("  {}: accepted by the complete check", accepted.protocol);
         text.push_str(&format!("\n{}", output.paint(Tone::Dim, how)));

@@ -10,6 +10,7 @@ use rekindle_client::protocols;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_protocol::codegen::{self, Language, Request, Types};
 use rekindle_protocol::image::Image;
+use rekindle_protocol::network::folded;
 use rekindle_protocol::recovery::policy::Mode;
 use serde::Serialize;
 
@@ -39,7 +40,7 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
     let name = args.role.as_deref().unwrap_or_default();
     let Source { image, types, modes } = if is_deployment(args) { from_deployment(args)? } else { from_module(args)? };
     let Some(role) = image.role(name) else {
-        let roles = image.roles.join(", ");
+        let roles = folded(&image.roles);
         bail!("--role: protocol `{}` has no role `{name}`\nhint: its roles are {roles}", image.name);
     };
     let request = Request { role, language, mode: modes[role.index()], command: &command(args)? };
@@ -68,13 +69,13 @@ fn from_deployment(args: &ProtocolCodegen) -> Result<Source> {
         return Err(exit::usage(format!("{flags}; a deployment file has them itself")));
     }
     let file = DeploymentFile::read(&args.file)?;
-    let (program, image) = file.protocol(args.file.parent().unwrap_or(Path::new("")))?;
+    let (program, image) = file.protocol(args.file.parent().unwrap_or(Path::new("")), &args.sizes.by_family())?;
     let policy = file.policy(&image).with_context(|| format!("in {}", args.file.display()))?;
     Ok(Source { image, types: program.payload_types(), modes: policy.into_iter().map(|(mode, _)| mode).collect() })
 }
 
 fn from_module(args: &ProtocolCodegen) -> Result<Source> {
-    let program = protocols::read(&args.file, &args.include)?.map_err(protocols::invalid)?;
+    let program = super::read(&args.file, &args.include, args.protocol.as_deref(), &args.sizes)?;
     let image = program.compile(args.protocol.as_deref()).map_err(protocols::invalid)?;
     let modes = vec![args.mode.unwrap_or(Mode::Checkpoint); image.roles.len()];
     Ok(Source { image, types: program.payload_types(), modes })
@@ -104,6 +105,7 @@ fn command(args: &ProtocolCodegen) -> Result<String> {
     for folder in &args.include {
         words.extend(["-I".to_owned(), quoted(&from(folder)?)]);
     }
+    words.extend(args.sizes.flags().map(|flag| quoted(Path::new(&flag))));
     if args.directory.is_some() {
         words.extend(["-d".to_owned(), ".".to_owned()]);
     }

@@ -7,6 +7,7 @@ use rekindle_client::deployment::DeploymentFile;
 use rekindle_client::exit;
 use rekindle_client::protocols;
 use rekindle_protocol::image::Image;
+use rekindle_protocol::network::{declared_name, folded};
 use rekindle_protocol::recovery::analysis::{Deployment, RoleDeployment};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 
@@ -28,7 +29,7 @@ fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
     }
     let file = DeploymentFile::read(&args.file)?;
     let folder = args.file.parent().unwrap_or(Path::new(""));
-    let (_, image) = file.protocol(folder)?;
+    let (_, image) = file.protocol(folder, &args.sizes.by_family())?;
     let roles = file.policy(&image).with_context(|| format!("in {}", args.file.display()))?;
     let roles = roles.into_iter().map(|(mode, fresh_at_borders)| RoleDeployment { mode, fresh_at_borders }).collect();
     let checkpoint_every = file.checkpoint_every.get();
@@ -36,7 +37,7 @@ fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
 }
 
 fn from_module(args: &ProtocolTable) -> Result<(Image, Deployment)> {
-    let program = protocols::read(&args.file, &args.include)?.map_err(protocols::invalid)?;
+    let program = super::read(&args.file, &args.include, args.protocol.as_deref(), &args.sizes)?;
     let image = program.compile(args.protocol.as_deref()).map_err(protocols::invalid)?;
     let roles = vec![RoleDeployment { mode: Mode::default(), fresh_at_borders: false }; image.roles.len()];
     Ok((image, Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None }))
@@ -50,14 +51,16 @@ fn apply_flags(args: &ProtocolTable, image: &Image, deployment: &mut Deployment)
         deployment.roles.iter_mut().for_each(|role| role.mode = mode);
     }
     for (name, mode) in &args.role {
-        let Some(role) = image.role(name) else {
+        let is_named = |role: &String| role == name || declared_name(role) == name;
+        if !image.roles.iter().any(is_named) {
             bail!(
                 "--role: protocol `{}` has no role `{name}`\nhint: its roles are {}",
                 image.name,
-                image.roles.join(", ")
+                folded(&image.roles)
             );
-        };
-        deployment.roles[role.index()].mode = *mode;
+        }
+        let named = image.roles.iter().zip(&mut deployment.roles).filter(|(role, _)| is_named(role));
+        named.for_each(|(_, role)| role.mode = *mode);
     }
     Ok(())
 }

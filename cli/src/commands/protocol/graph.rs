@@ -11,8 +11,8 @@ use rekindle_protocol::graph::Graph;
 use crate::args::ProtocolFile;
 
 pub(super) fn run(source: &ProtocolFile, output: &Output) -> Result<()> {
-    let program = protocols::read(&source.file, &source.include)?.map_err(protocols::invalid)?;
     let wanted = source.protocol.as_deref();
+    let program = super::read(&source.file, &source.include, wanted, &source.sizes)?;
     let graph = program.graph(wanted).map_err(protocols::invalid)?;
     match output.format() {
         Format::Svg => output.line(graph.to_svg().trim_end())?,

@@ -8,10 +8,12 @@ use rekindle_client::terminal::output::{Output, columns};
 use rekindle_files::{json_error, parse_path};
 use rekindle_protocol::recovery::plan::{Plan, PlanInput, plan};
 
+use crate::args::Sizes;
+
 /// Most of a run's size.
 const RUN_BYTES: u64 = 64 << 20;
 
-pub(super) fn run(file: &Path, output: &Output) -> Result<()> {
+pub(super) fn run(file: &Path, sizes: &Sizes, output: &Output) -> Result<()> {
     let text = rekindle_files::read_document(file, RUN_BYTES)
         .with_context(|| format!("cannot read the run {}", file.display()))?;
     let invalid = |message: String| anyhow!("{}: {message}", file.display());
@@ -20,7 +22,7 @@ pub(super) fn run(file: &Path, output: &Output) -> Result<()> {
     let module = parse_path(file.parent().unwrap_or(Path::new("")), Path::new(&input.protocol)).map_err(invalid)?;
     let program =
         protocols::read(&module, &[]).with_context(|| file.display().to_string())?.map_err(protocols::invalid)?;
-    let image = program.compile(Some(&input.name)).map_err(protocols::invalid)?;
+    let image = program.with_sizes(sizes.by_family()).compile(Some(&input.name)).map_err(protocols::invalid)?;
     let plan = plan(&image, &input).with_context(|| file.display().to_string())?;
     output.value(&plan, text_of)
 }

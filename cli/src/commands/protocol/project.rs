@@ -2,18 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use rekindle_client::protocols;
 use rekindle_client::terminal::format::Format;
 use rekindle_client::terminal::output::Output;
+use rekindle_protocol::network::Network;
 use rekindle_protocol::program::Program;
 use rekindle_protocol::projection::Projection;
 
 use crate::args::ProtocolProject;
 
 pub(super) fn run(args: &ProtocolProject, output: &Output) -> Result<()> {
-    let program = protocols::read(&args.source.file, &args.source.include)?.map_err(protocols::invalid)?;
     let protocol = args.source.protocol.as_deref();
+    let program = super::read(&args.source.file, &args.source.include, protocol, &args.source.sizes)?;
+    if program.is_extended(protocol) || !program.families(protocol).is_empty() {
+        let network = program.compile_network(protocol, program.sizes()).map_err(protocols::invalid)?;
+        return print_network(&network, args.role.as_deref(), output);
+    }
     if let Some(role) = &args.role {
         return print(&program.project(protocol, role).map_err(protocols::invalid)?, output);
     }
@@ -25,6 +30,19 @@ pub(super) fn run(args: &ProtocolProject, output: &Output) -> Result<()> {
     }
     let by_role: BTreeMap<_, _> = projections.iter().map(|projection| (&projection.role, projection)).collect();
     output.value(&by_role, |_| String::new())
+}
+
+/// JSON has all roles, because edges refer to peers by their position.
+fn print_network(network: &Network, role: Option<&str>, output: &Output) -> Result<()> {
+    let projections = network.projections(role);
+    if projections.is_empty() {
+        let (name, roles) = (role.unwrap_or_default(), network.declared().join(", "));
+        bail!("--role: protocol `{}` has no role `{name}`\nhint: its roles are {roles}", network.name);
+    }
+    if output.format() == Format::Json {
+        return output.value(network, |_| String::new());
+    }
+    projections.iter().try_for_each(|projection| print(projection, output))
 }
 
 fn print(projection: &Projection, output: &Output) -> Result<()> {

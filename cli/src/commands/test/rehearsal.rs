@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rekindle_client::outputs::Reader;
-use rekindle_client::start::{Prepared, prepare};
+use rekindle_client::start::{Prepared, prepare_sized};
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{Closed, SessionPhase};
 use rekindle_proto::v1;
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use super::compare::{Difference, Outputs, Places, differences, other_outputs};
 use super::script::{self, Event};
+use crate::args::Sizes;
 use crate::args::test::Test;
 use rekindle_client::terminal::stderr_log::say;
 
@@ -40,7 +41,7 @@ pub(super) struct Cast {
     own: Prepared,
     /// Roles whose messages come from `session signal`.
     external: Vec<String>,
-    deployment: (PathBuf, Vec<(String, String)>),
+    deployment: (PathBuf, Vec<(String, String)>, Sizes),
 }
 
 /// What the others said and heard in the first session.
@@ -80,7 +81,7 @@ pub(super) struct Played {
 
 impl Cast {
     pub(super) fn new(args: &Test, folder: &Path) -> Result<Self> {
-        let mut own = prepare(&args.file, &args.env)?;
+        let mut own = prepare_sized(&args.file, &args.env, &args.sizes.by_family())?;
         crate::preflight::check_scripts(&own)?;
         let external = own.roles().filter(|(_, role)| role.is_outside());
         let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
@@ -98,7 +99,7 @@ impl Cast {
                 role.command.splice(0..0, recorder);
             }
         });
-        let deployment = (args.file.clone(), args.env.clone());
+        let deployment = (args.file.clone(), args.env.clone(), args.sizes.clone());
         Ok(Cast { tested: args.role().to_owned(), folder: folder.to_owned(), own, external, deployment })
     }
 
@@ -152,7 +153,7 @@ impl Cast {
 
     /// The deployment with everybody but the role played.
     fn played(&self, ends: bool) -> Result<Prepared> {
-        let mut prepared = prepare(&self.deployment.0, &self.deployment.1)?;
+        let mut prepared = prepare_sized(&self.deployment.0, &self.deployment.1, &self.deployment.2.by_family())?;
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
         let notes = self.folder.to_str().context("the path of the temporary folder is not UTF-8")?.to_owned();
         let mut command = vec![program, "stand-in".to_owned(), "play".to_owned(), notes];
