@@ -25,6 +25,11 @@ export class Job {
     return new Job(input as Input);
   }
 
+  /** The input of a child session that does not crash. */
+  child(scenario: string, value: unknown = null): Input {
+    return { ...this.input, scenario, crash: "none", value };
+  }
+
   /** The side effect: appends a line to the file `effects`. */
   record(line: string): string {
     appendFileSync(join(this.input.directory, "effects"), `${line}\n`);

@@ -1,0 +1,24 @@
+"""Families, runtime-taken branches and child sessions. ../README.md describes the app."""
+
+import pytest
+from conftest import LANGUAGES, Session, result
+
+ITEMS = ["poison", "p", "q", "r", "s", "t"]
+
+
+@pytest.mark.parametrize("language", ["python", "typescript"])
+def test_a_pool_with_a_dead_letter_a_deadline_and_children(cluster, language, crash, tmp_path):
+    cluster.deploy(LANGUAGES["python"].format("scenarios"))
+    session = Session(cluster, LANGUAGES[language].format("families"), tmp_path)
+    handle = session.start("", crash, ITEMS, sizes={"member": 3})
+    outcome = result(handle)
+    child, reason = outcome.pop("doomed")
+    assert child == f"{handle.id}:main:saga" and "out of stock" in reason
+    assert outcome == {
+        "answers": [[10, 3], [20, 3], [30, 3]],
+        "rows": ["failed poison", *ITEMS[1:]],
+        "decision": "expired",
+        "child": ["a", "b"],
+    }
+    assert sorted(session.effects()) == sorted([*ITEMS, "a", "b", "first", "second", "undo second", "undo first"])
+    assert session.crashes() == ["gathered", "member", "sink", "started"]
