@@ -94,6 +94,7 @@ fn command(args: &ProtocolCodegen) -> Result<String> {
         CodeLanguage::Python => "python",
         CodeLanguage::Rust => "rust",
         CodeLanguage::PythonApp => "python-app",
+        CodeLanguage::Typescript => "typescript",
     };
     words.extend(["--lang".to_owned(), language.to_owned()]);
     if let Some(mode) = args.mode {
