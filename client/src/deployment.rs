@@ -21,8 +21,8 @@ use rekindle_statemachine::agents::check_label;
 use rekindle_statemachine::ids::AgentId;
 use rekindle_statemachine::limits::LINE_BYTES;
 use rekindle_statemachine::spec::{
-    Backoff, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, Secret, SessionSpec, Sizes,
-    Strategy, Wanted,
+    Backoff, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, STANDBY, Secret, SessionSpec,
+    Sizes, Strategy, Wanted,
 };
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -129,6 +129,9 @@ pub struct RoleTable {
     /// Files whose content is the version of the worker.
     #[serde(default)]
     pub version: Vec<String>,
+    /// Processes that are started in advance, for the role's next incarnations.
+    #[serde(default, deserialize_with = "values::standby")]
+    pub(crate) standby: u16,
 }
 
 /// Processors, in thousandths; written as a number such as `0.5`.
@@ -381,11 +384,14 @@ impl DeploymentFile {
             let offset = error.span().map_or(0, |span| span.start);
             let message = rekindle_files::syntax_error(text, offset, &values::reworded(error.message()));
             let key = error.message().strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
-            match key.filter(|key| is_key_of_the_file(key)) {
-                Some(key) => {
+            match key {
+                Some(key @ ("replicas" | "restart_every" | "restart_above" | "relies_on")) => anyhow!(
+                    "{message}\nhint: only apps support `{key}`: write `@app.role({key}=…)`, see docs/guides/replication.md"
+                ),
+                Some(key) if is_key_of_the_file(key) => {
                     anyhow!("{message}\nhint: `{key}` is a key of the whole file: put it above the first `[…]`")
                 }
-                None => anyhow!(message),
+                _ => anyhow!(message),
             }
         })
     }
@@ -513,6 +519,7 @@ impl DeploymentFile {
     fn role_spec(&self, role: &RoleTable) -> RoleSpec {
         let mut environment = self.env.clone();
         environment.extend(role.env.clone());
+        environment.extend((role.standby > 0).then(|| (STANDBY.to_owned(), role.standby.to_string())));
         RoleSpec {
             mode: role.mode,
             command: role.command.0.clone(),

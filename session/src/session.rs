@@ -329,6 +329,11 @@ impl Session {
         self.role(id).filter(|role| role.incarnation == incarnation)
     }
 
+    /// Whether the role runs on this agent.
+    pub fn hosts(&self, role: RoleId) -> bool {
+        self.roles.contains_key(&role)
+    }
+
     /// Whether some role of the session runs at this address.
     pub fn involves(&self, address: &str) -> bool {
         self.places.iter().any(|place| place.address == address)

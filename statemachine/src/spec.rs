@@ -162,7 +162,17 @@ pub const OUTSIDE: [&str; 2] = ["rekindle", "outside"];
 /// The variable of a worker's environment that says by when its work is wanted, in milliseconds of Unix time.
 pub const WANTED_BY: &str = "REKINDLE_WANTED_BY";
 
+/// The variable of a worker's environment that holds the number of its role's standbys. Agents of earlier releases ignore it.
+pub const STANDBY: &str = "REKINDLE_STANDBY";
+/// The most standbys of a role on one agent.
+pub const MAX_STANDBY: u16 = 16;
+
 impl RoleSpec {
+    /// See [`STANDBY`].
+    pub fn standby(&self) -> u16 {
+        self.environment.get(STANDBY).and_then(|count| count.parse().ok()).unwrap_or(0).min(MAX_STANDBY)
+    }
+
     /// See [`WANTED_BY`]; `None` if nobody said so.
     pub fn wanted_by_ms(&self) -> Option<u64> {
         self.environment.get(WANTED_BY)?.parse().ok()

@@ -20,6 +20,7 @@ use rekindle_statemachine::command::Command;
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::Incarnation;
 use rekindle_statemachine::saved::BlobName;
+use rekindle_statemachine::spec::RoleSpec;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -32,7 +33,7 @@ use crate::inbox::{Control, Input};
 use crate::local_event::LocalEvent;
 use crate::log::{Speaker, Words};
 use crate::session::host::Host;
-use crate::worker::{Surroundings, Worker};
+use crate::worker::{Standbys, Surroundings, Worker};
 
 /// Inputs that are taken at once before effects are carried out.
 const BATCH: usize = 64;
@@ -53,6 +54,7 @@ pub(crate) struct Actor {
     inputs: mpsc::Receiver<Input>,
     surroundings: Surroundings,
     workers: HashMap<RoleId, Worker>,
+    standbys: Standbys,
     /// Wait for the role's earlier process to be gone.
     launches: HashMap<RoleId, Launch>,
     reports: VecDeque<Report>,
@@ -112,6 +114,7 @@ impl Actor {
             inputs,
             surroundings,
             workers: HashMap::new(),
+            standbys: Standbys::default(),
             launches: HashMap::new(),
             reports: VecDeque::new(),
             ways: HashMap::new(),
@@ -413,6 +416,7 @@ impl Actor {
         for effect in self.session.take_effects() {
             self.perform(effect);
         }
+        self.standbys.retain(|role| self.session.hosts(role));
         let acts = |role: &RoleId| self.workers.get(role).is_some_and(Worker::can_act);
         self.reports.extend(self.farewells.extract_if(.., |report| !acts(&report.role)));
         for (role, incarnation) in std::mem::take(&mut self.silent) {
@@ -530,7 +534,9 @@ impl Actor {
 
     fn launch(&mut self, launch: Launch) {
         let role = launch.role;
-        self.workers.insert(role, Worker::start(launch, self.surroundings.clone()));
+        let count = self.session.spec().roles.get(role.index()).map_or(0, RoleSpec::standby);
+        let standby = self.standbys.take(&launch, count, &self.surroundings);
+        self.workers.insert(role, Worker::start(launch, standby, self.surroundings.clone()));
     }
 
     fn tell(&self, event: impl FnOnce(rekindle_statemachine::ids::SessionId, String) -> LocalEvent, role: RoleId) {
@@ -540,6 +546,7 @@ impl Actor {
     /// Stops every process of the session and waits until they are gone. Whoever is told why has its time to end; the others
     /// are killed. So is everybody as soon as there is a hurry.
     async fn stop(&mut self, why: Option<&str>, farewell: &Farewell) {
+        self.standbys.retain(|_| false);
         let gone: Vec<CancellationToken> = self.workers.values().map(Worker::gone).collect();
         let grace = self.workers.values().map(Worker::grace).max().filter(|_| why.is_some()).unwrap_or_default();
         for worker in self.workers.values() {

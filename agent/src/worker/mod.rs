@@ -12,12 +12,13 @@ pub(crate) mod keeper;
 pub(crate) mod orphans;
 mod output;
 pub mod signals;
+mod standby;
 mod stderr;
 mod version;
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rekindle_files::Links;
@@ -44,6 +45,8 @@ use self::input::Writer;
 use self::keeper::{Begun, Keeper, Launched};
 use self::orphans::{Record, Records};
 use self::output::Output;
+use self::standby::Standby;
+pub(crate) use self::standby::Standbys;
 use self::stderr::Stderr;
 pub(crate) use self::version::Versions;
 use crate::blobs::{Blobs, Fetched, NotFetched};
@@ -77,14 +80,31 @@ pub(crate) struct Worker {
 struct Process {
     keeper: Keeper,
     number: u64,
+    /// The number of the standby that runs in its place.
+    adopted: OnceLock<u64>,
     /// It is not to be started any more.
     doomed: CancellationToken,
 }
 
 impl Process {
+    fn new(keeper: Keeper) -> Self {
+        Process { number: keeper.number(), keeper, adopted: OnceLock::new(), doomed: CancellationToken::new() }
+    }
+
+    fn running_number(&self) -> u64 {
+        self.adopted.get().copied().unwrap_or(self.number)
+    }
+
+    fn adopt(&self, number: u64) {
+        self.adopted.get_or_init(|| number);
+        if self.doomed.is_cancelled() {
+            self.kill();
+        }
+    }
+
     fn kill(&self) {
         self.doomed.cancel();
-        self.keeper.kill(self.number);
+        self.keeper.kill(self.running_number());
     }
 }
 
@@ -110,9 +130,8 @@ pub(crate) struct Surroundings {
 
 impl Worker {
     /// Starts a process; what becomes of it comes as inputs of the session.
-    pub(crate) fn start(launch: Launch, around: Surroundings) -> Self {
-        let keeper = around.keeper.clone();
-        let process = Arc::new(Process { number: keeper.number(), keeper, doomed: CancellationToken::new() });
+    pub(crate) fn start(launch: Launch, standby: Option<Standby>, around: Surroundings) -> Self {
+        let process = Arc::new(Process::new(around.keeper.clone()));
         let (lines, unread) = mpsc::channel(2 * around.limits.unread_lines);
         // One read may complete a line of any length.
         let most = around.limits.read_ahead_bytes.max(around.limits.line_bytes + 2 * CHUNK);
@@ -131,7 +150,7 @@ impl Worker {
         let tasks = around.tasks.clone();
         let attendant = Attendant { launch, around, process, budget };
         tasks.spawn(async move {
-            attendant.run(unread).await;
+            attendant.run(standby, unread).await;
             gone.cancel();
         });
         worker
@@ -174,7 +193,7 @@ impl Worker {
         // One that does not read its lines is told by the signal.
         let _ = self.lines.try_send(SupervisorLine::Stop { why }.to_bytes());
         self.process.doomed.cancel();
-        self.process.keeper.stop(self.process.number, self.grace);
+        self.process.keeper.stop(self.process.running_number(), self.grace);
     }
 
     /// How long it has to end when it is asked to.
@@ -214,7 +233,7 @@ struct Attendant {
 }
 
 impl Attendant {
-    async fn run(self, unread: mpsc::Receiver<Vec<u8>>) {
+    async fn run(self, standby: Option<Standby>, unread: mpsc::Receiver<Vec<u8>>) {
         let ready = async {
             // Also a sleep of no time takes until the next tick of the timer, and a session waits for this process.
             if !self.launch.delay.is_zero() {
@@ -226,7 +245,9 @@ impl Attendant {
         };
         let ready = self.process.doomed.run_until_cancelled(ready).await;
         let started = match ready {
-            Some(Ok(beginning)) => self.start().await.map(|started| (started, beginning)).map_err(Setback::Obstacle),
+            Some(Ok(beginning)) => {
+                self.adopt_or_start(standby).await.map(|started| (started, beginning)).map_err(Setback::Obstacle)
+            }
             Some(Err(setback)) => Err(setback),
             None => Err(Setback::Obstacle(Obstacle::passing("it was stopped before it was started"))),
         };
@@ -284,8 +305,19 @@ impl Attendant {
         }
     }
 
-    async fn start(&self) -> Result<(Ends, Death), Obstacle> {
-        let program = self.program().await?;
+    async fn adopt_or_start(&self, standby: Option<Standby>) -> Result<(Ends, Death), Obstacle> {
+        if let Some(standby) = standby
+            && let Some(adopted) = standby.hand_to(self).await
+        {
+            return Ok(adopted);
+        }
+        self.start(false).await
+    }
+
+    async fn start(&self, is_standby: bool) -> Result<(Ends, Death), Obstacle> {
+        let mut program = self.program().await?;
+        // Killing a standby that was not used must spare the process that has its incarnation.
+        program.marks.extend(is_standby.then(|| ("REKINDLE_STANDBY_ID".to_owned(), self.process.number.to_string())));
         let launched = self.process.keeper.launch(self.process.number, program);
         let launched = launched.map_err(|error| Obstacle::passing(error.to_string()))?;
         let Launched { stdin, stdout, stderr, started, ended, hangs } = launched;

@@ -15,6 +15,7 @@ mod logs;
 mod recoveries;
 mod recovery;
 mod sessions;
+mod standby;
 
 /// The keeper of the agents of these tests is this very program.
 #[test]

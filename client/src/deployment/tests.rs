@@ -113,6 +113,8 @@ fn an_error_says_what_to_write_and_stays_short() {
         ("stall_timeout = \"5M\"", "`5m`"),
         ("memory = 512", "\"512MiB\""),
         ("open_files = \"64\"", "without quotes"),
+        ("standby = 17", "at most 16"),
+        ("replicas = 3", "only apps support `replicas`"),
         ("agent = “east”", "curly"),
         (&format!("recovery = \"{}\"", "x".repeat(500_000)), "checkpoint"),
     ] {

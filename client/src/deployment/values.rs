@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rekindle_statemachine::spec::MAX_STANDBY;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
@@ -125,4 +126,12 @@ pub(super) fn memory<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Optio
         return Err(Error::custom(format!("{bytes} bytes are too few for any program: add a unit, as in \"512MiB\"")));
     }
     Ok(Some(bytes))
+}
+
+pub(super) fn standby<'de, D: Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
+    let count = u16::deserialize(from)?;
+    if count > MAX_STANDBY {
+        return Err(D::Error::custom(format!("a role has at most {MAX_STANDBY} standbys")));
+    }
+    Ok(count)
 }
