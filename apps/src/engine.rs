@@ -1,5 +1,7 @@
 //! All application sessions of one agent, and the instances that connect their roles to worker processes.
 
+mod copies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -13,7 +15,8 @@ use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::Hosting;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
-use crate::frames::{Frame, FromWorker, InstanceId, ToWorker};
+use self::copies::Copies;
+use crate::frames::{Frame, FromWorker, InstanceId, Restart, RestartKind, ToWorker};
 use crate::pools::{Change, Group, Pools, ProcessId};
 use crate::session::{Failure, Output, Session};
 
@@ -32,8 +35,14 @@ pub enum Effect {
         process: ProcessId,
         revision: RevisionId,
         spec: Arc<RevisionSpec>,
+        /// Indexes the spec's roles. A general spare has none.
+        role: Option<usize>,
     },
     Kill(ProcessId),
+    /// Call [`Engine::measured`] for the process, which has this id on its host.
+    Measure(ProcessId, u32),
+    /// A copy of a replicated role was outvoted. The text names it.
+    Disagreement(String),
     Write(ProcessId, Frame<ToWorker>),
     /// Send this to the leader. It may be lost if the stream breaks.
     Tell(ToLeader),
@@ -41,7 +50,8 @@ pub enum Effect {
 
 #[derive(Debug, Default)]
 pub struct Engine {
-    revisions: BTreeMap<RevisionId, Arc<RevisionSpec>>,
+    /// The agent's name, for reports.
+    agent: String,
     sessions: BTreeMap<Generation, Hosted>,
     instances: BTreeMap<InstanceId, Placed>,
     last_instance: u64,
@@ -62,6 +72,8 @@ struct Hosted {
     revision: RevisionId,
     spec: Arc<RevisionSpec>,
     roles: Vec<Placement>,
+    /// Of the replicated roles, in place of an instance.
+    copies: BTreeMap<RoleId, Copies>,
     deadline: Option<EntryTime>,
 }
 
@@ -70,7 +82,9 @@ struct Placement {
     instance: Option<InstanceId>,
     /// Deaths of its process since the role last got further, and where that was.
     deaths: (u32, u64),
-    isolation: Option<Group>,
+    isolation: Option<u64>,
+    /// The isolation of a role with `hosting = "process"`.
+    own: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -78,6 +92,8 @@ struct Placed {
     process: ProcessId,
     session: Generation,
     role: RoleId,
+    /// Which copy of a replicated role.
+    seat: Option<usize>,
     /// Set once it is aborted.
     abort_deadline: Option<EntryTime>,
 }
@@ -93,6 +109,12 @@ impl Engine {
         self.change(report.session, report.epoch, |session| session.use_references(&report.records));
     }
 
+    /// Names its agent in reports.
+    #[must_use]
+    pub fn on_agent(self, agent: &str) -> Self {
+        Engine { agent: agent.to_owned(), ..self }
+    }
+
     pub fn session_count(&self) -> usize {
         self.sessions.len()
     }
@@ -103,12 +125,8 @@ impl Engine {
 
     pub fn obey(&mut self, directive: ToAgent, now: EntryTime) {
         match directive {
-            ToAgent::Revision(id, spec) => drop(self.revisions.insert(id, spec)),
-            ToAgent::Revisions(live) => {
-                for (id, _) in self.revisions.extract_if(.., |id, _| !live.contains(id)) {
-                    self.pools.retire(id);
-                }
-            }
+            ToAgent::Revision(id, spec) => self.pools.add_revision(id, spec),
+            ToAgent::Revisions(live) => self.pools.retain_revisions(&live),
             ToAgent::Assign(assignment) => self.assign(*assignment, now),
             ToAgent::Notify { session, epoch, notices } => self.change(session, epoch, |it| it.notify(notices)),
             ToAgent::Acknowledge { session, epoch, sequence } => {
@@ -138,7 +156,7 @@ impl Engine {
             return self.change(generation, epoch, |session| session.notify(assignment.notices));
         }
         self.remove(generation, now);
-        let Some(spec) = self.revisions.get(&revision).cloned() else { return };
+        let Some(spec) = self.pools.spec(revision).cloned() else { return };
         let mut session = Session::new(assignment, Arc::clone(&spec), now);
         if self.has_blob_store {
             session.use_blob_store();
@@ -147,7 +165,8 @@ impl Engine {
             session.release(Release::Moved);
         }
         let roles = vec![Placement::default(); session.network().roles.len()];
-        self.sessions.insert(generation, Hosted { session, epoch, revision, spec, roles, deadline: None });
+        let copies = BTreeMap::new();
+        self.sessions.insert(generation, Hosted { session, epoch, revision, spec, roles, copies, deadline: None });
         self.dirty.insert(generation);
     }
 
@@ -189,18 +208,34 @@ impl Engine {
         if let Some(deadline) = hosted.deadline {
             self.deadlines.remove(&(deadline, generation));
         }
-        for instance in hosted.roles.iter().filter_map(|role| role.instance) {
-            self.abort(instance, &hosted.spec, now);
+        let copies = hosted.copies.into_values().flat_map(|copies| copies.instances);
+        for instance in hosted.roles.iter().map(|role| role.instance).chain(copies).flatten() {
+            self.abort(instance, hosted.spec.abort_timeout_ms, now);
         }
     }
 
-    fn abort(&mut self, id: InstanceId, spec: &RevisionSpec, now: EntryTime) {
+    fn abort(&mut self, id: InstanceId, timeout_ms: u64, now: EntryTime) {
         let Some(placed) = self.instances.get_mut(&id).filter(|placed| placed.abort_deadline.is_none()) else { return };
-        let deadline = EntryTime(now.0.saturating_add(spec.abort_timeout_ms));
+        let deadline = EntryTime(now.0.saturating_add(timeout_ms));
         placed.abort_deadline = Some(deadline);
         self.abort_deadlines.insert((deadline, id));
-        let frame = Frame { instance: id, header: ToWorker::Abort, body: Bytes::new() };
-        self.effects.push(Effect::Write(placed.process, frame));
+        self.write(id, ToWorker::Abort, Bytes::new());
+    }
+
+    fn write(&mut self, instance: InstanceId, header: ToWorker, body: Bytes) {
+        if let Some(placed) = self.instances.get(&instance) {
+            self.effects.push(Effect::Write(placed.process, Frame { instance, header, body }));
+        }
+    }
+
+    /// A process runs, and has this id on its host.
+    pub fn started(&mut self, process: ProcessId, pid: u32) {
+        self.pools.mark_started(process, pid);
+    }
+
+    /// Answers [`Effect::Measure`] with resident memory.
+    pub fn measured(&mut self, process: ProcessId, bytes: u64) {
+        self.pools.note_memory(process, bytes);
     }
 
     /// Takes in a frame. Call [`Engine::poll`] after all frames that have arrived together.
@@ -213,47 +248,56 @@ impl Engine {
         let is_aborted = placed.abort_deadline.is_some();
         match header {
             FromWorker::Aborted if is_aborted => self.lose(instance, None, now),
-            FromWorker::Failed { error, traceback } => {
+            FromWorker::Failed { error, traceback } if placed.seat.is_none() => {
                 self.lose(instance, Some(Failure::Exception { error, traceback: traceback.unwrap_or_default() }), now);
             }
             _ if is_aborted && !Mutant::AbortedInstanceHeard.is_in() => {}
             header => {
-                if let Some(hosted) = self.sessions.get_mut(&placed.session) {
-                    hosted.session.accept(placed.role, header, body, now);
-                    self.dirty.insert(placed.session);
+                let Some(hosted) = self.sessions.get_mut(&placed.session) else { return };
+                match (placed.seat, hosted.copies.get_mut(&placed.role)) {
+                    (None, _) => hosted.session.accept(placed.role, header, body, now),
+                    (Some(seat), Some(copies)) => copies.voter.accept(seat, header, body),
+                    (Some(_), None) => {}
                 }
+                self.dirty.insert(placed.session);
             }
         }
     }
 
-    /// Forgets an instance. Returns its session and role if it was that role's current one.
-    fn forget(&mut self, id: InstanceId) -> Option<(Generation, RoleId)> {
-        let Placed { process, session, role, abort_deadline } = self.instances.remove(&id)?;
-        self.pools.remove(id, process);
-        if let Some(deadline) = abort_deadline {
+    /// Forgets an instance. Returns it if it was the current one of its role or copy.
+    fn forget(&mut self, id: InstanceId) -> Option<Placed> {
+        let placed = self.instances.remove(&id)?;
+        self.pools.remove(id, placed.process);
+        if let Some(deadline) = placed.abort_deadline {
             self.abort_deadlines.remove(&(deadline, id));
         }
-        let placement = &mut self.sessions.get_mut(&session)?.roles[role.index()];
-        placement.instance.take_if(|current| *current == id).map(|_| (session, role))
+        let hosted = self.sessions.get_mut(&placed.session)?;
+        let current = match placed.seat {
+            Some(seat) => &mut hosted.copies.get_mut(&placed.role)?.instances[seat],
+            None => &mut hosted.roles[placed.role.index()].instance,
+        };
+        current.take_if(|current| *current == id).map(|_| placed)
     }
 
     fn lose(&mut self, id: InstanceId, failure: Option<Failure>, now: EntryTime) {
-        let Some((generation, role)) = self.forget(id) else { return };
-        if let Some(hosted) = self.sessions.get_mut(&generation) {
+        let Some(Placed { process, session, role, seat, .. }) = self.forget(id) else { return };
+        if let Some(seat) = seat {
+            self.lose_copy((session, role, seat), process, failure, now);
+        } else if let Some(hosted) = self.sessions.get_mut(&session) {
             hosted.session.lose_instance(role, failure, now);
-            self.dirty.insert(generation);
         }
+        self.dirty.insert(session);
     }
 
     /// A process is gone. `cause` completes the sentence "the worker …".
     pub fn exited(&mut self, id: ProcessId, cause: &str, now: EntryTime) {
-        let Some(process) = self.pools.exited(id) else { return };
-        let groups: [Group; SPLIT] = std::array::from_fn(|_| self.pools.new_group());
+        let Some((instances, was_ready)) = self.pools.mark_dead(id, now) else { return };
+        let groups: [u64; SPLIT] = std::array::from_fn(|_| self.pools.new_isolation());
         let mut suspects = 0;
-        for &instance in &process.instances {
+        for &instance in &instances {
             // A worker that cannot load its app fails every instance alike.
-            let mut charged = !process.ready;
-            if let Some(&Placed { session, role, .. }) = self.instances.get(&instance).filter(|_| process.ready)
+            let mut charged = !was_ready;
+            if let Some(&Placed { session, role, .. }) = self.instances.get(&instance).filter(|_| was_ready)
                 && let Some(hosted) = self.sessions.get_mut(&session)
             {
                 let (furthest, placement) = (hosted.session.furthest(role), &mut hosted.roles[role.index()]);
@@ -261,10 +305,11 @@ impl Engine {
                 placement.deaths = (deaths, furthest);
                 placement.isolation = (deaths >= SUSPECT_DEATHS).then(|| groups[suspects % SPLIT]);
                 suspects += usize::from(placement.isolation.is_some());
-                charged = placement.isolation.is_some() && process.instances.len() == 1;
+                charged = placement.isolation.is_some() && instances.len() == 1;
             }
             self.lose(instance, Some(Failure::Process { cause: cause.to_owned(), charged }), now);
         }
+        self.pools.forget(id);
     }
 
     /// Replaces an instance that a test has stopped. That is no failure of its role, so no limit or branch counts it.
@@ -295,80 +340,146 @@ impl Engine {
             }
         }
         let mut outputs = Vec::new();
-        while let Some(generation) = self.dirty.pop_first() {
-            self.advance(generation, &mut outputs, now);
-        }
-        let maintenance = self.pools.maintain(now);
-        self.change_pools();
+        let maintenance = loop {
+            while let Some(generation) = self.dirty.pop_first() {
+                self.advance(generation, &mut outputs, now);
+            }
+            let maintenance = self.pools.maintain(now);
+            self.change_pools(now);
+            if self.dirty.is_empty() {
+                break maintenance;
+            }
+        };
         let firsts = [self.deadlines.first().map(|it| it.0), self.abort_deadlines.first().map(|it| it.0), maintenance];
         (std::mem::take(&mut self.effects), firsts.into_iter().flatten().min())
     }
 
     fn advance(&mut self, generation: Generation, outputs: &mut Vec<Output>, now: EntryTime) {
+        let voting = self.vote(generation, now);
         let Some(hosted) = self.sessions.get_mut(&generation) else { return };
-        let deadline = hosted.session.advance(now, outputs);
+        let deadline = hosted.session.advance(now, outputs).into_iter().chain(voting).min();
         if let Some(old) = std::mem::replace(&mut hosted.deadline, deadline) {
             self.deadlines.remove(&(old, generation));
         }
         self.deadlines.extend(deadline.map(|at| (at, generation)));
-        let (is_over, spec) = (hosted.session.is_over(), Arc::clone(&hosted.spec));
+        let is_over = hosted.session.is_over();
         for output in outputs.drain(..) {
-            let instance = |role: RoleId| self.sessions.get(&generation)?.roles[role.index()].instance;
-            match output {
-                Output::Launch(role) => self.launch(generation, role, now),
-                Output::Write(role, header, body) => {
-                    if let Some((instance, placed)) = instance(role).and_then(|id| self.instances.get_key_value(&id)) {
-                        self.effects.push(Effect::Write(placed.process, Frame { instance: *instance, header, body }));
-                    }
-                }
-                Output::Abort(role) => {
-                    let Some(id) = instance(role) else { continue };
-                    self.abort(id, &spec, now);
-                    if Mutant::AbortedInstanceHeard.is_in() {
-                        self.sessions.entry(generation).and_modify(|it| it.session.lose_instance(role, None, now));
-                        self.dirty.insert(generation);
-                    }
-                }
-                Output::Ended(role) => _ = instance(role).and_then(|id| self.forget(id)),
-                Output::Report(report) => self.effects.push(Effect::Tell(ToLeader::Report(report))),
-                Output::Stream(event) => self.effects.push(Effect::Tell(ToLeader::Stream(generation, event))),
-            }
+            self.carry_out(generation, output, now);
         }
         if is_over {
             self.remove(generation, now);
         }
     }
 
-    fn launch(&mut self, session: Generation, role: RoleId, now: EntryTime) {
-        let Some(hosted) = self.sessions.get_mut(&session) else { return };
+    fn carry_out(&mut self, generation: Generation, output: Output, now: EntryTime) -> Option<()> {
+        let hosted = self.sessions.get_mut(&generation)?;
+        let timeout_ms = hosted.spec.abort_timeout_ms;
+        match output {
+            Output::Launch(role) => {
+                let settings = hosted.spec.settings(hosted.session.network().role_name(role))?;
+                if let Some(replicas @ 2..) = settings.replicas {
+                    hosted.copies.insert(role, Copies::new(usize::from(replicas)));
+                } else {
+                    let (id, _) = self.place(generation, role, None, now)?;
+                    self.sessions.get_mut(&generation)?.roles[role.index()].instance = Some(id);
+                }
+            }
+            Output::Write(role, header, body) if hosted.copies.contains_key(&role) => {
+                hosted.copies.get_mut(&role)?.voter.write(header, body);
+                self.dirty.insert(generation);
+            }
+            Output::Abort(role) if hosted.copies.contains_key(&role) => {
+                hosted.copies.get_mut(&role)?.voter.write(ToWorker::Abort, Bytes::new());
+                self.dirty.insert(generation);
+            }
+            Output::Ended(role) if hosted.copies.contains_key(&role) => {
+                for id in hosted.copies.remove(&role)?.instances.into_iter().flatten() {
+                    self.abort(id, timeout_ms, now);
+                }
+            }
+            Output::Write(role, header, body) => {
+                let id = hosted.roles[role.index()].instance?;
+                self.write(id, header, body);
+            }
+            Output::Abort(role) => {
+                let id = hosted.roles[role.index()].instance?;
+                if Mutant::AbortedInstanceHeard.is_in() {
+                    hosted.session.lose_instance(role, None, now);
+                    self.dirty.insert(generation);
+                }
+                self.abort(id, timeout_ms, now);
+            }
+            Output::Ended(role) => {
+                let id = hosted.roles[role.index()].instance?;
+                self.forget(id);
+            }
+            Output::Report(report) => self.effects.push(Effect::Tell(ToLeader::Report(report))),
+            Output::Stream(event) => self.effects.push(Effect::Tell(ToLeader::Stream(generation, event))),
+        }
+        Some(())
+    }
+
+    /// Creates an instance of a role, or of one of its copies.
+    fn place(
+        &mut self,
+        session: Generation,
+        role: RoleId,
+        seat: Option<usize>,
+        now: EntryTime,
+    ) -> Option<(InstanceId, ProcessId)> {
+        let hosted = self.sessions.get_mut(&session)?;
         let placement = &mut hosted.roles[role.index()];
         let network = hosted.session.network();
         let declared = declared_name(network.role_name(role));
-        let Some((pool, settings)) = (0..).zip(&hosted.spec.roles).find(|(_, it)| it.name == declared) else { return };
+        let (pool, settings) = hosted.spec.roles.iter().enumerate().find(|(_, it)| it.name == declared)?;
         let members = network.family(declared).map_or(1, |family| family.members.len().clamp(1, FAMILY_PROCESSES));
-        let (group, size) = match (settings.hosting, placement.isolation) {
-            (Hosting::Shared { .. }, Some(suspects)) => (suspects, 1),
-            (Hosting::Shared { processes }, None) => (Group::Pool(pool), processes.map_or(members, usize::from)),
-            (Hosting::Process | Hosting::External, _) => (self.pools.new_group(), 1),
+        let (isolation, size) = match (settings.hosting, placement.isolation) {
+            (Hosting::Shared { .. }, Some(suspects)) => (Some(suspects), 1),
+            (Hosting::Shared { processes }, None) => (None, processes.map_or(members, usize::from)),
+            (Hosting::Process | Hosting::External, _) => {
+                (Some(*placement.own.get_or_insert_with(|| self.pools.new_isolation())), 1)
+            }
         };
+        let group = Group { revision: hosted.revision, role: pool, replica: seat.unwrap_or(0), isolation };
         self.last_instance += 1;
         let id = InstanceId(self.last_instance);
-        placement.instance = Some(id);
-        let process = self.pools.place(id, (hosted.revision, group), size, now);
-        self.instances.insert(id, Placed { process, session, role, abort_deadline: None });
-        self.change_pools();
+        let process = self.pools.place((id, session), group, size, now);
+        self.instances.insert(id, Placed { process, session, role, seat, abort_deadline: None });
+        self.change_pools(now);
+        Some((id, process))
     }
 
-    fn change_pools(&mut self) {
-        for change in self.pools.changes.drain(..) {
-            self.effects.extend(match change {
-                Change::Kill(process) => Some(Effect::Kill(process)),
-                Change::Spawn(process, revision) => self.revisions.get(&revision).map(|spec| Effect::Spawn {
-                    process,
-                    revision,
-                    spec: Arc::clone(spec),
-                }),
-            });
+    fn change_pools(&mut self, now: EntryTime) {
+        for change in std::mem::take(&mut self.pools.changes) {
+            match change {
+                Change::Spawn(process, revision, role) => {
+                    let spec = self.pools.spec(revision).cloned();
+                    self.effects.extend(spec.map(|spec| Effect::Spawn { process, revision, spec, role }));
+                }
+                Change::Kill(process) => self.effects.push(Effect::Kill(process)),
+                Change::Measure(process, pid) => self.effects.push(Effect::Measure(process, pid)),
+                Change::Vacate(instances, cause) => {
+                    for id in instances {
+                        self.relocate(id, Restart::new(RestartKind::Rejuvenation, &cause), now);
+                    }
+                }
+            }
         }
+    }
+
+    fn relocate(&mut self, id: InstanceId, restart: Restart, now: EntryTime) -> Option<()> {
+        let &Placed { session, role, seat, .. } = self.instances.get(&id).filter(|it| it.abort_deadline.is_none())?;
+        let hosted = self.sessions.get_mut(&session)?;
+        self.dirty.insert(session);
+        match seat {
+            Some(seat) => hosted.copies.get_mut(&role)?.voter.relocate(seat, restart),
+            None if Mutant::StandbyActsEarly.is_in() => {
+                hosted.session.lose_instance(role, None, now);
+                let timeout_ms = hosted.spec.abort_timeout_ms;
+                self.abort(id, timeout_ms, now);
+            }
+            None => hosted.session.relocate(role, restart),
+        }
+        Some(())
     }
 }

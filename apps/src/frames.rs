@@ -6,10 +6,15 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rekindle_protocol::network::Pool;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::truncated;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub const VERSION: u32 = 2;
+/// What an instance starts with.
+pub(crate) const CREDIT_BYTES: u64 = 8 << 20;
+/// What a frame costs beyond its body.
+const FRAME_CREDIT: u64 = 64;
 /// Instance id and the two lengths.
 const PREFIX: usize = 16;
 const HEADER_BYTES: usize = 1 << 20;
@@ -45,6 +50,11 @@ pub enum ToWorker {
         families: BTreeMap<String, FamilyInfo>,
         #[serde(default, skip_serializing_if = "is_default")]
         joined: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        recovery: Option<Box<Restart>>,
+        /// Which copy of a replicated role.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        replica: Option<usize>,
     },
     Message {
         request: u64,
@@ -84,7 +94,10 @@ pub enum ToWorker {
         content_type: String,
         now: u64,
     },
-    Due,
+    Due {
+        #[serde(default, skip_serializing_if = "is_default")]
+        stop: bool,
+    },
     Credit {
         bytes: u64,
     },
@@ -149,6 +162,8 @@ pub enum FromWorker {
     },
     Checkpoint {
         content_type: Option<String>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        stopped: bool,
     },
     Log {
         level: String,
@@ -189,6 +204,38 @@ pub enum Take {
     Each,
     /// At least one from a family, and those that have arrived with it.
     Available,
+}
+
+/// Why an instance replaces an earlier one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restart {
+    pub reason: RestartKind,
+    pub cause: String,
+    /// Recorded events that the instance repeats.
+    pub replay: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RestartKind {
+    Crash,
+    Exception,
+    Violation,
+    Agent,
+    Dependency,
+    Rejuvenation,
+    Disagreement,
+}
+
+impl Restart {
+    pub(crate) fn new(reason: RestartKind, cause: &str) -> Self {
+        Restart { reason, cause: truncated(cause.to_owned()), replay: 0 }
+    }
+}
+
+pub(crate) fn credit_cost(header: &FromWorker, body: &Bytes) -> u64 {
+    let costs = matches!(header, FromWorker::Send { .. } | FromWorker::Output { .. } | FromWorker::Stream { .. });
+    if costs { body.len() as u64 + FRAME_CREDIT } else { 0 }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

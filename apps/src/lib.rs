@@ -15,6 +15,7 @@ mod engine;
 pub mod frames;
 mod pools;
 mod session;
+mod voting;
 
 pub use engine::{Effect, Engine};
 pub use pools::ProcessId;

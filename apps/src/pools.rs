@@ -1,160 +1,372 @@
 //! Worker processes: which one hosts an instance, and when they start and end.
 //!
-//! Each revision has a pool per role, and one spare process that can replace a process of any of them. Instances that were present at
-//! repeated deaths are split over processes of their own until the one that kills its process is alone.
+//! Each revision has a pool per role, or per copy of a role that votes. Instances that were present at repeated deaths are split over
+//! processes of their own until the one that kills its process is alone.
+//!
+//! Invariant: a spare has no instance, so nothing is written to it before it joins a pool.
+
+mod spares;
+mod wear;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use rekindle_statemachine::apps::revision::RevisionId;
-use rekindle_statemachine::ids::EntryTime;
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
+use rekindle_statemachine::ids::{EntryTime, Generation};
 
+use self::spares::Spares;
+use self::wear::Wear;
 use crate::frames::InstanceId;
 
-/// A spare starts this long after a pool process, so that the two do not compete for the CPU.
-const SPARE_DELAY_MS: u64 = 1_000;
-/// The processes of a revision end after this long without an instance.
+/// The pools of a revision end after this long without an instance. Its standbys stay.
 const IDLE_MS: u64 = 600_000;
+/// A process whose instances neither finish nor checkpoint holds up the replacement of the next one only for this long.
+const TURN_MS: u64 = 30_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessId(pub u64);
 
 /// The instances that may share a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Group {
-    Spare,
-    /// Of a role or family, by its index in the revision's settings.
-    Pool(u16),
-    /// Suspects, or a single instance. Its process ends with its last instance.
-    Isolated(u64),
+pub(crate) struct Group {
+    pub(crate) revision: RevisionId,
+    /// Indexes the revision's role settings.
+    pub(crate) role: usize,
+    pub(crate) replica: usize,
+    /// Set for suspects, or a single instance. Such a process ends with its last instance.
+    pub(crate) isolation: Option<u64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    Spawn(ProcessId, RevisionId),
+    /// With the role for which it loads.
+    Spawn(ProcessId, RevisionId, Option<usize>),
     Kill(ProcessId),
+    Measure(ProcessId, u32),
+    /// These instances leave their process at their next checkpoints, for this reason.
+    Vacate(Vec<InstanceId>, String),
 }
 
 #[derive(Debug)]
 pub(crate) struct Process {
     revision: RevisionId,
-    group: Group,
-    pub(crate) instances: BTreeSet<InstanceId>,
+    duty: Duty,
+    instances: BTreeSet<InstanceId>,
     /// Whether it has loaded the app.
     pub(crate) ready: bool,
+    pub(crate) pid: Option<u32>,
+    /// The session of its latest instance.
+    session: Option<Generation>,
+    wear: Wear,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Duty {
+    Spare(Option<usize>),
+    Serving(Group),
+    /// It gets no new instance, and ends with its last. No other process of its role is replaced before this time.
+    Retiring(Group, EntryTime),
+    Killed,
+}
+
+#[derive(Debug)]
+struct Revision {
+    spec: Arc<RevisionSpec>,
+    spares: Spares,
+    last_used: Option<EntryTime>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Pools {
+    revisions: BTreeMap<RevisionId, Revision>,
     processes: BTreeMap<ProcessId, Process>,
-    /// Without the processes that are being killed.
-    groups: BTreeMap<(RevisionId, Group), Vec<ProcessId>>,
-    spare_at: BTreeMap<RevisionId, EntryTime>,
-    last_used: BTreeMap<RevisionId, EntryTime>,
+    /// The processes that are serving.
+    groups: BTreeMap<Group, Vec<ProcessId>>,
     numbers: u64,
+    maintain_at: Option<EntryTime>,
     pub(crate) changes: Vec<Change>,
 }
 
 impl Pools {
-    pub(crate) fn new_group(&mut self) -> Group {
+    pub(crate) fn new_isolation(&mut self) -> u64 {
         self.numbers += 1;
-        Group::Isolated(self.numbers)
+        self.numbers
     }
 
     pub(crate) fn count(&self) -> usize {
         self.processes.len()
     }
 
+    pub(crate) fn get(&self, id: ProcessId) -> Option<&Process> {
+        self.processes.get(&id)
+    }
+
+    pub(crate) fn spec(&self, revision: RevisionId) -> Option<&Arc<RevisionSpec>> {
+        self.revisions.get(&revision).map(|revision| &revision.spec)
+    }
+
+    fn touch(&mut self) {
+        self.maintain_at = Some(EntryTime(0));
+    }
+
+    pub(crate) fn add_revision(&mut self, id: RevisionId, spec: Arc<RevisionSpec>) {
+        self.revisions.entry(id).or_insert_with(|| Revision { spec, spares: Spares::default(), last_used: None });
+        self.touch();
+    }
+
+    pub(crate) fn retain_revisions(&mut self, live: &BTreeSet<RevisionId>) {
+        self.revisions.retain(|id, _| live.contains(id));
+        self.kill_all(|process| !live.contains(&process.revision));
+    }
+
     /// Puts an instance into the least loaded of at most `size` processes of a group.
     pub(crate) fn place(
         &mut self,
-        instance: InstanceId,
-        (revision, group): (RevisionId, Group),
+        (instance, session): (InstanceId, Generation),
+        group: Group,
         size: usize,
         now: EntryTime,
     ) -> ProcessId {
-        let members = self.groups.get(&(revision, group)).map_or(&[][..], Vec::as_slice);
+        let members = self.groups.get(&group).map_or(&[][..], Vec::as_slice);
         let least = members.iter().map(|id| (self.processes[id].instances.len(), *id)).min();
         let id = match least {
             Some((load, id)) if load == 0 || members.len() >= size => id,
-            _ => self.add(revision, group, now),
+            _ => self.add(group),
         };
-        self.processes.entry(id).and_modify(|process| _ = process.instances.insert(instance));
-        self.last_used.insert(revision, now);
-        id
-    }
-
-    fn add(&mut self, revision: RevisionId, group: Group, now: EntryTime) -> ProcessId {
-        let spare = self.groups.remove(&(revision, Group::Spare)).and_then(|mut spares| spares.pop());
-        let id = spare.unwrap_or_else(|| {
-            self.numbers += 1;
-            self.changes.push(Change::Spawn(ProcessId(self.numbers), revision));
-            ProcessId(self.numbers)
-        });
-        let new = || Process { revision, group, instances: BTreeSet::new(), ready: false };
-        self.processes.entry(id).or_insert_with(new).group = group;
-        self.groups.entry((revision, group)).or_default().push(id);
-        if group != Group::Spare {
-            self.spare_at.entry(revision).or_insert(EntryTime(now.0 + SPARE_DELAY_MS));
+        let (Some(process), Some(revision)) = (self.processes.get_mut(&id), self.revisions.get_mut(&group.revision))
+        else {
+            return id;
+        };
+        process.instances.insert(instance);
+        let is_new_session = process.session.replace(session) != Some(session);
+        let is_first = process.wear.count(is_new_session);
+        let is_spent = process.wear.has_served_enough(&revision.spec.roles[group.role]);
+        if revision.last_used.replace(now).is_none() || is_first {
+            self.touch();
+        }
+        if is_spent {
+            self.change_duty(id, Duty::Retiring(group, now));
         }
         id
     }
 
+    /// Adds a process to a group: a spare if there is one.
+    fn add(&mut self, group: Group) -> ProcessId {
+        let is_ready = |id: ProcessId| self.processes.get(&id).is_some_and(|process| process.ready);
+        let revision = self.revisions.get_mut(&group.revision);
+        let spare = revision.and_then(|it| it.spares.take(group.role, &it.spec.roles[group.role], is_ready));
+        let id = spare.unwrap_or_else(|| self.spawn(group.revision, Some(group.role)));
+        self.change_duty(id, Duty::Serving(group));
+        id
+    }
+
+    fn spawn(&mut self, revision: RevisionId, role: Option<usize>) -> ProcessId {
+        self.numbers += 1;
+        let (id, instances, wear) = (ProcessId(self.numbers), BTreeSet::new(), Wear::default());
+        let duty = Duty::Spare(role);
+        self.processes.insert(id, Process { revision, duty, instances, ready: false, pid: None, session: None, wear });
+        self.changes.push(Change::Spawn(id, revision, role));
+        id
+    }
+
+    /// Returns the previous duty.
+    fn change_duty(&mut self, id: ProcessId, duty: Duty) -> Option<Duty> {
+        let process = self.processes.get_mut(&id)?;
+        let before = std::mem::replace(&mut process.duty, duty);
+        match before {
+            Duty::Spare(role) => _ = self.revisions.entry(process.revision).and_modify(|it| it.spares.remove(role, id)),
+            Duty::Serving(group) => {
+                let members = self.groups.entry(group).or_default();
+                members.retain(|member| *member != id);
+                if members.is_empty() {
+                    self.groups.remove(&group);
+                }
+            }
+            Duty::Retiring(..) | Duty::Killed => {}
+        }
+        if let Duty::Serving(group) = duty {
+            self.groups.entry(group).or_default().push(id);
+        }
+        self.touch();
+        Some(before)
+    }
+
+    pub(crate) fn mark_started(&mut self, id: ProcessId, pid: u32) {
+        self.processes.entry(id).and_modify(|process| process.pid = Some(pid));
+    }
+
     pub(crate) fn mark_ready(&mut self, id: ProcessId) {
         self.processes.entry(id).and_modify(|process| process.ready = true);
+        self.touch();
+    }
+
+    pub(crate) fn note_memory(&mut self, id: ProcessId, bytes: u64) {
+        self.processes.entry(id).and_modify(|process| process.wear.memory_bytes = bytes);
+        self.touch();
     }
 
     pub(crate) fn remove(&mut self, instance: InstanceId, id: ProcessId) {
         let Some(process) = self.processes.get_mut(&id) else { return };
         process.instances.remove(&instance);
-        if process.instances.is_empty() && matches!(process.group, Group::Isolated(_)) {
+        let is_temporary = matches!(process.duty, Duty::Serving(Group { isolation: Some(_), .. }) | Duty::Retiring(..));
+        if process.instances.is_empty() && is_temporary {
             self.kill(id);
+        }
+    }
+
+    /// Takes a process out of its pool, and asks its instances to move.
+    pub(crate) fn vacate(&mut self, id: ProcessId, reason: String, turn_ends: EntryTime) {
+        let Some(Process { duty: Duty::Serving(group) | Duty::Retiring(group, _), instances, .. }) = self.get(id)
+        else {
+            return;
+        };
+        let (group, instances) = (*group, Vec::from_iter(instances.iter().copied()));
+        if instances.is_empty() {
+            self.kill(id);
+        } else {
+            self.change_duty(id, Duty::Retiring(group, turn_ends));
+            self.processes.entry(id).and_modify(|process| process.wear.is_vacating = true);
+            self.changes.push(Change::Vacate(instances, reason));
         }
     }
 
     /// Its instances stay until it has exited.
     pub(crate) fn kill(&mut self, id: ProcessId) {
-        if self.leave_group(id) {
+        if self.change_duty(id, Duty::Killed).is_some_and(|before| before != Duty::Killed) {
             self.changes.push(Change::Kill(id));
         }
     }
 
-    fn leave_group(&mut self, id: ProcessId) -> bool {
-        let Some(key) = self.processes.get(&id).map(|process| (process.revision, process.group)) else { return false };
-        let Some(members) = self.groups.get_mut(&key).filter(|members| members.contains(&id)) else { return false };
-        members.retain(|member| *member != id);
-        if members.is_empty() {
-            self.groups.remove(&key);
+    fn kill_all(&mut self, is_unwanted: impl Fn(&Process) -> bool) {
+        let unwanted = self.processes.iter().filter(|(_, process)| is_unwanted(process));
+        unwanted.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.kill(id));
+    }
+
+    /// Returns the instances of a process that has exited, and whether it had loaded the app.
+    pub(crate) fn mark_dead(&mut self, id: ProcessId, now: EntryTime) -> Option<(BTreeSet<InstanceId>, bool)> {
+        let before = self.change_duty(id, Duty::Killed)?;
+        let process = self.processes.get_mut(&id)?;
+        if let (Duty::Spare(role), Some(revision)) = (before, self.revisions.get_mut(&process.revision)) {
+            revision.spares.note_death(role, now);
         }
-        true
+        Some((std::mem::take(&mut process.instances), process.ready))
     }
 
-    pub(crate) fn exited(&mut self, id: ProcessId) -> Option<Process> {
-        self.leave_group(id);
-        self.processes.remove(&id)
+    pub(crate) fn forget(&mut self, id: ProcessId) {
+        self.processes.remove(&id);
     }
 
-    pub(crate) fn retire(&mut self, revision: RevisionId) {
-        self.spare_at.remove(&revision);
-        self.last_used.remove(&revision);
-        let own = self.processes.iter().filter(|(_, process)| process.revision == revision);
-        own.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.kill(id));
-    }
-
-    /// Starts spares and ends idle pools. Returns when to call it again.
+    /// Ends idle pools, replaces worn processes and starts spares. Returns when to call it again.
     pub(crate) fn maintain(&mut self, now: EntryTime) -> Option<EntryTime> {
-        let due: Vec<_> = self.spare_at.extract_if(.., |_, at| *at <= now).collect();
-        for (revision, _) in due {
-            self.add(revision, Group::Spare, now);
+        while self.maintain_at.take_if(|at| *at <= now).is_some() {
+            let mut deadlines = Vec::new();
+            self.end_unused(now, &mut deadlines);
+            let successors = self.rejuvenate(now, &mut deadlines);
+            self.replenish(&successors, now, &mut deadlines);
+            self.maintain_at = deadlines.into_iter().chain(self.maintain_at).min();
         }
-        let idle: Vec<_> = self.last_used.extract_if(.., |_, used| used.0 + IDLE_MS <= now.0).collect();
-        for (revision, _) in idle {
-            if self.processes.values().any(|process| process.revision == revision && !process.instances.is_empty()) {
-                self.last_used.insert(revision, now);
-            } else {
-                self.retire(revision);
+        self.maintain_at
+    }
+
+    fn end_unused(&mut self, now: EntryTime, deadlines: &mut Vec<EntryTime>) {
+        let mut idle = BTreeSet::new();
+        for (id, revision) in &mut self.revisions {
+            if revision.last_used.take_if(|used| used.0 + IDLE_MS <= now.0).is_some() {
+                let is_busy = self.processes.values().any(|it| it.revision == *id && !it.instances.is_empty());
+                revision.last_used = is_busy.then_some(now);
+                idle.extend((!is_busy).then_some(*id));
+            }
+            deadlines.extend(revision.last_used.map(|used| EntryTime(used.0 + IDLE_MS)));
+        }
+        let retiring = |process: &Process| if let Duty::Retiring(group, _) = process.duty { Some(group) } else { None };
+        let awaited: BTreeSet<Group> = self.processes.values().filter_map(retiring).collect();
+        self.kill_all(|process| match process.duty {
+            // A successor stays empty if its instance finishes instead of moving.
+            Duty::Serving(group) if group.isolation.is_some() => {
+                process.instances.is_empty() && !awaited.contains(&group)
+            }
+            Duty::Serving(group) => idle.contains(&group.revision),
+            Duty::Spare(_) | Duty::Retiring(..) | Duty::Killed => false,
+        });
+    }
+
+    fn settings(&self, group: Group) -> Option<&RoleSettings> {
+        self.spec(group.revision).map(|spec| &spec.roles[group.role])
+    }
+
+    /// The processes that are replaced one at a time: a role's pools, or the processes of a family in one session.
+    fn turn_of(&self, group: Group, process: &Process) -> (RevisionId, usize, Option<Generation>) {
+        let is_own = self.settings(group).is_some_and(|settings| settings.hosting == Hosting::Process);
+        (group.revision, group.role, process.session.filter(|_| is_own))
+    }
+
+    /// Replaces each worn process whose turn it is with a loaded spare. Returns the groups that still wait for one.
+    fn rejuvenate(&mut self, now: EntryTime, deadlines: &mut Vec<EntryTime>) -> Vec<Group> {
+        let mut worn = Vec::new();
+        for (id, process) in self.processes.iter_mut().filter(|(_, it)| it.ready && !it.wear.is_vacating) {
+            let (Duty::Serving(group) | Duty::Retiring(group, _)) = process.duty else { continue };
+            let Some(settings) = self.revisions.get(&group.revision).map(|it| &it.spec.roles[group.role]) else {
+                continue;
+            };
+            if let Some(reason) = process.wear.reason(settings, now) {
+                worn.push((*id, group, reason));
+                continue;
+            }
+            if let Some(pid) = process.pid.filter(|_| process.wear.take_measurement(settings, now)) {
+                self.changes.push(Change::Measure(*id, pid));
+            }
+            deadlines.extend(process.wear.next_check(settings, now));
+        }
+        let mut taken = BTreeSet::new();
+        for process in self.processes.values().filter(|_| !worn.is_empty()) {
+            if let Duty::Retiring(group, turn_ends) = process.duty
+                && turn_ends > now
+            {
+                taken.insert(self.turn_of(group, process));
+                deadlines.push(turn_ends);
             }
         }
-        let idle_at = self.last_used.values().map(|used| EntryTime(used.0 + IDLE_MS));
-        self.spare_at.values().copied().chain(idle_at).min()
+        let mut waiting = Vec::new();
+        for (id, group, reason) in worn {
+            if !taken.insert(self.turn_of(group, &self.processes[&id])) {
+                continue;
+            }
+            let is_serving = self.processes[&id].duty == Duty::Serving(group);
+            let mut spares = self.revisions[&group.revision].spares.of(Some(group.role)).iter();
+            if is_serving && !spares.any(|spare| self.processes[spare].ready) {
+                waiting.push(group);
+                continue;
+            }
+            self.vacate(id, reason, EntryTime(now.0 + TURN_MS));
+            if is_serving {
+                self.add(group);
+            }
+        }
+        waiting
+    }
+
+    fn replenish(&mut self, successors: &[Group], now: EntryTime, deadlines: &mut Vec<EntryTime>) {
+        let serving: BTreeSet<_> = self.groups.keys().map(|group| (group.revision, group.role)).collect();
+        let (mut missing, mut surplus) = (Vec::new(), Vec::new());
+        for (&id, revision) in &mut self.revisions {
+            let (spec, is_used) = (&*revision.spec, revision.last_used.is_some());
+            let of_roles = (0..spec.roles.len()).map(|role| {
+                let successors = successors.iter().filter(|it| (it.revision, it.role) == (id, role)).count();
+                (Some(role), spares::wanted(spec, role, is_used, serving.contains(&(id, role))) + successors)
+            });
+            let general = (None, usize::from(is_used && spec.roles.iter().any(spares::uses_general)));
+            for (role, wanted) in of_roles.chain([general]) {
+                let (count, deadline) = revision.spares.missing(role, wanted, now);
+                missing.extend(std::iter::repeat_n((id, role), count));
+                surplus.extend(revision.spares.of(role).iter().skip(wanted).copied());
+                deadlines.extend(deadline);
+            }
+        }
+        for (revision, role) in missing {
+            let id = self.spawn(revision, role);
+            self.revisions.entry(revision).and_modify(|it| it.spares.insert(role, id));
+        }
+        surplus.into_iter().for_each(|id| self.kill(id));
     }
 }

@@ -4,10 +4,12 @@ mod branches;
 mod channels;
 mod checkpoints;
 mod context;
+mod dependencies;
 mod external;
 mod failures;
 mod instance;
 mod receives;
+mod relocation;
 mod reporter;
 mod requests;
 mod reshaping;
@@ -35,11 +37,12 @@ use self::channels::Channels;
 use self::checkpoints::Candidate;
 use self::context::Context;
 pub(crate) use self::failures::Failure;
+use self::relocation::Relocation;
 use self::reporter::Reporter;
 use self::role::{Life, NEVER, Role};
 use self::slot::Slot;
 use self::track::Track;
-use crate::frames::{FamilyInfo, FromWorker, ToWorker};
+use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker};
 
 /// An external role checkpoints after so many events.
 const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
@@ -90,6 +93,7 @@ impl Session {
     pub(crate) fn new(assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime) -> Self {
         let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
         let network = assignment.network.unwrap_or_else(|| spec.network.clone());
+        let restart = assignment.loss.map(|cause| Restart::new(RestartKind::Agent, &cause));
         let channels = Channels::restore(&journals);
         let roles = network.role_ids().zip(&network.roles).zip(journals);
         let slots = roles.map(|((id, machine), mut journal)| {
@@ -102,7 +106,11 @@ impl Session {
                 Some(role) if machine.on_demand && track.len() == 0 && track.saved().is_none() => {
                     role.restart_at(NEVER);
                 }
-                _ => {}
+                Some(role) => role.restart.clone_from(&restart),
+                None => {}
+            }
+            if let Some(role) = &mut role {
+                role.providers = dependencies::providers(spec.settings(&machine.name), &network);
             }
             // Higher than any before: each earlier instance ended with a recovery or with its assignment.
             let incarnation = epoch.0.saturating_sub(1) + assignment.recoveries;
@@ -212,9 +220,39 @@ impl Session {
     /// Takes in a frame of a role's current instance, other than `failed` and `aborted`.
     pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
         self.context.now = now;
+        let Some(role) = &mut self.slots[id.index()].role else { return };
+        if let Some((header, body)) = dependencies::screen(role, header, body, now) {
+            self.pass_on(id, header, body);
+        }
+    }
+
+    fn pass_on(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         if let Err(violation) = role.accept(track, &mut self.context, header, body) {
             self.fail(id, Failure::Violation(violation));
+        }
+    }
+
+    /// The role's instance leaves its process at its next checkpoint.
+    pub(crate) fn relocate(&mut self, id: RoleId, restart: Restart) {
+        if let Some(role) = self.slots[id.index()].role.as_mut().filter(|role| role.instance.relocation.is_none()) {
+            (role.instance.relocation, role.instance.checkpoint_requested) = (Some(Relocation::new(restart)), false);
+        }
+    }
+
+    pub(crate) fn log(&mut self, role: RoleId, level: &str, text: String, now: EntryTime) {
+        self.context.now = now;
+        // Nothing may follow the last record.
+        if !matches!(self.stage, Stage::Closed) {
+            self.context.log(role, level, text);
+        }
+    }
+
+    /// Reports the restart of one copy of a replicated role.
+    pub(crate) fn report_recovery(&mut self, role: RoleId, cause: String, now: EntryTime) {
+        self.log(role, "error", cause.clone(), now);
+        if !matches!(self.stage, Stage::Closed) {
+            self.context.report_recovery(role, cause);
         }
     }
 
@@ -234,9 +272,11 @@ impl Session {
     }
 
     fn fail(&mut self, id: RoleId, failure: Failure) {
-        if matches!(self.stage, Stage::Running)
-            && let Some(pause) = failures::handle(&mut self.slots[id.index()], &mut self.context, failure)
-        {
+        if !matches!(self.stage, Stage::Running) {
+            return;
+        }
+        dependencies::observe(&mut self.slots);
+        if let Some(pause) = failures::handle(&mut self.slots[id.index()], &mut self.context, failure) {
             self.release(pause);
         }
     }
@@ -244,6 +284,7 @@ impl Session {
     /// Does everything that can be done now, and returns when to call it again if nothing else happens.
     pub(crate) fn advance(&mut self, now: EntryTime, out: &mut Vec<Output>) -> Option<EntryTime> {
         self.context.now = now;
+        self.settle_dependencies();
         if matches!(self.stage, Stage::Running) {
             self.run(out);
             self.commit_checkpoints();
@@ -251,6 +292,7 @@ impl Session {
                 self.run(out);
                 self.context.needs.clear();
             }
+            self.slots.iter_mut().for_each(|slot| relocation::complete(slot, &mut self.context));
             self.decide();
         }
         self.abort(out);
@@ -265,6 +307,18 @@ impl Session {
         out.extend(self.context.streams.drain(..).map(Output::Stream));
         out.extend(self.context.reporter.next(now).map(Output::Report));
         self.deadline()
+    }
+
+    fn settle_dependencies(&mut self) {
+        // The roles of a session that is leaving are not down, and their failed steps count.
+        if matches!(self.stage, Stage::Running) {
+            dependencies::observe(&mut self.slots);
+        }
+        for at in 0..self.slots.len() {
+            for (header, body) in dependencies::settle(&mut self.slots[at], &mut self.context) {
+                self.pass_on(self.slots[at].track.role, header, body);
+            }
+        }
     }
 
     fn roles(&self) -> impl Iterator<Item = &Role> {
@@ -283,7 +337,7 @@ impl Session {
             } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
                 role.life = Life::Absent(context.now);
             }
-            if !matches!(role.life, Life::Absent(at) if at <= context.now) {
+            if !matches!(role.life, Life::Absent(at) if at <= context.now) || role.instance.awaits_provider {
                 continue;
             }
             // A checkpoint must not be committed ahead of the instance that replays towards it.
@@ -303,6 +357,8 @@ impl Session {
                 content_type: identity.input.content_type.clone(),
                 families: network.families.iter().map(|family| (family.name.clone(), info(family))).collect(),
                 joined: joined > 0,
+                recovery: role.restart.take().map(|restart| Box::new(Restart { replay: track.len(), ..restart })),
+                replica: None,
             };
             role.start(track, start, identity.input.data.clone());
             out.push(Output::Launch(track.role));
@@ -474,9 +530,13 @@ impl Session {
     }
 
     fn deadline(&self) -> Option<EntryTime> {
-        let restarts = self.roles().filter_map(|role| if let Life::Absent(at) = role.life { Some(at) } else { None });
+        let startable = self.roles().filter(|role| !role.instance.awaits_provider);
+        let restarts = startable.filter_map(|role| if let Life::Absent(at) = role.life { Some(at) } else { None });
         // A held role does nothing that would bring its checkpoint up again.
-        let held = self.slots.iter().filter(|slot| slot.is_held());
+        let held = self
+            .slots
+            .iter()
+            .filter(|slot| slot.is_held() || slot.role.as_ref().is_some_and(|role| role.instance.has_stopped()));
         let checkpoints = held.filter_map(|slot| slot.candidate.as_ref()?.deadline(self.context.now));
         let own = restarts
             .filter(|at| *at != NEVER)
@@ -484,6 +544,7 @@ impl Session {
             .chain(self.eviction_time())
             .min()
             .filter(|_| matches!(self.stage, Stage::Running));
-        own.into_iter().chain(self.context.reporter.deadline()).min()
+        let suspects = self.roles().filter_map(|role| role.instance.exposure.deadline());
+        own.into_iter().chain(suspects).chain(self.context.reporter.deadline()).min()
     }
 }

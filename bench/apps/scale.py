@@ -37,6 +37,21 @@ def main() -> int:
     capacity.add_argument("--finished", type=size, default=1_000_000, help="sessions")
     capacity.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
 
+    standby = add_check("standby", "time from the crash of a slowly loading worker to its next event")
+    standby.add_argument("--load", type=float, default=10, help="seconds that a worker takes to load")
+    standby.add_argument("--crashes", type=size, default=5, help="with a standby; there is one without")
+
+    voting = add_check("voting", "one of three copies flips bits, and the others are killed")
+    voting.add_argument("--rounds", type=size, default=10_000, help="each has a side effect")
+    voting.add_argument("--flip-rate", type=float, default=0.01, help="share of rounds in which copy 2 flips a bit")
+    voting.add_argument("--kills", type=size, default=20, help="at most so many, spread over the rounds")
+
+    leak = add_check("leak", "a worker that leaks memory is replaced before it reaches a limit")
+    leak.add_argument("--seconds", type=float, default=3600, help="at least this long")
+    leak.add_argument("--rate", type=float, default=10, help="rounds per second")
+    leak.add_argument("--leak", type=size, default=200, help="KiB per round")
+    leak.add_argument("--limit", type=size, default=128, help="MiB; `restart_above` is three quarters of it")
+
     for check in (faults, capacity):
         check.add_argument("--seconds", type=float, default=3000, help="end each load early after this time")
 

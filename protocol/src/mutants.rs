@@ -38,12 +38,19 @@ pub enum Mutant {
     TimerFiresTwice,
     /// The id of a finished application session starts another one.
     IdRunsTwice,
+    /// A standby takes over a role before the instance that it replaces has confirmed `abort`.
+    StandbyActsEarly,
+    /// The frame of a single copy of a replicated role takes effect.
+    MinorityDelivered,
 }
 
 impl Mutant {
     /// Those that the simulation in `apps/tests` has to find.
     pub const OF_APPLICATIONS: [Mutant; 3] =
         [Mutant::AbortedInstanceHeard, Mutant::TimerFiresTwice, Mutant::IdRunsTwice];
+
+    /// Those that it has to find with standbys and voting.
+    pub const OF_REPLICATION: [Mutant; 2] = [Mutant::StandbyActsEarly, Mutant::MinorityDelivered];
 
     /// All others.
     pub const ALL: [Mutant; 13] = [

@@ -18,6 +18,7 @@ mod index;
 pub mod journal;
 pub mod limits;
 pub mod payload;
+mod replication;
 mod reports;
 pub mod reshaping;
 pub mod revision;

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use rekindle_apps::frames::{Frame, FromWorker, ToWorker};
 use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::ids::EntryTime;
@@ -13,13 +15,13 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
-use super::Environment;
 use super::code::CodeDir;
 use super::process::{self, Event, Process};
 use super::shared::{BufferId, SharedBodies};
 use super::socket::{Outgoing, ToProcess};
 use super::store::Store;
 use super::values::{Ready, Values};
+use super::{Environment, memory};
 
 const INPUTS: usize = 256;
 /// Deadlines further away are reached in several sleeps.
@@ -50,14 +52,16 @@ pub(super) struct Actor {
 
 impl Actor {
     pub(super) fn new(
+        host: &Host,
         environment: Arc<Environment>,
         store: Option<Arc<Store>>,
         tasks: TaskTracker,
         sessions: watch::Sender<usize>,
     ) -> (Self, mpsc::Sender<Input>) {
         let (sender, inputs) = mpsc::channel(INPUTS);
+        let engine = if store.is_some() { Engine::with_blob_store() } else { Engine::default() };
         let actor = Actor {
-            engine: if store.is_some() { Engine::with_blob_store() } else { Engine::default() },
+            engine: engine.on_agent(&host.agent.0),
             environment,
             tasks,
             inputs,
@@ -127,6 +131,8 @@ impl Actor {
     fn event(&mut self, event: Event) {
         let now = self.now();
         match event {
+            Event::Started(process, pid) => self.engine.started(process, pid),
+            Event::Measured(process, bytes) => self.engine.measured(process, bytes),
             Event::Frames(process, frames) => self.accept(process, frames, now),
             Event::Exited(process, cause) => {
                 self.processes.remove(&process);
@@ -187,14 +193,23 @@ impl Actor {
                 Effect::Write(process, frame) => {
                     writes.entry(process).or_default().extend(self.values.frame(process, frame))
                 }
-                Effect::Spawn { process, revision, spec } => {
+                Effect::Spawn { process, revision, spec, role } => {
                     let new = || Arc::new(CodeDir::new(spec, Arc::clone(&self.environment.code)));
                     let code = Arc::clone(self.code.entry(revision).or_insert_with(new));
                     let environment = Arc::clone(&self.environment);
                     let events = (self.events.0.clone(), Arc::clone(&self.shared.0));
-                    self.processes.insert(process, process::spawn(process, code, environment, events, &self.tasks));
+                    self.processes
+                        .insert(process, process::spawn(process, (code, role), environment, events, &self.tasks));
                 }
                 Effect::Kill(process) => drop(self.processes.remove(&process)),
+                // If the queue is full, the next measurement takes the place of this one.
+                Effect::Measure(process, pid) => {
+                    drop(self.events.0.try_send(Event::Measured(process, memory::resident_bytes(pid))));
+                }
+                Effect::Disagreement(report) => {
+                    self.environment.disagreements.fetch_add(1, Ordering::Relaxed);
+                    tracing::warn!("{report}");
+                }
                 Effect::Tell(ToLeader::Report(report)) => {
                     if let Some(report) = self.values.report(report) {
                         self.tell(ToLeader::Report(report));

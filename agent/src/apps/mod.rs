@@ -5,6 +5,7 @@
 mod actor;
 mod code;
 mod link;
+mod memory;
 mod process;
 mod shared;
 mod socket;
@@ -12,6 +13,7 @@ mod store;
 mod values;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -39,6 +41,8 @@ struct Environment {
     log: LogSink,
     limits: Limits,
     code: Arc<CodeStore>,
+    /// Copies of replicated roles that were outvoted.
+    disagreements: AtomicU64,
 }
 
 /// The way to the leader that has granted the lease.
@@ -65,7 +69,7 @@ struct Lease {
 impl Apps {
     pub(crate) fn new(keeper: Keeper, log: LogSink, limits: Limits, data_dir: Option<&Path>) -> Self {
         let code = CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log));
-        let environment = Environment { keeper, log, limits, code };
+        let environment = Environment { keeper, log, limits, code, disagreements: AtomicU64::new(0) };
         let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
         Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, sessions }
     }
@@ -88,7 +92,7 @@ impl Apps {
         let (route, routes) = watch::channel(route);
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let (actor, inputs) =
-            Actor::new(Arc::clone(&self.environment), self.store.clone(), tasks.clone(), self.sessions.clone());
+            Actor::new(&host, Arc::clone(&self.environment), self.store.clone(), tasks.clone(), self.sessions.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(actor.run(self.draining.subscribe())));
         if let Some(store) = self.store.clone() {
             tasks.spawn(stop.clone().run_until_cancelled_owned(link::values(store, routes.clone())));
@@ -110,6 +114,10 @@ impl Apps {
 
     pub(crate) fn set_draining(&self, draining: bool) {
         self.draining.send_if_modified(|known| std::mem::replace(known, draining) != draining);
+    }
+
+    pub(crate) fn disagreements(&self) -> u64 {
+        self.environment.disagreements.load(Ordering::Relaxed)
     }
 
     pub(crate) fn session_count(&self) -> usize {

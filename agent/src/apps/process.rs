@@ -9,6 +9,7 @@ use std::time::Duration;
 use rekindle_apps::ProcessId;
 use rekindle_apps::frames::{Frame, FromWorker};
 use rekindle_keeper::orders::{End, Limits, Program};
+use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use tokio::io::AsyncReadExt;
@@ -34,6 +35,10 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const TAIL_LINES: usize = 8;
 
 pub(super) enum Event {
+    /// With its id on this host.
+    Started(ProcessId, u32),
+    /// With its resident bytes.
+    Measured(ProcessId, u64),
     Frames(ProcessId, Vec<Frame<FromWorker>>),
     /// The text completes the sentence "the worker …".
     Exited(ProcessId, String),
@@ -55,14 +60,15 @@ impl Process {
 
 pub(super) fn spawn(
     id: ProcessId,
-    code: Arc<CodeDir>,
+    (code, role): (Arc<CodeDir>, Option<usize>),
     environment: Arc<Environment>,
     (events, bodies): (mpsc::Sender<Event>, Arc<SharedBodies>),
     tasks: &TaskTracker,
 ) -> Process {
     let (frames, outgoing) = mpsc::unbounded_channel();
     let kill = CancellationToken::new();
-    let attendant = Attendant { id, code, environment, events, bodies, frames: frames.clone(), kill: kill.clone() };
+    let attendant =
+        Attendant { id, code, role, environment, events, bodies, frames: frames.clone(), kill: kill.clone() };
     tasks.spawn(async move {
         let cause = attendant.run(outgoing).await.unwrap_or_else(|error| format!("could not be started: {error}"));
         if !attendant.kill.is_cancelled() {
@@ -76,6 +82,8 @@ pub(super) fn spawn(
 struct Attendant {
     id: ProcessId,
     code: Arc<CodeDir>,
+    /// The role for which it loads, as an index of the spec's roles.
+    role: Option<usize>,
     environment: Arc<Environment>,
     events: mpsc::Sender<Event>,
     bodies: Arc<SharedBodies>,
@@ -86,7 +94,9 @@ struct Attendant {
 impl Attendant {
     /// Returns how the process ended, or why it did not start.
     async fn run(&self, outgoing: mpsc::UnboundedReceiver<Outgoing>) -> Result<String, String> {
-        let launch = self.kill.run_until_cancelled(self.code.launch(self.code.spec.command.clone())).await;
+        let own = self.settings().map(|role| &role.command).filter(|own| !own.is_empty());
+        let command = own.unwrap_or(&self.code.spec.command).clone();
+        let launch = self.kill.run_until_cancelled(self.code.launch(command)).await;
         let program = self.program(launch.ok_or("it was stopped while its code was being installed")??);
         let socket = socket_pair().map_err(|error| error.to_string())?;
         let keeper = &self.environment.keeper;
@@ -95,7 +105,8 @@ impl Attendant {
         keeper.forget(number);
         let mut launched = launched.map_err(|error| error.to_string())?;
         let started = launched.started.await.map_err(|_| "the keeper has exited".to_owned())?;
-        started.map_err(|obstacle| obstacle.message)?;
+        let pid = started.map_err(|obstacle| obstacle.message)?.pid;
+        drop(self.events.send(Event::Started(self.id, pid)).await);
         let (reader, writer) = launched.stdin.split();
         let reader = Reader::new(reader, (self.id, &self.bodies), self.frames.clone());
         // If the worker stops reading, the reader still has to pass on what the worker wrote.
@@ -136,9 +147,14 @@ impl Attendant {
         Ok(if tail.is_empty() { cause } else { format!("{cause}; its standard error ends with:\n{tail}") })
     }
 
+    fn settings(&self) -> Option<&RoleSettings> {
+        self.code.spec.roles.get(self.role?)
+    }
+
     fn program(&self, Launch { command, directory, mut environment }: Launch) -> Program {
         let spec = &self.code.spec;
         environment.insert("REKINDLE_WORKER_FD".to_owned(), "0".to_owned());
+        environment.extend(self.settings().map(|role| ("REKINDLE_WORKER_ROLE".to_owned(), role.name.clone())));
         Program {
             name: spec.app.clone(),
             command,

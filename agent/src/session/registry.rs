@@ -60,6 +60,8 @@ pub struct Figures {
     pub kept_bytes: u64,
     /// Messages that were dropped as they came because a recovery had undone them, since the agent was started.
     pub fenced: u64,
+    /// Copies of replicated roles that were outvoted, since the agent was started.
+    pub disagreements: u64,
 }
 
 /// What holds for all sessions of this agent.
@@ -213,7 +215,8 @@ impl Sessions {
         let questions: Vec<_> = self.table().running.iter().map(describe).collect();
         let roles = join_all(questions.into_iter().map(|asked| self.describe(asked))).await.concat();
         let kept_bytes = roles.iter().map(|role| role.kept_bytes).sum();
-        Figures { roles: roles.len() as u64, kept_bytes, fenced: self.host.fenced.load(Ordering::Relaxed) }
+        let (fenced, disagreements) = (self.host.fenced.load(Ordering::Relaxed), self.host.apps.disagreements());
+        Figures { roles: roles.len() as u64, kept_bytes, fenced, disagreements }
     }
 
     /// How the roles stood of a session that has ended, if it is remembered.

@@ -38,6 +38,11 @@ impl Candidate {
         Candidate { checkpoint, since, ask_at, chased }
     }
 
+    /// It does not wait for its receivers, because its role has stopped until it is committed.
+    pub(super) fn urgent(self) -> Self {
+        Candidate { since: EntryTime(self.since.0.saturating_sub(WAIT_MS)), ..self }
+    }
+
     pub(super) fn is_stuck(&self, now: EntryTime) -> bool {
         now.0 >= self.since.0 + 3 * WAIT_MS
     }

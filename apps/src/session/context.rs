@@ -6,8 +6,8 @@ use std::sync::Arc;
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::{CRASH, Network, Transition};
 use rekindle_statemachine::apps::directive::StreamEvent;
-use rekindle_statemachine::apps::journal::{Event, FiredTimer, Message, Progress, Record, Signal};
-use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::journal::{Event, FiredTimer, LogLine, Message, Progress, Record, Recovery, Signal};
+use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::Reshape;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
@@ -137,6 +137,17 @@ impl Context {
     pub(super) fn stream(&mut self, role: RoleId, scope: &str, index: u64, payload: Option<Payload>) {
         let role = self.network.role_name(role).to_owned();
         self.streams.push(StreamEvent { role, scope: scope.to_owned(), index, payload });
+    }
+
+    /// Adds a line of the agent's own to the session's log.
+    pub(super) fn log(&mut self, role: RoleId, level: &str, text: String) {
+        let line = LogLine { time: self.now, role, level: level.to_owned(), text: truncated(text) };
+        self.reporter.push_soon(Record::Log(line), self.now);
+    }
+
+    pub(super) fn report_recovery(&mut self, role: RoleId, cause: String) {
+        let recovery = Recovery { time: self.now, cause: truncated(cause), role: Some(role) };
+        self.reporter.push_soon(Record::Recovery(recovery), self.now);
     }
 
     /// A role fails the session.

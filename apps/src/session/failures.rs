@@ -1,14 +1,15 @@
 //! What follows from the failure of a role's instance: a restart, a branch of the protocol, or a pause.
 
-use rekindle_statemachine::apps::journal::{LogLine, Record, Recovery, Release};
+use rekindle_statemachine::apps::journal::Release;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
 
-use super::branches;
 use super::context::Context;
 use super::role::{Life, NEVER};
 use super::runner::Violation;
 use super::slot::Slot;
+use super::{branches, dependencies};
+use crate::frames::{Restart, RestartKind};
 
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -22,6 +23,16 @@ pub(crate) enum Failure {
         cause: String,
         charged: bool,
     },
+}
+
+impl Failure {
+    fn kind(&self) -> RestartKind {
+        match self {
+            Failure::Exception { .. } => RestartKind::Exception,
+            Failure::Violation(_) => RestartKind::Violation,
+            Failure::Process { .. } => RestartKind::Crash,
+        }
+    }
 }
 
 /// Returns why the session has to pause, if it has.
@@ -41,13 +52,19 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
         // The same code does the same again, so one more try is enough.
         Failure::Violation(what) => (what.clone(), format!("role `{name}` was stopped: {what}"), true, 1),
     };
-    let failures = role.count_failure(track, charged, now);
+    let kind = failure.kind();
     let retry = matches!(failure, Failure::Exception { .. }).then_some(id);
     let text = match failure {
         Failure::Exception { traceback, .. } if !traceback.is_empty() => tail(&traceback),
         _ => truncated(cause.clone()),
     };
-    context.reporter.push_soon(Record::Log(LogLine { time: now, role: id, level: "error".to_owned(), text }), now);
+    context.log(id, "error", text);
+    if let Some(provider) = role.instance.exposure.outage.filter(|_| kind != RestartKind::Violation) {
+        dependencies::excuse((id, role), provider, &cause, context);
+        return None;
+    }
+    let failures = role.count_failure(track, charged, now);
+    role.restart = Some(Restart::new(kind, &cause));
 
     let on_failure = branches::on_failure(track, network, context);
     let mut cause = cause;
@@ -70,8 +87,7 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
         let reason = format!("{cause} (failure {failures} at the same place){}", handling.unwrap_or_default());
         return Some(Release::Paused { reason: truncated(reason), retry });
     }
-    let recovery = Recovery { time: now, cause: truncated(cause), role: Some(id) };
-    context.reporter.push_soon(Record::Recovery(recovery), now);
+    context.report_recovery(id, cause);
     None
 }
 

@@ -6,12 +6,11 @@ use bytes::Bytes;
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
 
+use super::dependencies::Exposure;
 use super::receives::Receive;
+use super::relocation::Relocation;
 use super::reporter::{Reporter, Ticket};
-use crate::frames::ToWorker;
-
-/// What an instance starts with.
-pub(super) const CREDIT_BYTES: u64 = 8 << 20;
+use crate::frames::{CREDIT_BYTES, ToWorker};
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
@@ -35,6 +34,11 @@ pub(super) struct Instance {
     pub(super) has_returned: bool,
     /// It has saved at a border, and its later actions wait for a resize or upgrade.
     pub(super) held: bool,
+    /// Set if it has to leave its process.
+    pub(super) relocation: Option<Relocation>,
+    /// A role that it relies on is down, so neither it nor its steps start.
+    pub(super) awaits_provider: bool,
+    pub(super) exposure: Exposure,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,6 +116,11 @@ impl Instance {
     /// Whether it waits for messages and for nothing else.
     pub(super) fn only_receives(&self) -> bool {
         !self.receives.is_empty() && self.pending() == self.receives.len() && self.actions.is_empty()
+    }
+
+    /// Whether it has saved the checkpoint at which it leaves its process.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.relocation.as_ref().is_some_and(Relocation::has_stopped)
     }
 
     pub(super) fn is_out_of_credit(&self) -> bool {

@@ -1,6 +1,7 @@
 //! A role that has code: its instances come and go, and its journal stays.
 
 use bytes::Bytes;
+use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Attempt, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
@@ -8,12 +9,12 @@ use rekindle_statemachine::ids::EntryTime;
 
 use super::checkpoints::Candidate;
 use super::context::{Context, Need};
-use super::instance::{Action, CREDIT_BYTES, Cancel, Instance, Sleep};
+use super::instance::{Action, Cancel, Instance, Sleep};
 use super::runner::{Reached, Runner, Violation};
 use super::steps::StepLog;
 use super::track::Track;
 use super::{receives, requests};
-use crate::frames::{FromWorker, ToWorker};
+use crate::frames::{CREDIT_BYTES, FromWorker, Restart, ToWorker, credit_cost};
 
 /// A checkpoint is requested after so many events, bytes of messages, or milliseconds.
 const CHECKPOINT_EVENTS: usize = 2_048;
@@ -28,13 +29,15 @@ const MAX_BACKOFF_MS: u64 = 30_000;
 const CHASES: u8 = 2;
 /// The start time of a dormant role: an on-demand role before its first message, or one that has failed after its end.
 pub(super) const NEVER: EntryTime = EntryTime(u64::MAX);
-/// What a frame costs beyond its body.
-const FRAME_CREDIT: u64 = 64;
 
 #[derive(Debug)]
 pub(super) struct Role {
     pub(super) life: Life,
     pub(super) instance: Instance,
+    /// The roles that it relies on.
+    pub(super) providers: Vec<RoleId>,
+    /// Why its next instance starts, if that is a restart.
+    pub(super) restart: Option<Restart>,
     steps: StepLog,
     /// Failures since the role last got further, and where that was.
     failures: (u32, u64),
@@ -63,6 +66,8 @@ impl Role {
         Role {
             life: Life::Absent(now),
             instance: Instance::default(),
+            providers: Vec::new(),
+            restart: None,
             steps: StepLog::new(begun),
             failures: (0, 0),
             checkpoint_at: if resumes { now } else { next_checkpoint(checkpoint_interval_ms, now) },
@@ -107,9 +112,7 @@ impl Role {
     ) -> Result<(), Violation> {
         let instance = &mut self.instance;
         instance.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
-        if matches!(header, FromWorker::Send { .. } | FromWorker::Output { .. } | FromWorker::Stream { .. }) {
-            instance.spent += data.len() as u64 + FRAME_CREDIT;
-        }
+        instance.spent += credit_cost(&header, &data);
         let payload = |content_type: Option<String>| Payload { content_type: content_type.unwrap_or_default(), data };
         let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
         let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());
@@ -148,7 +151,10 @@ impl Role {
             }
             FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),
             FromWorker::Stream { content_type, .. } => Action::Stream(streamed(payload(content_type))?),
-            FromWorker::Checkpoint { content_type } => {
+            FromWorker::Checkpoint { content_type, stopped } => {
+                if let Some(relocation) = &mut instance.relocation {
+                    relocation.note_checkpoint(stopped);
+                }
                 self.checkpoint_at = next_checkpoint(self.checkpoint_interval_ms, context.now);
                 let abandoned = std::mem::take(&mut instance.sleeps);
                 Action::Checkpoint { state: logged(payload(content_type), "a checkpoint")?, abandoned }
@@ -173,7 +179,7 @@ impl Role {
         while self.life == Life::Running {
             if self.needs_checkpoint(track, candidate, context) {
                 self.instance.checkpoint_requested = true;
-                self.instance.write(ToWorker::Due);
+                self.instance.write(ToWorker::Due { stop: self.instance.relocation.is_some() });
             }
             let (instance, steps) = (&mut self.instance, &mut self.steps);
             match (Runner { track, instance, steps, candidate, context }).run(turn)? {
@@ -216,13 +222,14 @@ impl Role {
         if instance.checkpoint_requested
             || instance.has_returned
             || instance.held
+            || instance.has_stopped()
             || context.stop.is_some()
             || track.recorded().is_some()
         {
             return false;
         }
         match (candidate, need) {
-            _ if !context.borders.is_empty() => true,
+            _ if !context.borders.is_empty() || instance.relocation.is_some() => true,
             _ if track.len() == 0 => false,
             (_, Some(Need::Awaited)) => true,
             (Some(candidate), Some(Need::Expected)) if candidate.chased < CHASES => {

@@ -55,7 +55,9 @@ impl Runner<'_> {
                 break;
             }
         }
-        let is_muted = self.instance.held || (self.track.was_ended() && self.context.stop.is_none());
+        let is_muted = self.instance.held
+            || self.instance.awaits_provider
+            || (self.track.was_ended() && self.context.stop.is_none());
         if self.track.recorded().is_none() && !is_muted {
             self.steps.grant(self.track.role, self.instance, self.context, turn);
             self.register_timers();
@@ -169,9 +171,10 @@ impl Runner<'_> {
         }
         let node = self.track.progress.cursor.node();
         self.instance.held = context.borders.iter().any(|border| machine.loops.get(border).copied() == node);
-        if self.candidate.is_none() || was_requested || self.instance.held {
+        if self.candidate.is_none() || was_requested || self.instance.held || self.instance.has_stopped() {
             let checkpoint = Checkpoint { progress: self.track.progress.clone(), state };
-            *self.candidate = Some(Candidate::new(checkpoint, self.candidate.as_ref(), context.now));
+            let candidate = Candidate::new(checkpoint, self.candidate.as_ref(), context.now);
+            *self.candidate = Some(if self.instance.has_stopped() { candidate.urgent() } else { candidate });
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod audit;
 mod jobs;
+mod replication;
 mod rules;
 mod simulation;
 mod worker;

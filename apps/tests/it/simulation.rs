@@ -25,6 +25,8 @@ use crate::world::{self, Cluster};
 const SESSIONS: [&str; 3] = ["a", "b", "c"];
 const FAULTY_STEPS: usize = 1_500;
 const STEPS: usize = 30_000;
+/// The copy of a replicated role whose values are corrupted.
+pub(crate) const FAULTY_COPY: usize = 2;
 
 #[derive(Default)]
 struct Process {
@@ -47,6 +49,8 @@ struct World {
     outside: Outside,
     created: BTreeSet<&'static str>,
     fired: BTreeSet<(Generation, String)>,
+    is_replicated: bool,
+    has_standby: bool,
 }
 
 impl Agent {
@@ -94,7 +98,7 @@ impl Agent {
                     self.processes.get_mut(&process).expect("it exists").inbox.push_back(frame);
                 }
                 Effect::Tell(ToLeader::Report(report)) => self.to_leader.push_back(report),
-                Effect::Tell(_) => {}
+                Effect::Tell(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
             }
         }
         for process in killed {
@@ -114,11 +118,17 @@ impl World {
         let (durable_messages, max_concurrent) = (random.random_bool(0.2), random.random_bool(0.3).then_some(2));
         let mut cluster = Cluster::with(RevisionSpec { durable_messages, max_concurrent, ..spec.clone() });
         let agents = ["east", "west"].map(|name| Agent::new(cluster.register(name, 1))).into();
-        World { random, cluster, agents, outside: Outside::default(), created: BTreeSet::new(), fired: BTreeSet::new() }
+        let (outside, created, fired) = Default::default();
+        let is_replicated = spec.roles.iter().any(|role| role.replicas.is_some());
+        World { random, cluster, agents, outside, created, fired, is_replicated, has_standby: spec.has_standby() }
     }
 
     fn step(&mut self, faulty: bool) {
         let at = self.random.random_range(0..self.agents.len());
+        if self.is_replicated {
+            self.corrupt(at);
+            (0..2).for_each(|_| self.work(at));
+        }
         match self.random.random_range(0..100) {
             0..45 => self.work(at),
             45..60 => self.report(at),
@@ -140,6 +150,27 @@ impl World {
             }
         }
         self.agents[at].poll(&self.cluster);
+        if self.has_standby {
+            self.require_single_instances(at);
+        }
+    }
+
+    fn require_single_instances(&mut self, at: usize) {
+        let instances = self.agents[at].processes.values().flat_map(|process| process.instances.values());
+        let mut acting = BTreeSet::new();
+        if let Some(twice) =
+            instances.filter(|it| !it.gone).filter_map(|it| it.identity.as_ref()).find(|it| !acting.insert(*it))
+        {
+            self.outside.complaints.push(format!("{twice:?} runs twice at once"));
+        }
+    }
+
+    fn corrupt(&mut self, at: usize) {
+        if self.random.random_bool(0.05) {
+            let instances = self.agents[at].processes.values_mut().flat_map(|process| process.instances.values_mut());
+            let faulty = instances.filter(|it| matches!(it.identity, Some((_, _, Some(FAULTY_COPY)))));
+            faulty.choose(&mut self.random).map(Instance::corrupt);
+        }
     }
 
     /// A worker reads a frame, or some of what one of its instances wrote reaches the agent.
@@ -257,6 +288,11 @@ impl World {
 }
 
 fn run(seed: u64, spec: &RevisionSpec) -> Result<Vec<Status>, String> {
+    simulate(seed, spec).map(|(statuses, _)| statuses)
+}
+
+/// Returns how each session has ended, and the causes of all recoveries.
+pub(crate) fn simulate(seed: u64, spec: &RevisionSpec) -> Result<(Vec<Status>, Vec<String>), String> {
     let mut world = World::new(seed, spec);
     for step in 0..STEPS {
         world.step(step < FAULTY_STEPS);
@@ -264,7 +300,10 @@ fn run(seed: u64, spec: &RevisionSpec) -> Result<Vec<Status>, String> {
             return Err(complaint);
         }
         if world.is_finished() {
-            return SESSIONS.iter().map(|name| audit::check(&world.cluster, &world.outside, name)).collect();
+            let statuses = SESSIONS.iter().map(|name| audit::check(&world.cluster, &world.outside, name));
+            let recoveries =
+                SESSIONS.iter().filter_map(|name| world.cluster.get(name)).flat_map(|(_, it)| it.recoveries);
+            return Ok((statuses.collect::<Result<_, _>>()?, recoveries.map(|recovery| recovery.cause).collect()));
         }
     }
     Err(format!(

@@ -58,11 +58,14 @@ enum Request {
 #[derive(Debug, Default)]
 pub(crate) struct Instance {
     session: String,
+    /// Its session, role and copy, once it has started.
+    pub(crate) identity: Option<(String, String, Option<usize>)>,
     state: State,
     pending: BTreeMap<u64, Request>,
     requests: u64,
     seen: u64,
-    due: bool,
+    /// Set while a checkpoint is due, to whether the instance stops there.
+    due: Option<bool>,
     cancelled: bool,
     pub(crate) gone: bool,
     pub(crate) out: VecDeque<(FromWorker, Bytes)>,
@@ -77,11 +80,12 @@ impl Instance {
         self.seen += 1;
         match header {
             ToWorker::Restore { .. } => self.state = serde_json::from_slice(body).expect("its own checkpoint"),
-            ToWorker::Start { session, role, .. } => {
+            ToWorker::Start { session, role, replica, .. } => {
+                self.identity = Some((session.clone(), role.clone(), replica));
                 self.session = session;
                 if role == "shop" { self.order() } else { self.await_order() }
             }
-            ToWorker::Due => self.due = true,
+            ToWorker::Due { stop } => self.due = Some(stop),
             ToWorker::Credit { .. } | ToWorker::Child { .. } => {}
             ToWorker::Abort => {
                 self.emit(FromWorker::Aborted, 0);
@@ -111,8 +115,9 @@ impl Instance {
                         outside.complaints.push(format!("{}: an approval of another question", self.session));
                     }
                     self.state.round += 1;
-                    self.checkpoint();
-                    self.order();
+                    if self.checkpoint() {
+                        self.order();
+                    }
                 }
                 None => {}
             },
@@ -127,8 +132,9 @@ impl Instance {
                     self.state.compensations.push((self.state.round, order));
                     self.send("shop", "paid");
                     self.state.round += 1;
-                    self.checkpoint();
-                    self.await_order();
+                    if self.checkpoint() {
+                        self.await_order();
+                    }
                 }
                 Some(_) => {
                     self.state.compensations.pop();
@@ -150,6 +156,15 @@ impl Instance {
     pub(crate) fn glitch(&mut self) {
         let send = FromWorker::Send { to: "bank".into(), label: GLITCH.into(), content_type: None };
         self.out.push_front((send, Bytes::new()));
+    }
+
+    /// Flips a bit in each value that it is about to hand over, except for the outcomes of steps, which nothing checks.
+    pub(crate) fn corrupt(&mut self) {
+        for (_, body) in self.out.iter_mut().filter(|(header, _)| !matches!(header, FromWorker::Complete { .. })) {
+            let mut bytes = body.to_vec();
+            bytes.iter_mut().rfind(|byte| byte.is_ascii_digit()).into_iter().for_each(|digit| *digit ^= 1);
+            *body = bytes.into();
+        }
     }
 
     fn answered(&mut self, request: u64, outside: &mut Outside) -> Option<Request> {
@@ -186,11 +201,12 @@ impl Instance {
         self.emit(FromWorker::Step { request, key, name, attempt: 1, begin, compensates }, 0);
     }
 
-    fn checkpoint(&mut self) {
-        if std::mem::take(&mut self.due) {
-            let state = serde_json::to_vec(&self.state).expect("plain data");
-            self.out.push_back((FromWorker::Checkpoint { content_type: None }, state.into()));
-        }
+    /// Returns whether the role continues.
+    fn checkpoint(&mut self) -> bool {
+        let Some(stopped) = self.due.take() else { return true };
+        let state = serde_json::to_vec(&self.state).expect("plain data");
+        self.out.push_back((FromWorker::Checkpoint { content_type: None, stopped }, state.into()));
+        !stopped
     }
 
     fn await_order(&mut self) {

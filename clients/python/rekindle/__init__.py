@@ -51,6 +51,7 @@ from .errors import (
     UnknownSession,
     UsageError,
 )
+from .hooks import Recovery
 from .message import FailedMessage, Failure, Message
 from .retry import Retry
 from .worker.steps import idempotency_key
@@ -116,6 +117,7 @@ __all__ = [
     "ProtocolError",
     "Question",
     "QueueFull",
+    "Recovery",
     "RekindleError",
     "Retry",
     "SessionCancelled",

@@ -7,18 +7,20 @@ import json
 import os
 import re
 import sys
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from functools import cached_property
 from types import SimpleNamespace
-from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints, overload
 
-from . import codecs
+from . import codecs, replication
 from .durations import Duration, milliseconds
 from .errors import AppError
+from .hooks import Hook, Hooks
 from .typed import Done
 
 RoleFunction = TypeVar("RoleFunction", bound=Callable[..., Awaitable[Any]])
+HookFunction = TypeVar("HookFunction", bound=Hook)
 Hosting = Literal["shared", "process"]
 
 
@@ -118,6 +120,8 @@ class App:
         self.protocol = os.path.normpath(os.path.join(directory, protocol or f"{name}.scr"))
         self.roles: dict[str, Role] = {}
         self.externals: list[str] = []
+        self.load_hooks = Hooks("on_load", ())
+        self.recovery_hooks = Hooks("on_recovery", ("recovery",))
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
         self.settings = _present(
             global_protocol=global_protocol,
@@ -143,6 +147,11 @@ class App:
         max_concurrent: int | None = None,
         checkpoint_every: int | timedelta | str | None = None,
         count: int | None = None,
+        standby: int | None = None,
+        replicas: int | None = None,
+        restart_every: Duration | int | None = None,
+        restart_above: int | str | None = None,
+        relies_on: str | Sequence[str] | None = None,
     ) -> Callable[[RoleFunction], RoleFunction]:
         """Declares `async def role(ctx, input)` as the code of a role.
 
@@ -156,6 +165,11 @@ class App:
             checkpoint_every: A number also saves at every n-th call of `ctx.checkpoint`. A duration, such as "5m",
                 replaces the default of one second between checkpoints.
             count: The size of a family. A start may give another.
+            standby: Loaded processes that each agent keeps ready to take over the role.
+            replicas: An odd number of copies that run in separate processes and vote on everything that the role does.
+            restart_every: Replace a process after this duration or, for an integer, after so many sessions.
+            restart_above: Replace a process that uses more memory than this: bytes, or a size such as "2GiB".
+            relies_on: Roles whose services this one uses outside the protocol. It is held while they restart.
         """
         if name is not None and not isinstance(name, str):
             raise AppError('`app.role` needs parentheses: write `@app.role("name")`')
@@ -166,6 +180,7 @@ class App:
             settings["checkpoint_interval_ms"] = milliseconds(checkpoint_every, "checkpoint_every")
         else:
             calls = _count("checkpoint_every", checkpoint_every)
+        settings |= replication.settings(standby, replicas, restart_every, restart_above, relies_on)
         caller = sys._getframe(1)
         names = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
 
@@ -176,6 +191,28 @@ class App:
             return function
 
         return declare
+
+    @overload
+    def on_load(self, function: HookFunction, /) -> HookFunction: ...
+    @overload
+    def on_load(self, *roles: str) -> Callable[[HookFunction], HookFunction]: ...
+    def on_load(self, *roles: Any) -> Any:
+        """Declares `def load()`, which runs once in each process of these roles, or of all. It may be async.
+
+        A standby runs it in advance. Roles find its return value in `ctx.loaded`.
+        """
+        return self.load_hooks.decorate(roles)
+
+    @overload
+    def on_recovery(self, function: HookFunction, /) -> HookFunction: ...
+    @overload
+    def on_recovery(self, *roles: str) -> Callable[[HookFunction], HookFunction]: ...
+    def on_recovery(self, *roles: Any) -> Any:
+        """Declares `def hook(recovery)`, which runs before the code of a restarted role. It may be async.
+
+        It applies to these roles, or to all. An exception counts as one of the role.
+        """
+        return self.recovery_hooks.decorate(roles)
 
     def external(self, name: str, *, count: int | None = None) -> None:
         """Declares a role, or a family of `count` roles, without code. Clients send its messages with `signal`."""
@@ -231,6 +268,8 @@ class App:
         directory, filename = os.path.split(os.path.abspath(file))
         if not os.path.isfile(self.protocol):
             raise AppError(f"app `{self.name}`: the protocol file {self.protocol} does not exist")
+        self.load_hooks.check(self.roles)
+        self.recovery_hooks.check(self.roles)
         for role in self.roles.values():
             role.input_type  # noqa: B018 - An unresolvable annotation must fail the deployment, not each session.
         return {

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from uuid import UUID
 
     from .app import App, Role
+    from .hooks import Recovery
     from .worker.instance import Instance
     from .worker.mailbox import Delivery
 
@@ -90,6 +91,21 @@ class Context:
             raise UsageError(f"`{name}` is not a family of the protocol; its families are: {known}")
         size: int = families[name]["size"]
         return size
+
+    @property
+    def loaded(self) -> Any:
+        """What the role's `app.on_load` function returned in this process."""
+        return self._instance.loaded
+
+    @property
+    def recovery(self) -> Recovery | None:
+        """Why this incarnation was started; None unless it is a restart. For diagnostics: it differs on replay."""
+        return self._instance.recovery
+
+    @property
+    def replica(self) -> int | None:
+        """Which copy of a role with `replicas` this is, from 0. For diagnostics: copies must behave alike."""
+        return self._instance.start.get("replica")
 
     async def send(self, to: str, label: str, payload: Any = None) -> None:
         """Sends a message to a role, to a member such as `trainer[3]`, or to all of `trainer[*]`.
@@ -420,7 +436,10 @@ class Context:
         content_type, parts = progress.save(state, directory, instance.compensations)
         instance.checkpoint_due = False
         instance.timers.clear()
-        instance.write(f'{{"type":"checkpoint","content_type":"{content_type}"}}', parts)
+        stopped = ',"stopped":true' if instance.stops_at_checkpoint else ""
+        instance.write(f'{{"type":"checkpoint","content_type":"{content_type}"{stopped}}}', parts)
+        if stopped:
+            await Answer(loop=instance.loop)
 
     def _enter(self, call: str, while_cancelled: bool = True) -> Instance:
         instance = self._instance

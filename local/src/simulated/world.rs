@@ -39,6 +39,16 @@ pub(super) struct World {
     is_finished: bool,
 }
 
+/// A test has one real process, and crashes single instances. The settings are still checked, by deploying the original first.
+fn without_extra_processes(spec: &RevisionSpec) -> RevisionSpec {
+    let mut spec = spec.clone();
+    for role in &mut spec.roles {
+        (role.standby, role.replicas) = (0, None);
+        (role.restart_every_ms, role.restart_every_sessions, role.restart_above_bytes) = (None, None, None);
+    }
+    spec
+}
+
 impl World {
     pub(super) fn start(
         apps: &[Arc<RevisionSpec>],
@@ -71,6 +81,7 @@ impl World {
         })?;
         for spec in apps {
             world.apply(AppCommand::Deploy(Arc::clone(spec)))?;
+            world.apply(AppCommand::Deploy(Arc::new(without_extra_processes(spec))))?;
         }
         let (id, labels) = (world.session.clone(), BTreeMap::new());
         let start =
@@ -181,7 +192,7 @@ impl World {
                     out.value(&Notice::Stream { session, role, content_type }, &value);
                 }
             }
-            Effect::Tell(_) => {}
+            Effect::Tell(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
         }
     }
 

@@ -82,6 +82,8 @@ pub struct Assignment {
     pub sequence: u64,
     /// Recoveries so far.
     pub recoveries: u64,
+    /// Set if the previous assignment ended with the loss of its agent.
+    pub loss: Option<String>,
     pub notices: Notices,
 }
 
@@ -132,6 +134,11 @@ impl From<&AppSession> for Assignment {
             steps: session.steps,
             sequence: session.sequence,
             recoveries: session.recovered,
+            loss: session
+                .recoveries
+                .last()
+                .filter(|_| session.epoch == session.epoch_after_loss)
+                .map(|it| it.cause.clone()),
             notices: session.into(),
         }
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::command::{AppEffect, AppReply, Refusal};
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
-use super::{ApplyContext, limits};
+use super::{ApplyContext, limits, replication};
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
 use crate::shared::Shared;
@@ -114,6 +114,11 @@ impl RevisionSpec {
         self.roles.iter().find(|settings| settings.name == declared_name(role))
     }
 
+    /// Whether every agent keeps processes loaded for it.
+    pub fn has_standby(&self) -> bool {
+        self.roles.iter().any(|role| role.standby > 0)
+    }
+
     pub fn is_external(&self, role: &str) -> bool {
         self.settings(role).is_some_and(|settings| settings.hosting == Hosting::External)
     }
@@ -135,6 +140,7 @@ impl RevisionSpec {
         check_name("an app", &self.app)?;
         let invalid = |message: &str| Err(Refusal::Invalid(message.to_owned()));
         roles::check(&self.roles, &self.network)?;
+        replication::check(&self.roles)?;
         if self.settings(&self.result_role).is_none() {
             return Err(unknown_role(&self.result_role, &self.network.declared()));
         }

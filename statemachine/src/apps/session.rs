@@ -60,6 +60,8 @@ pub struct AppSession {
     pub(super) past_steps: Vec<StepSummary>,
     pub(super) recoveries: Vec<Recovery>,
     pub(super) recovered: u64,
+    /// The assignment that follows the last loss of an agent.
+    pub(super) epoch_after_loss: Epoch,
     pub log: Log,
     /// An estimate of its memory.
     pub(super) bytes: u64,
@@ -214,6 +216,7 @@ impl AppSession {
             past_steps: Vec::new(),
             recoveries: Vec::new(),
             recovered: 0,
+            epoch_after_loss: Epoch(0),
             log: Log::default(),
             bytes: 0,
             spilled_bytes: 0,

@@ -85,7 +85,10 @@ impl Ctx {
     pub(super) fn checkpoint(&self, state: impl Into<Value>) {
         let (due, keys) = (std::mem::take(&mut self.io.borrow_mut().due), self.io.borrow().keys);
         if due {
-            self.emit(FromWorker::Checkpoint { content_type: content_type() }, &json!([state.into(), keys]));
+            self.emit(
+                FromWorker::Checkpoint { content_type: content_type(), stopped: false },
+                &json!([state.into(), keys]),
+            );
         }
     }
 
@@ -172,7 +175,7 @@ impl Instance {
                 let (io, restored) = (Rc::clone(&self.io), self.restored.clone());
                 self.body = Some(program(Ctx { io, role, input: value, restored, sizes }));
             }
-            ToWorker::Due => io.due = true,
+            ToWorker::Due { .. } => io.due = true,
             ToWorker::Abort => {
                 io.out.push_back((FromWorker::Aborted, Bytes::new()));
                 self.body = None;

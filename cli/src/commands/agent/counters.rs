@@ -33,6 +33,7 @@ struct Inner {
     roles: Level,
     kept_bytes: Level,
     fenced: Counter,
+    disagreements: Counter,
     /// Whether a leader was ever heard.
     led: AtomicBool,
 }
@@ -52,6 +53,8 @@ impl Counters {
         registry.register("roles", "Roles that it runs", roles.clone());
         registry.register("kept_bytes", "Of the messages that are kept for them", kept_bytes.clone());
         registry.register("messages_fenced", "Messages that came after a recovery had undone them", fenced.clone());
+        let disagreements = Counter::default();
+        registry.register("disagreements", "Copies of replicated roles that were outvoted", disagreements.clone());
         let led = AtomicBool::new(false);
         Counters(Arc::new(Inner {
             registry,
@@ -64,6 +67,7 @@ impl Counters {
             roles,
             kept_bytes,
             fenced,
+            disagreements,
             led,
         }))
     }
@@ -75,6 +79,7 @@ impl Counters {
             self.0.roles.set(figures.roles);
             self.0.kept_bytes.set(figures.kept_bytes);
             self.0.fenced.inc_by(figures.fenced.saturating_sub(self.0.fenced.get()));
+            self.0.disagreements.inc_by(figures.disagreements.saturating_sub(self.0.disagreements.get()));
             tokio::time::sleep(REFRESH_INTERVAL).await;
         }
     }

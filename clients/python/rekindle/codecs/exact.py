@@ -95,6 +95,14 @@ def _moment(value: datetime | time) -> Iterable[Any]:
     return name_of(type(value)), value.replace(tzinfo=None).isoformat(), value.tzinfo, value.fold
 
 
+def _members(value: Any) -> Iterable[Any]:
+    """A set's order depends on its history, and copies of a replicated role compare their checkpoints."""
+    try:
+        return [sorted(value)]
+    except (TypeError, ArithmeticError):
+        return [list(value)]
+
+
 def _attributes(value: Any) -> dict[str, Any]:
     names = [field.name for field in dataclasses.fields(value)]
     return {name: getattr(value, name) for name in names if hasattr(value, name)} | getattr(value, "__dict__", {})
@@ -129,8 +137,8 @@ _ENCODERS: dict[type, Encoder] = {
     bytes: lambda value, writer: writer.buffer("bytes", value),
     bytearray: lambda value, writer: writer.buffer("bytearray", bytes(value)),
     tuple: _tagged("tuple", iter),
-    set: _call(lambda value: [list(value)]),
-    frozenset: _call(lambda value: [list(value)]),
+    set: _call(_members),
+    frozenset: _call(_members),
     range: _call(lambda value: (value.start, value.stop, value.step)),
     collections.deque: _call(lambda value: (list(value), value.maxlen)),
     collections.Counter: _call(lambda value: [dict(value)]),

@@ -29,7 +29,10 @@ def _archive(directory: Path) -> bytes:
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w", zipfile.ZIP_DEFLATED, compresslevel=1, strict_timestamps=False) as archive:
         for path in sorted(directory.rglob("*")):
-            archive.write(path, path.relative_to(directory))
+            entry = zipfile.ZipInfo.from_file(path, path.relative_to(directory), strict_timestamps=False)
+            # Copies of a replicated role compare their archives.
+            entry.date_time = (1980, 1, 1, 0, 0, 0)
+            archive.writestr(entry, b"" if path.is_dir() else path.read_bytes(), archive.compression, 1)
     return buffer.getvalue()
 
 

@@ -15,6 +15,7 @@ from . import introspection
 from .connection import Header
 from .idle import IdleSweeper
 from .instance import Instance
+from .loading import Loader
 from .scope import current_instance
 
 Write = Callable[[int, str, Sequence[Part]], None]
@@ -35,6 +36,7 @@ class Host:
         self.instances: dict[int, Instance] = {}
         self.context = contextvars.copy_context()
         self.idle = IdleSweeper(loop, self.context)
+        self.loader = Loader(app.load_hooks, loop, self.context)
         self.on_exception: Callable[[Instance, BaseException], None] | None = None
         self._checkpoints: dict[int, tuple[str, Body]] = {}
         self._failures: dict[int, str] = {}

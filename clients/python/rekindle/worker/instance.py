@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any
 
-from .. import codecs
+from .. import codecs, hooks
 from ..codecs import failures
 from ..codecs.envelope import Body, Encoded, Part
 from ..context import Context
@@ -46,6 +46,8 @@ class Instance:
         self.start = start
         self.now_ms: int = start["now"]
         self.seen = 1 if checkpoint is None else 2
+        self.recovery = hooks.Recovery.of(start, checkpoint is not None)
+        self.loaded: Any = None
         self.progress = Progress(start)
         self.mailbox = Mailbox()
         self.timers: dict[int, Answer] = {}
@@ -54,6 +56,8 @@ class Instance:
         self.running_steps: set[Step] = set()
         self.compensations: list[Compensation] = []
         self.checkpoint_due = False
+        self.stops_at_checkpoint = False
+        """The role continues in another process after its next checkpoint."""
         self.cancelled = False
         self.closed = False
         """The role's code may no longer call the agent, because the instance has failed or ended."""
@@ -79,9 +83,9 @@ class Instance:
         if not self.aborted and not self._gone:
             self.host.write(self.id, header, parts)
 
-    def request(self, kind: str, fields: str) -> int:
+    def request(self, kind: str, fields: str, parts: Sequence[Part] = ()) -> int:
         """Sends a request and returns its number. `fields` is empty or starts with a comma."""
-        self.write(f'{{"type":"{kind}","request":{self.next_request()}{fields}}}')
+        self.write(f'{{"type":"{kind}","request":{self.next_request()}{fields}}}', parts)
         return self._requests
 
     def next_request(self) -> int:
@@ -143,6 +147,7 @@ class Instance:
             self._grant_credit()
         elif kind == "due":
             self.checkpoint_due = True
+            self.stops_at_checkpoint |= bool(header.get("stop"))
         elif kind == "abort":
             self._abort()
         elif self._answers or kind == "cancel" or (self._concurrent and kind != "run"):
@@ -303,6 +308,9 @@ class Instance:
             restored, self.compensations = self.progress.restore(*checkpoint)
         self._in_role = True
         try:
+            self.loaded = await self.host.loader.load(role.name)
+            if self.recovery is not None and (hook := self.host.app.recovery_hooks.get(role.name)):
+                await hooks.call(hook, self.recovery)
             value = await role.function(Context(self, role, restored), *arguments)
         finally:
             self._in_role = False

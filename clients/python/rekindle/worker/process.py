@@ -32,7 +32,10 @@ def serve(file: str) -> None:
     app = load(file)
     logs.install(loop)
     connection = Connection(stream, loop)
-    connection.listen(Host(app, loop, connection.write).receive)
+    host = Host(app, loop, connection.write)
+    if role := os.environ.get("REKINDLE_WORKER_ROLE"):
+        loop.run_until_complete(host.loader.load(role))
+    connection.listen(host.receive)
     connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE}))
     # Modules live as long as the process, so the collector need not traverse them again.
     gc.freeze()

@@ -16,6 +16,7 @@ from ..codecs.envelope import Body, Encoded
 from ..errors import OutcomeUnknown, PayloadError, StepTimeout, UsageError, summary
 from ..retry import Retry
 from .connection import Header
+from .fingerprint import fingerprint
 from .introspection import Answer
 from .scope import current_instance, current_step
 
@@ -79,7 +80,10 @@ class Step:
         fields = f',"key":{key},"name":{quote(self.name)},"attempt":{self.attempt},"begin":{begin}'
         if self.compensates is not None:
             fields += f',"compensates":{self.compensates}'
-        self._request = self.instance.request("step", fields)
+        # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
+        is_compared = self.attempt == 1 and "replica" in self.instance.start
+        arguments = (fingerprint(self.function, self.arguments, self.keywords),) if is_compared else ()
+        self._request = self.instance.request("step", fields, arguments)
         self.instance.steps[self._request] = self
 
     def abandon(self) -> None:

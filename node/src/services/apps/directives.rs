@@ -47,10 +47,12 @@ impl Directives {
         directives
     }
 
-    /// Lists the revisions that still exist.
-    pub(super) fn for_revisions(&mut self, apps: &Apps) -> ToAgent {
+    /// Lists the revisions that still exist, and sends those whose standbys load before their first session arrives.
+    pub(super) fn for_revisions(&mut self, apps: &Apps) -> Vec<ToAgent> {
         let live: BTreeSet<_> = apps.revisions().map(|(id, _)| id).collect();
         self.revisions.retain(|id| live.contains(id));
-        ToAgent::Revisions(live)
+        let warm = apps.revisions().filter(|(id, revision)| revision.spec.has_standby() && self.revisions.insert(*id));
+        let warm = warm.map(|(id, revision)| ToAgent::Revision(id, Arc::clone(&revision.spec)));
+        std::iter::once(ToAgent::Revisions(live)).chain(warm).collect()
     }
 }

@@ -156,8 +156,10 @@ impl AgentStream {
             self.send(&directives).await?;
         }
         if changes.revisions {
-            let live = self.directives.for_revisions(self.service.replica.state().apps());
-            self.send(&[live]).await?;
+            let directives = self.directives.for_revisions(self.service.replica.state().apps());
+            for directive in directives {
+                self.send(&[directive]).await?;
+            }
         }
         Some(())
     }

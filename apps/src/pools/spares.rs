@@ -1,0 +1,89 @@
+//! The processes of one revision that are loaded in advance: standbys for a role, and one general spare for the roles without any.
+
+use std::collections::BTreeMap;
+
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
+use rekindle_statemachine::ids::EntryTime;
+
+use super::ProcessId;
+
+/// A spare starts this long after it is missed, so that it does not compete for the CPU with a start or a recovery.
+const STANDBY_DELAY_MS: u64 = 100;
+const GENERAL_DELAY_MS: u64 = 1_000;
+/// The delay doubles with each spare that dies, up to this.
+const MAX_DELAY_MS: u64 = 60_000;
+
+/// By the role for which they have loaded; `None` for the general spare.
+#[derive(Debug, Default)]
+pub(super) struct Spares(BTreeMap<Option<usize>, Bench>);
+
+#[derive(Debug, Default)]
+struct Bench {
+    /// Oldest first.
+    processes: Vec<ProcessId>,
+    start_at: Option<EntryTime>,
+    /// Recent deaths, and the time of the last.
+    deaths: (u32, EntryTime),
+}
+
+/// Whether the general spare can replace a process of this role.
+pub(super) fn uses_general(role: &RoleSettings) -> bool {
+    role.hosting != Hosting::External && role.standby == 0 && role.command.is_empty() && role.image.is_none()
+}
+
+/// How many processes wait for a role on this agent.
+pub(super) fn wanted(spec: &RevisionSpec, role: usize, is_used: bool, is_serving: bool) -> usize {
+    let settings = &spec.roles[role];
+    // A session that arrives from a lost agent needs a loaded process for each of its roles.
+    let is_kept_warm = !is_serving && settings.hosting != Hosting::External && spec.has_standby();
+    let first = if is_kept_warm { settings.replicas.unwrap_or(1) } else { 0 };
+    let successor = u16::from(is_used && settings.restart_every_sessions.is_some());
+    usize::from(settings.standby.max(first).max(successor))
+}
+
+impl Spares {
+    pub(super) fn of(&self, role: Option<usize>) -> &[ProcessId] {
+        self.0.get(&role).map_or(&[], |bench| &bench.processes)
+    }
+
+    pub(super) fn insert(&mut self, role: Option<usize>, id: ProcessId) {
+        self.0.entry(role).or_default().processes.push(id);
+    }
+
+    pub(super) fn remove(&mut self, role: Option<usize>, id: ProcessId) {
+        self.0.entry(role).or_default().processes.retain(|spare| *spare != id);
+    }
+
+    /// Chooses the spare that can serve a role soonest.
+    pub(super) fn take(
+        &mut self,
+        role: usize,
+        settings: &RoleSettings,
+        is_ready: impl Fn(ProcessId) -> bool,
+    ) -> Option<ProcessId> {
+        let kinds = [Some(role)].into_iter().chain(uses_general(settings).then_some(None));
+        let spares = kinds.flat_map(|kind| self.of(kind).iter().map(move |id| (kind, *id)));
+        let (kind, id) = spares.min_by_key(|(_, id)| !is_ready(*id))?;
+        if is_ready(id) {
+            self.0.entry(kind).or_default().deaths.0 = 0;
+        }
+        Some(id)
+    }
+
+    pub(super) fn note_death(&mut self, role: Option<usize>, now: EntryTime) {
+        let deaths = &mut self.0.entry(role).or_default().deaths;
+        let earlier = if now.0 < deaths.1.0 + 2 * MAX_DELAY_MS { deaths.0 } else { 0 };
+        *deaths = (earlier + 1, now);
+    }
+
+    /// How many to start now, and when to ask again.
+    pub(super) fn missing(&mut self, role: Option<usize>, wanted: usize, now: EntryTime) -> (usize, Option<EntryTime>) {
+        let bench = self.0.entry(role).or_default();
+        let missing = wanted.saturating_sub(bench.processes.len());
+        let delay = if role.is_some() { STANDBY_DELAY_MS } else { GENERAL_DELAY_MS } << bench.deaths.0.min(16);
+        let start_at = bench.start_at.unwrap_or(EntryTime(now.0 + delay.min(MAX_DELAY_MS)));
+        bench.start_at = (missing > 0 && start_at > now).then_some(start_at);
+        (if start_at <= now { missing } else { 0 }, bench.start_at)
+    }
+}

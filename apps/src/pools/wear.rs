@@ -1,0 +1,59 @@
+//! How much a process has been used, compared with its role's `restart_every` and `restart_above`.
+
+use rekindle_statemachine::apps::roles::RoleSettings;
+use rekindle_statemachine::ids::EntryTime;
+
+const MEASUREMENT_INTERVAL_MS: u64 = 200;
+
+#[derive(Debug, Default)]
+pub(super) struct Wear {
+    pub(super) memory_bytes: u64,
+    /// Whether its instances have been asked to move.
+    pub(super) is_vacating: bool,
+    /// Before its first session it is as good as a successor, whatever its age and size.
+    sessions: u64,
+    /// Since when it has been both loaded and used.
+    working_since: Option<EntryTime>,
+    measure_at: EntryTime,
+}
+
+impl Wear {
+    /// Counts an instance. Returns whether it is the first.
+    pub(super) fn count(&mut self, is_new_session: bool) -> bool {
+        self.sessions += u64::from(is_new_session);
+        is_new_session && self.sessions == 1
+    }
+
+    pub(super) fn has_served_enough(&self, settings: &RoleSettings) -> bool {
+        settings.restart_every_sessions.is_some_and(|limit| self.sessions >= limit)
+    }
+
+    /// Why a loaded process has to be replaced, if it has to.
+    pub(super) fn reason(&mut self, settings: &RoleSettings, now: EntryTime) -> Option<String> {
+        if self.sessions == 0 {
+            return None;
+        }
+        let age_ms = now.0.saturating_sub(self.working_since.get_or_insert(now).0);
+        if let Some(limit) = settings.restart_above_bytes.filter(|limit| self.memory_bytes > *limit) {
+            let (used, limit) = (self.memory_bytes >> 20, limit >> 20);
+            return Some(format!("its process uses {used} MiB, and `restart_above` is {limit} MiB"));
+        }
+        let limit = settings.restart_every_ms.filter(|limit| age_ms >= *limit)?;
+        Some(format!("its process has run for {age_ms} ms, and `restart_every` is {limit} ms"))
+    }
+
+    /// Whether its memory is to be measured now.
+    pub(super) fn take_measurement(&mut self, settings: &RoleSettings, now: EntryTime) -> bool {
+        let is_due = self.sessions > 0 && settings.restart_above_bytes.is_some() && self.measure_at <= now;
+        if is_due {
+            self.measure_at = EntryTime(now.0 + MEASUREMENT_INTERVAL_MS);
+        }
+        is_due
+    }
+
+    pub(super) fn next_check(&self, settings: &RoleSettings, now: EntryTime) -> Option<EntryTime> {
+        let since = self.working_since?;
+        let expiry = settings.restart_every_ms.map(|limit| EntryTime(since.0.saturating_add(limit)));
+        expiry.into_iter().chain(settings.restart_above_bytes.map(|_| self.measure_at)).filter(|at| *at > now).min()
+    }
+}

@@ -1,0 +1,110 @@
+//! The steps of a replicated role. One copy runs each; the others receive its result as they would on replay.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rekindle_statemachine::apps::journal::Verdict;
+
+use super::replica::Replica;
+use crate::frames::{FromWorker, ToWorker};
+
+/// The steps that a majority has asked for and that have no result yet, by the session's request number.
+#[derive(Debug, Default)]
+pub(super) struct Steps(BTreeMap<u64, Step>);
+
+#[derive(Debug)]
+struct Step {
+    /// Whether an interruption has to be reported as `unknown`.
+    begin: bool,
+    is_compensation: bool,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    Requested,
+    Granted {
+        unknown: bool,
+    },
+    /// `own` is the copy's number for the request.
+    Running {
+        seat: usize,
+        own: u64,
+        unknown: bool,
+        has_streamed: bool,
+    },
+    /// With the error of a compensation that failed.
+    Completed(Option<String>),
+}
+
+impl Steps {
+    pub(super) fn request(&mut self, request: u64, begin: bool, is_compensation: bool) {
+        self.0.insert(request, Step { begin, is_compensation, state: State::Requested });
+    }
+
+    pub(super) fn grant(&mut self, request: u64, unknown: bool) {
+        self.0.entry(request).and_modify(|step| step.state = State::Granted { unknown });
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub(super) fn any_runs(&self) -> bool {
+        self.0.values().any(|step| matches!(step.state, State::Running { .. }))
+    }
+
+    pub(super) fn runs_in(&self, copy: usize) -> bool {
+        self.0.values().any(|step| matches!(step.state, State::Running { seat, .. } if seat == copy))
+    }
+
+    /// Lets this copy run the granted steps.
+    pub(super) fn dispatch(&mut self, seat: usize, replica: &mut Replica) {
+        for (request, step) in &mut self.0 {
+            if let (&State::Granted { unknown }, Some(&own)) = (&step.state, replica.requests.get(request)) {
+                step.state = State::Running { seat, own, unknown, has_streamed: false };
+                replica.write(ToWorker::Run { request: own, unknown }, Bytes::new());
+            }
+        }
+    }
+
+    /// Gives a `complete` or a step's `stream` the session's request number. Returns false if the copy does not run that step.
+    pub(super) fn accept(&mut self, copy: usize, header: &mut FromWorker) -> bool {
+        let (request, failure) = match header {
+            FromWorker::Complete { request, outcome, error, .. } => {
+                (request, Some((*outcome != Verdict::Ok).then(|| error.clone().unwrap_or_default())))
+            }
+            FromWorker::Stream { step: Some(request), .. } => (request, None),
+            _ => return false,
+        };
+        let is_it =
+            |step: &Step| matches!(step.state, State::Running { seat, own, .. } if (seat, own) == (copy, *request));
+        let Some((number, step)) = self.0.iter_mut().find(|(_, step)| is_it(step)) else { return false };
+        *request = *number;
+        match (failure, &mut step.state) {
+            (Some(error), state) => *state = State::Completed(error.filter(|_| step.is_compensation)),
+            (None, State::Running { has_streamed, .. }) => *has_streamed = true,
+            (None, _) => {}
+        }
+        true
+    }
+
+    /// The step has its result. Returns the error of a compensation that has just failed: only the copy that ran it would report that.
+    pub(super) fn conclude(&mut self, request: u64) -> Option<String> {
+        if let State::Completed(error) = self.0.remove(&request)?.state { error } else { None }
+    }
+
+    /// Another copy takes over the steps of one that has crashed. Returns false if streamed items have to be retracted first.
+    pub(super) fn interrupt(&mut self, copy: usize) -> bool {
+        let mut can_continue = true;
+        for step in self.0.values_mut() {
+            if let State::Running { seat, unknown, has_streamed, .. } = step.state
+                && seat == copy
+            {
+                step.state = State::Granted { unknown: unknown || step.begin };
+                can_continue &= !has_streamed;
+            }
+        }
+        can_continue
+    }
+}
