@@ -107,6 +107,20 @@ pub enum ToWorker {
     Abort,
 }
 
+impl ToWorker {
+    /// Of the frame's body, if it has one.
+    pub fn content_type_mut(&mut self) -> Option<&mut String> {
+        match self {
+            ToWorker::Restore { content_type }
+            | ToWorker::Start { content_type, .. }
+            | ToWorker::Message { content_type, .. }
+            | ToWorker::Child { content_type, .. }
+            | ToWorker::Result { content_type, .. } => Some(content_type),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum FromWorker {

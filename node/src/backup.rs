@@ -12,12 +12,14 @@
 
 mod survivor;
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use rekindle_files::Links;
 use rekindle_proto::payload::Format;
+use rekindle_statemachine::apps::blobs::Reference;
 use rekindle_statemachine::ids::{Generation, NodeId, SessionId};
 use rekindle_statemachine::saved::Blob;
 use rekindle_statemachine::{StateMachine, View};
@@ -87,17 +89,30 @@ pub struct Contents {
     pub state_end: u64,
 }
 
-/// A checkpoint in a blob store.
+/// What the state refers to in a blob store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StoredBlob {
-    /// Its session.
-    pub session: SessionId,
-    /// Which session of that name.
-    pub generation: Generation,
-    /// The number of its role.
-    pub role: u16,
-    /// Its name, size and hash.
-    pub blob: Blob,
+pub enum StoredBlob {
+    /// Of a deployment file's session.
+    Checkpoint {
+        /// Its session.
+        session: (SessionId, Generation),
+        /// The number of its role.
+        role: u16,
+        /// Its name, size and hash.
+        blob: Blob,
+    },
+    /// A large value of an app.
+    Value(Reference),
+}
+
+impl StoredBlob {
+    /// Its size.
+    pub fn bytes(&self) -> u64 {
+        match self {
+            StoredBlob::Checkpoint { blob, .. } => blob.bytes,
+            StoredBlob::Value(reference) => reference.bytes,
+        }
+    }
 }
 
 /// A cluster that can begin.
@@ -249,7 +264,11 @@ fn read(path: &Path) -> Result<(Contents, StateMachine, Vec<Op>), BackupError> {
     let unusable = |reason| BackupError::File { path: path.to_owned(), reason };
     let bytes = read_state(path).map_err(|error| unusable(error.to_string()))?;
     let (header, state, history) = decode(&bytes).map_err(unusable)?;
-    Ok((contents(header, &state, bytes.len() as u64), state, history))
+    let mut contents = contents(header, &state, bytes.len() as u64);
+    let values: BTreeMap<_, _> =
+        state.apps().references().chain(history::references(&history)).map(|it| (it.name, it)).collect();
+    contents.blobs.extend(values.into_values().map(StoredBlob::Value));
+    Ok((contents, state, history))
 }
 
 /// The bytes of a file without its checkpoints, which may not fit into memory.
@@ -307,7 +326,8 @@ fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
     let mut blobs = Vec::new();
     for session in live() {
         for (role, known) in (0..).zip(&session.roles) {
-            let stored = |&blob| StoredBlob { session: session.id.clone(), generation: session.generation, role, blob };
+            let stored =
+                |&blob| StoredBlob::Checkpoint { session: (session.id.clone(), session.generation), role, blob };
             blobs.extend(known.checkpoint_blobs().map(stored));
         }
     }

@@ -118,7 +118,7 @@ impl Values {
             queue.push_back(frame);
             return None;
         }
-        let reference = content_type(&mut frame.header).and_then(|its| Reference::parse(its, &frame.body));
+        let reference = frame.header.content_type_mut().and_then(|its| Reference::parse(its, &frame.body));
         let Some(reference) = reference else { return Some(frame) };
         self.held.insert(instance, (process, VecDeque::from([frame])));
         let store = self.store.clone();
@@ -161,24 +161,13 @@ impl Values {
         let (mut first, mut frames, mut failure) = (queue.pop_front()?, Vec::new(), None);
         match value {
             Ok(value) => {
-                (*content_type(&mut first.header)?, first.body) = (value.content_type, value.data);
+                (*first.header.content_type_mut()?, first.body) = (value.content_type, value.data);
                 frames.push(first);
             }
             Err(reason) => failure = Some((instance, truncated(reason))),
         }
         frames.extend(queue.into_iter().filter_map(|frame| self.frame(process, frame)));
         Some(Ready::Frames { process, frames, failure })
-    }
-}
-
-fn content_type(header: &mut ToWorker) -> Option<&mut String> {
-    match header {
-        ToWorker::Restore { content_type }
-        | ToWorker::Start { content_type, .. }
-        | ToWorker::Message { content_type, .. }
-        | ToWorker::Child { content_type, .. }
-        | ToWorker::Result { content_type, .. } => Some(content_type),
-        _ => None,
     }
 }
 

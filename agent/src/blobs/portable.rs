@@ -6,12 +6,14 @@ use std::sync::{Mutex, PoisonError};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_session::{NotSaved, Source};
+use rekindle_statemachine::apps::blobs::Reference;
 use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 use rekindle_statemachine::saved::Blob;
 use tokio::io::AsyncReadExt;
 
 use super::copy::{CopyError, Measure};
 use super::directory::Folder;
+use super::values::path_of;
 use super::{Blobs, NotFetched, Place, Reader, describe};
 use crate::blocking::blocking;
 
@@ -101,9 +103,19 @@ impl BlobStore {
         self.id().await?;
         self.blobs.belong_to(&owner.cluster);
         let path = format!("{}/{}", self.blobs.of_role(&owner.session, owner.role), blob.name);
-        let mut from: Reader = Box::new(tokio::fs::File::from_std(file).take(blob.bytes));
-        match self.blobs.0.place.write(&path, &mut from, blob.bytes).await {
-            Ok(measure) if measure == (Measure { bytes: blob.bytes, hash: blob.hash }) => Ok(()),
+        self.put(&path, Measure { bytes: blob.bytes, hash: blob.hash }, file).await
+    }
+
+    /// The same for a large value of an app.
+    pub async fn put_value(&self, reference: &Reference, file: std::fs::File) -> Result<(), BlobError> {
+        self.id().await?;
+        self.put(&path_of(reference), Measure { bytes: reference.bytes, hash: reference.hash }, file).await
+    }
+
+    async fn put(&self, path: &str, expected: Measure, file: std::fs::File) -> Result<(), BlobError> {
+        let mut from: Reader = Box::new(tokio::fs::File::from_std(file).take(expected.bytes));
+        match self.blobs.0.place.write(path, &mut from, expected.bytes).await {
+            Ok(measure) if measure == expected => Ok(()),
             Ok(_) | Err(CopyError::TooLong) => Err(BlobError::Failed(format!("the copy of {path} is damaged"))),
             Err(CopyError::From(error) | CopyError::To(error)) => Err(self.failed(&error)),
         }
@@ -123,6 +135,17 @@ impl BlobStore {
         self.blobs.belong_to(&owner.cluster);
         match self.blobs.fetch(&owner.session, owner.role, blob, &mut file).await {
             Ok(()) => file.sync_all().await.map_err(failed),
+            Err(NotFetched::Lost(reason)) => Err(BlobError::Gone(reason)),
+            Err(NotFetched::Elsewhere(reason) | NotFetched::Failed(reason)) => Err(BlobError::Failed(reason)),
+        }
+    }
+
+    /// Copies a large value of an app to a file.
+    pub async fn take_out_value(&self, reference: &Reference, to: &Path) -> Result<(), BlobError> {
+        match self.blobs.read_value(reference).await {
+            Ok(data) => tokio::fs::write(to, data)
+                .await
+                .map_err(|error| BlobError::Failed(format!("{}: {error}", to.display()))),
             Err(NotFetched::Lost(reason)) => Err(BlobError::Gone(reason)),
             Err(NotFetched::Elsewhere(reason) | NotFetched::Failed(reason)) => Err(BlobError::Failed(reason)),
         }

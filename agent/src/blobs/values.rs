@@ -18,6 +18,10 @@ fn root(cluster: &str) -> String {
     format!("{cluster}-apps")
 }
 
+pub(super) fn path_of(reference: &Reference) -> String {
+    format!("{}/{}", root(&reference.cluster), reference.name)
+}
+
 impl Blobs {
     /// Stores a value durably and returns the reference to it. Retries for a few seconds.
     pub(crate) async fn save_value(&self, name: Name, value: &Payload) -> Result<Payload, String> {
@@ -59,8 +63,8 @@ impl Blobs {
         }
     }
 
-    async fn read_value(&self, reference: &Reference) -> Result<Vec<u8>, NotFetched> {
-        let (url, path) = (self.url(), format!("{}/{}", root(&reference.cluster), reference.name));
+    pub(super) async fn read_value(&self, reference: &Reference) -> Result<Vec<u8>, NotFetched> {
+        let (url, path) = (self.url(), path_of(reference));
         let failed = |error: io::Error| match error.kind() {
             ErrorKind::NotFound => NotFetched::Lost(format!(
                 "a large value is missing from the blob store: {url}/{path}\nhint: all agents need the same `--blobs`"

@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::Bytes;
-use rekindle_apps::frames::{self, Frame, FromWorker, InstanceId};
+use rekindle_apps::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_apps::{Effect, Engine, ProcessId};
 use rekindle_node::apps::{Directives, wakes};
 use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppEffect, HistoryWrite, Host, SignalRequest, Start};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::journal::{Record, Release, Report};
+use rekindle_statemachine::apps::limits::VALUE_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::{Details, Summary};
@@ -37,6 +39,8 @@ pub(super) struct World {
     /// The session that the test started.
     session: SessionId,
     is_finished: bool,
+    /// Stands in for the blob store: the values that the state machine would refuse, by their numbers.
+    large_values: Vec<Payload>,
 }
 
 /// A test has one real process, and crashes single instances. The settings are still checked, by deploying the original first.
@@ -64,11 +68,12 @@ impl World {
             history: BTreeMap::new(),
             host: host.clone(),
             directives: Directives::new(host.clone()),
-            engine: Engine::default(),
+            engine: Engine::with_blob_store(),
             processes: BTreeMap::new(),
             instances: BTreeMap::new(),
             session: SessionId(session),
             is_finished: false,
+            large_values: Vec::new(),
         };
         world.commit(Command::RaiseLevel { to: Level::HIGHEST })?;
         let (Host { agent, instance }, address) = (host, "test:1".to_owned());
@@ -83,6 +88,7 @@ impl World {
             world.apply(AppCommand::Deploy(Arc::clone(spec)))?;
             world.apply(AppCommand::Deploy(Arc::new(without_extra_processes(spec))))?;
         }
+        let input = world.store_if_large(input);
         let (id, labels) = (world.session.clone(), BTreeMap::new());
         let start =
             Start { app, id, input, timeout_ms: None, delay_ms: 0, labels, seed: [0; 16], host: None, network: None };
@@ -97,6 +103,7 @@ impl World {
     }
 
     pub(super) fn signal(&mut self, role: String, label: String, payload: Payload) -> Result<(), Rejection> {
+        let payload = self.store_if_large(payload);
         let signal = SignalRequest { id: self.session.clone(), role, label, payload, question: None };
         self.apply(AppCommand::Signal(Box::new(signal)))
     }
@@ -153,6 +160,24 @@ impl World {
         }
     }
 
+    fn store_if_large(&mut self, value: Payload) -> Payload {
+        if value.data.len() <= VALUE_BYTES {
+            return value;
+        }
+        let data = self.large_values.len().to_be_bytes().to_vec().into();
+        self.large_values.push(value);
+        Payload { content_type: REFERENCE.to_owned(), data }
+    }
+
+    fn resolve(&self, frame: &mut Frame<ToWorker>) {
+        if let Some(content_type) = frame.header.content_type_mut().filter(|its| its.as_str() == REFERENCE)
+            && let Some(number) = frame.body.first_chunk().copied().map(usize::from_be_bytes)
+            && let Some(value) = self.large_values.get(number).cloned()
+        {
+            (*content_type, frame.body) = (value.content_type, value.data);
+        }
+    }
+
     fn ending(&self) -> Option<(Summary, Details)> {
         let generation = self.machine.apps().history().get(&self.session)?.generation;
         let summary = history::decode(self.history.get(&history::summary_key(generation))?).ok()?;
@@ -170,15 +195,21 @@ impl World {
                 self.processes.remove(&process);
                 self.engine.exited(process, "was killed", self.now);
             }
-            Effect::Write(process, frame) => {
+            Effect::Write(process, mut frame) => {
+                self.resolve(&mut frame);
                 if self.instances.insert(frame.instance, process).is_none() {
                     let app = self.processes.get(&process).map_or("", String::as_str);
                     out.notice(&Notice::Launched { instance: frame.instance.0, app });
                 }
                 out.frame(&frame);
             }
-            Effect::Tell(ToLeader::Report(report)) => {
+            Effect::Tell(ToLeader::Report(mut report)) => {
                 self.publish(&report, out);
+                for record in &mut report.records {
+                    if let Record::Child { request, .. } = record {
+                        request.input = self.store_if_large(std::mem::take(&mut request.input));
+                    }
+                }
                 let (session, epoch, sequence) = (report.session, report.epoch, report.sequence);
                 let answer = match self.apply(AppCommand::Report(report)) {
                     Ok(()) => ToAgent::Acknowledge { session, epoch, sequence },

@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
+use rekindle_statemachine::apps::blobs::Reference;
+use rekindle_statemachine::apps::history;
 
 use super::log_store::corrupt;
 use crate::state::app_hub::AppHub;
@@ -92,6 +94,15 @@ impl HistoryStore {
     pub(super) async fn import(&self, records: &[u8]) -> io::Result<()> {
         self.writer.commit(puts(records)?).await
     }
+}
+
+/// The blobs that the records of such writes refer to.
+pub(crate) fn references(writes: &[Op]) -> impl Iterator<Item = Reference> {
+    let values = writes.iter().flat_map(|write| match write {
+        Op::Put { key, value, .. } => history::values(key.strip_prefix(PREFIX).unwrap_or_default(), value),
+        Op::Delete { .. } | Op::DeleteRange { .. } => Vec::new(),
+    });
+    values.filter_map(|value| Reference::of(&value))
 }
 
 /// The writes that store an exported page.

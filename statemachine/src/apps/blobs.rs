@@ -166,16 +166,28 @@ impl Assignment {
 impl AppSession {
     /// The blobs that replay needs.
     fn blobs(&self) -> impl Iterator<Item = Name> {
+        self.references().map(|reference| reference.name)
+    }
+
+    fn references(&self) -> impl Iterator<Item = Reference> {
         let journals = self.roles.iter().flat_map(|role| role.journal.values());
         let signals = self.signals.iter().map(|signal| &signal.payload);
         let child_inputs = self.children.iter().map(|child| &child.request.input);
         let child_results = self.timers.iter().filter_map(|timer| timer.outcome.as_ref()).map(|child| &child.result);
         let values = [&self.input].into_iter().chain(journals).chain(signals).chain(child_inputs).chain(child_results);
-        values.filter_map(Reference::of).map(|it| it.name)
+        values.filter_map(Reference::of)
     }
 }
 
 impl Apps {
+    /// The blobs of unfinished sessions, without the outputs that have moved to the history store. Some may be repeated.
+    pub fn references(&self) -> impl Iterator<Item = Reference> {
+        self.sessions.values().flat_map(|session| {
+            let outputs = session.roles.iter().flat_map(|role| &role.outputs.recent);
+            session.references().chain(outputs.filter_map(Reference::of))
+        })
+    }
+
     /// Those of `found` that no entry refers to or will refer to. The state must be at least as recent as the listing of the store,
     /// and the caller leaves out uploads that it has yet to propose. `has_history` tells whether a finished session is still kept.
     pub fn garbage(&self, mut found: Vec<Name>, mut has_history: impl FnMut(Generation) -> bool) -> Vec<Name> {

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::command::{AppEffect, HistoryWrite};
+use super::payload::Payload;
 use super::session::Outputs;
 use super::summary::{Details, Summary};
 use crate::bytes::{self, DecodeError};
@@ -233,6 +234,20 @@ pub(super) fn spill(generation: Generation, role: RoleId, outputs: &mut Outputs,
     let bytes = (key.len() + value.len()) as u64;
     effects.push(AppEffect::History(HistoryWrite::Put { key, value }));
     bytes
+}
+
+/// The inputs, results and outputs in a record of the store.
+pub fn values(key: &[u8], value: &[u8]) -> Vec<Payload> {
+    if key.first() != Some(&DETAILS) {
+        Vec::new()
+    } else if key.len() > details_key(Generation(0)).len() {
+        decode::<Outputs>(value).unwrap_or_default().recent
+    } else if let Ok(details) = decode::<Details>(value) {
+        let outputs = details.roles.into_iter().flat_map(|role| role.outputs.recent);
+        outputs.chain([details.input]).chain(details.result).collect()
+    } else {
+        Vec::new()
+    }
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! The checkpoints of a cluster backup that are too large for the log. They follow the cluster's state in the same file.
+//! The checkpoints and apps' values of a cluster backup that are too large for the log. They follow the cluster's state in the same file.
 //!
 //! Layout: [`CHECKPOINTS`]; for each blob that the state refers to, in its order, the length of the store's URL (2 bytes, little-endian),
 //! the URL and the blob; then BLAKE3 of all that. A blob that could not be copied has an empty URL and no data. A state without blobs
@@ -17,6 +17,7 @@ use rekindle_agent::{BlobError, BlobStore, Owner};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_files::Links;
 use rekindle_node::backup::{CHECKPOINTS, Contents, StoredBlob};
+use rekindle_statemachine::ids::{Generation, SessionId};
 
 /// A small part of a hold's lifetime.
 const RENEW_INTERVAL: Duration = Duration::from_mins(1);
@@ -83,7 +84,7 @@ impl Stores {
         for stored in &contents.blobs {
             let directory = tempfile::tempdir_in(scratch)?;
             let copy = directory.path().join("checkpoint");
-            match self.fetch(&owner(&contents.identity, stored), stored, &copy).await {
+            match self.fetch(&contents.identity, stored, &copy).await {
                 Ok(url) => {
                     file.write_all(&u16::try_from(url.len())?.to_le_bytes())?;
                     file.write_all(url.as_bytes())?;
@@ -101,20 +102,29 @@ impl Stores {
     }
 
     /// Copies a blob from the store that has it, and returns that store's URL.
-    async fn fetch(&self, owner: &Owner, stored: &StoredBlob, to: &Path) -> Result<&str, Missing> {
+    async fn fetch(&self, identity: &str, stored: &StoredBlob, to: &Path) -> Result<&str, Missing> {
         let (mut reasons, mut is_gone) = (self.unusable.clone(), false);
         for (url, store) in &self.open {
-            let Err(error) = store.take_out(owner, &stored.blob, to).await else { return Ok(url) };
+            let copied = match stored {
+                StoredBlob::Checkpoint { session, role, blob } => {
+                    store.take_out(&owner(identity, session, *role), blob, to).await
+                }
+                StoredBlob::Value(reference) => store.take_out_value(reference, to).await,
+            };
+            let Err(error) = copied else { return Ok(url) };
             drop(std::fs::remove_file(to));
             is_gone |= matches!(error, BlobError::Gone(_));
             reasons.push(error.to_string());
         }
         let reasons =
             if reasons.is_empty() { "no connected agent has a blob store".to_owned() } else { reasons.join("; ") };
-        Err(Missing {
-            message: format!("cannot copy a checkpoint of session `{}`: {reasons}", stored.session),
-            is_gone,
-        })
+        let message = match stored {
+            StoredBlob::Checkpoint { session: (id, _), .. } => {
+                format!("cannot copy a checkpoint of session `{id}`: {reasons}")
+            }
+            StoredBlob::Value(_) => format!("cannot copy a large value of an app: {reasons}"),
+        };
+        Err(Missing { message, is_gone })
     }
 }
 
@@ -148,7 +158,7 @@ fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
         file.read_exact(&mut url).context(CUT)?;
         if !url.is_empty() {
             let offset = contents.state_end + file.hasher.count();
-            ensure!(io::copy(&mut (&mut file).take(stored.blob.bytes), &mut io::sink())? == stored.blob.bytes, CUT);
+            ensure!(io::copy(&mut (&mut file).take(stored.bytes()), &mut io::sink())? == stored.bytes(), CUT);
             included.push(Included { stored, url: String::from_utf8_lossy(&url).into_owned(), offset });
         }
     }
@@ -166,20 +176,21 @@ pub(super) async fn restore(path: &Path, included: &[&Included<'_>], identity: &
     for Included { stored, offset, .. } in included {
         let mut file = rekindle_files::open(path, Links::Followed)?;
         file.seek(SeekFrom::Start(*offset))?;
-        store.put_from(&owner(identity, stored), &stored.blob, file).await?;
+        match stored {
+            StoredBlob::Checkpoint { session, role, blob } => {
+                store.put_from(&owner(identity, session, *role), blob, file).await?
+            }
+            StoredBlob::Value(reference) => store.put_value(reference, file).await?,
+        }
     }
     Ok(())
 }
 
 /// `identity` is in hexadecimal digits.
-fn owner(identity: &str, stored: &StoredBlob) -> Owner {
+fn owner(identity: &str, session: &(SessionId, Generation), role: u16) -> Owner {
     let byte = |at| u8::from_str_radix(identity.get(at..at + 2)?, 16).ok();
     let cluster = (0..identity.len()).step_by(2).filter_map(byte).collect();
-    Owner {
-        cluster,
-        session: (stored.session.clone(), stored.generation),
-        role: rekindle_protocol::image::RoleId(stored.role),
-    }
+    Owner { cluster, session: session.clone(), role: rekindle_protocol::image::RoleId(role) }
 }
 
 /// Hashes all bytes that pass through.

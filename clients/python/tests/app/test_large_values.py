@@ -11,6 +11,7 @@ import pytest
 from cluster import TIMEOUT, Cluster, until
 
 import rekindle
+from rekindle.testing import run
 
 APP = Path(__file__).resolve().parent / "large" / "large.py"
 SIZE = 5 << 20
@@ -79,6 +80,35 @@ def test_a_damaged_value_pauses_its_session_until_it_is_repaired(cluster, client
     handle.resume()
     assert handle.result(TIMEOUT) == expected("", 0)
     delete(cluster, handle)
+
+
+def test_a_backup_contains_the_values_of_waiting_and_finished_sessions(cluster, client, tmp_path):
+    job = {"directory": tmp_path, "size": SIZE, "rounds": 1, "text": TEXT}
+    finished, waiting = client.start("large", job), client.start("large", job)
+    finished.signal("person", "note", "")
+    finished.result(TIMEOUT)
+    until(lambda: waiting.status() == "waiting")
+    cluster.cli("cluster", "snapshot", "save", tmp_path / "snapshot")
+    waiting.terminate()
+    waiting.delete()
+    delete(cluster, finished)
+    with Cluster(tmp_path, nodes=1, snapshot=tmp_path / "snapshot", blobs=cluster.blobs) as restored:
+        with restored.client() as other:
+            other.session(waiting.id).signal("person", "note", "")
+            for handle in map(other.session, (finished.id, waiting.id)):
+                assert handle.result(TIMEOUT, or_paused=True) == expected(TEXT, 1)
+                assert list(handle.outputs()) == [DATA]
+
+
+def test_in_process_tests_take_large_values(make_app):
+    app = make_app("note() from b to a;")
+    app.external("b")
+
+    @app.role("a")
+    async def a(ctx, data):
+        return data[::-1] + (await ctx.receive()).payload
+
+    assert run(app, DATA, signals=[("b", "note", DATA)]) == DATA[::-1] + DATA
 
 
 def test_without_a_store_the_error_says_so_and_the_session_continues_with_one(tmp_path):
