@@ -28,6 +28,15 @@ export interface Received<Sender, Label, Payload, Next> {
   readonly next: Next;
 }
 
+/** The messages of a family's members in the order of their indices, and the state after them. */
+export interface Gathered<Payload, Next> {
+  readonly messages: Message<Payload>[];
+  readonly next: Next;
+}
+
+/** Takes independent lanes to their end, for example with `ctx.dispatch`. Only the runtime checks it. */
+export type Lanes<Result> = (ctx: Context) => Promise<Result>;
+
 export type WaitFor = Omit<ReceiveOptions<never>, "parse">;
 
 type StateClass<S = State> = new (ctx: Context) => S;
@@ -61,6 +70,14 @@ export abstract class State {
     if (next === undefined)
       throw new UsageError(`unexpected \`${message.label}\` from \`${message.sender}\`: generate the states again`);
     return { ...message, next: new next(this.ctx) } as R;
+  }
+
+  protected async $gather<Payload, S>(family: string, next: StateClass<S>): Promise<Gathered<Payload, S>> {
+    return { messages: await this.#once(() => this.ctx.gather<Payload>(family)), next: new next(this.ctx) };
+  }
+
+  protected async $lanes<Result, S>(run: Lanes<Result>, next: StateClass<S>): Promise<{ result: Result; next: S }> {
+    return { result: await this.#once(() => run(this.ctx)), next: new next(this.ctx) };
   }
 
   /** A type checker cannot see that a state is used twice. */

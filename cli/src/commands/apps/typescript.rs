@@ -16,9 +16,11 @@ pub(in crate::commands) fn codegen(args: &ProtocolCodegen, output: &Output) -> R
         return Err(exit::usage("`--lang typescript` takes the app's Scribble file (.scr)"));
     }
     let program = protocols::read(&args.file, &args.include)?.map_err(protocols::invalid)?;
-    let image = program.compile(args.protocol.as_deref()).map_err(protocols::invalid)?;
+    let program = program.with_sizes(args.sizes.by_family());
+    let sizes = program.typical_sizes(args.protocol.as_deref()).into_iter().flatten().chain(program.sizes().clone());
+    let network = program.compile_network(args.protocol.as_deref(), &sizes.collect()).map_err(protocols::invalid)?;
     let source = args.file.file_name().unwrap_or_default().to_string_lossy();
-    let code = typescript::module(&image, &source, args.types.as_deref());
+    let code = typescript::module(&network, &source, args.types.as_deref());
     let name = format!("{}.states.ts", args.file.file_stem().unwrap_or_default().display());
     let Some(directory) = &args.directory else {
         return output.value(&json!({"file": name, "code": code}), |_| code.clone());
