@@ -77,7 +77,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Init(init) => commands::init::run(&init, output),
         Command::Run(run) => commands::run::run(run, &global, output),
         Command::Dev(dev) => commands::apps::dev::run(&dev, &global, output),
-        Command::Deploy(deploy) => commands::apps::deploy(&deploy, &global, output),
+        Command::Deploy(deploy) => commands::apps::deploy::run(&deploy, &global, output),
         Command::App(app) => commands::apps::manage(&app, &global, output),
         Command::Test(test) => commands::test::run(&test, &global, output),
         Command::Outside { part } => commands::outside::run(&part),

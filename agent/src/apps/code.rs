@@ -10,11 +10,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use rekindle_keeper::lookup::Places;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::ids::{Incarnation, SessionId};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
+use crate::blobs::Blobs;
 use crate::cache::{Cache, Entry};
 use crate::log::{LogSink, WorkerLog};
 use crate::python::{self, Dependencies, Interpreter, Variables};
@@ -26,13 +29,15 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) struct CodeStore {
     root: Option<PathBuf>,
     cache: OnceLock<Cache>,
+    /// Holds the bundles that are too large for the log.
+    pub(super) blobs: OnceLock<Blobs>,
     log: LogSink,
 }
 
 impl CodeStore {
     /// Without a `root`, the cache is temporary.
     pub(super) fn new(root: Option<PathBuf>, log: LogSink) -> Arc<Self> {
-        Arc::new(CodeStore { root, cache: OnceLock::new(), log })
+        Arc::new(CodeStore { root, cache: OnceLock::new(), blobs: OnceLock::new(), log })
     }
 
     fn cache(&self) -> io::Result<&Cache> {
@@ -55,6 +60,7 @@ pub(super) struct Launch {
 pub(super) struct CodeDir {
     pub(super) spec: Arc<RevisionSpec>,
     store: Arc<CodeStore>,
+    runtime: Handle,
     /// Locked only by threads that may block.
     prepared: Mutex<Prepared>,
 }
@@ -70,7 +76,7 @@ struct Prepared {
 
 impl CodeDir {
     pub(super) fn new(spec: Arc<RevisionSpec>, store: Arc<CodeStore>) -> Self {
-        CodeDir { spec, store, prepared: Mutex::default() }
+        CodeDir { spec, store, runtime: Handle::current(), prepared: Mutex::default() }
     }
 
     /// An installation continues if the caller stops waiting, and does not delay the agent's exit.
@@ -114,16 +120,37 @@ impl CodeDir {
     }
 
     fn directory(&self, prepared: &mut Prepared) -> io::Result<PathBuf> {
-        let bundle = match (&self.spec.code, &prepared.bundle) {
+        let hash = match (&self.spec.code, &prepared.bundle) {
             (Code::Directory(path), _) => return Ok(path.into()),
             (_, Some((entry, _))) => return Ok(entry.path().to_owned()),
-            (Code::Bundle(bundle), None) => bundle.as_ref(),
+            (Code::Bundle(bundle), None) => blake3::hash(bundle),
+            (Code::Stored(reference), None) => reference.hash.into(),
         };
-        let (cache, digest) = (self.store.cache()?, blake3::hash(bundle).to_hex()[..32].to_owned());
+        let (cache, digest) = (self.store.cache()?, hash.to_hex()[..32].to_owned());
         let name = (&*format!("bundles-{}", self.spec.app), digest.as_str());
-        let entry = cache.entry(name, |it| archive::is_unpacked(bundle, it), |it, _| archive::unpack(bundle, it));
+        let entry = cache.entry(name, archive::is_intact, |path, _| archive::unpack(self.bundle()?.as_ref(), path));
         let entry = entry.map_err(|error| io::Error::other(format!("its code bundle cannot be unpacked: {error}")))?;
         Ok(prepared.bundle.insert((entry, digest)).0.path().to_owned())
+    }
+
+    /// The archive. The blob store verifies its hash.
+    fn bundle(&self) -> io::Result<Bytes> {
+        let reference = match &self.spec.code {
+            Code::Bundle(bundle) => return Ok(bundle.clone()),
+            Code::Stored(reference) => reference.clone(),
+            Code::Directory(_) => return Err(io::Error::other("the revision has none")),
+        };
+        let no_store = "it is in a blob store, and this agent has none\nhint: give every agent the same `--blobs URL`";
+        let blobs = self.store.blobs.get().cloned().ok_or_else(|| io::Error::other(no_store))?;
+        self.log(&format!("fetching {} MiB of code from {}", reference.bytes >> 20, blobs.url()));
+        let (sender, loaded) = std::sync::mpsc::channel();
+        self.runtime.spawn(async move { drop(sender.send(blobs.load_value(&reference).await)) });
+        loaded.recv().map_err(io::Error::other)?.map(|bundle| bundle.data).map_err(io::Error::other)
+    }
+
+    fn log(&self, text: &str) {
+        let session = SessionId(self.spec.app.clone());
+        (self.store.log)(&WorkerLog { session: &session, role: "install", incarnation: Incarnation(0), text });
     }
 
     /// The interpreter that deployed the app may be somewhere else on this host. Only a bundle has a `digest`.
@@ -138,11 +165,7 @@ impl CodeDir {
         let interpreter = found?;
         let Some(digest) = digest else { return Ok(interpreter) };
         let Some(dependencies) = Dependencies::read(directory, variables)? else { return Ok(interpreter) };
-        let session = SessionId(self.spec.app.clone());
-        let mut log = |text: &str| {
-            (self.store.log)(&WorkerLog { session: &session, role: "install", incarnation: Incarnation(0), text });
-        };
-        interpreter.with(&dependencies, (&self.spec.app, digest), variables, cache, &mut log)
+        interpreter.with(&dependencies, (&self.spec.app, digest), variables, cache, &mut |text| self.log(text))
     }
 }
 

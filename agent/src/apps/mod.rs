@@ -75,6 +75,9 @@ impl Apps {
     }
 
     pub(crate) fn with_blobs(self, blobs: Option<Blobs>) -> Self {
+        if let Some(blobs) = &blobs {
+            self.environment.code.blobs.get_or_init(|| blobs.clone());
+        }
         Apps { store: blobs.map(|blobs| Arc::new(Store::new(blobs))), ..self }
     }
 

@@ -1,5 +1,6 @@
 //! The commands for apps and their sessions.
 
+pub(crate) mod deploy;
 pub(crate) mod dev;
 mod embedded;
 mod feeds;
@@ -17,7 +18,6 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::apps::app_file::{self, AppFile};
 use rekindle_client::apps::{payload, views};
 use rekindle_client::exit;
 use rekindle_client::terminal::output::{Output, columns, shown};
@@ -28,19 +28,7 @@ use serde_json::value::RawValue;
 
 use super::{block_on, client};
 use crate::args::Global;
-use crate::args::apps::{App, Deploy};
-
-/// `rekindle deploy`
-pub(crate) fn deploy(args: &Deploy, global: &Global, output: &Output) -> Result<ExitCode> {
-    let deployed = block_on(async {
-        let mut app = AppFile::read(&args.file).await?;
-        app.add_environment(&args.env)?;
-        app_file::deploy(&client(global)?, app.bundled()?, global.timeout).await
-    })?;
-    let value = json!({"app": deployed.app, "revision": deployed.revision, "created": deployed.created});
-    output.value(&value, |_| text::deployed(&deployed))?;
-    Ok(ExitCode::SUCCESS)
-}
+use crate::args::apps::App;
 
 /// `rekindle app …`
 pub(crate) fn manage(command: &App, global: &Global, output: &Output) -> Result<ExitCode> {

@@ -9,7 +9,6 @@ use rekindle_files::format_size;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
 use rekindle_protocol::program::load;
-use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -96,8 +95,8 @@ impl AppFile {
         Ok(v1::DeployRequest { directory: directory.to_owned(), ..self.without_code(&self.manifest)? })
     }
 
-    /// A revision with its own copy of the code.
-    pub fn bundled(&self) -> Result<v1::DeployRequest> {
+    /// A revision with its own copy of the code, compressed to at most `limit` bytes.
+    pub fn bundled(&self, limit: usize) -> Result<v1::DeployRequest> {
         let mut files = bundle::files(&self.directory)?;
         for entry in &self.entries {
             ensure!(
@@ -117,10 +116,10 @@ impl AppFile {
             manifest.replace_program(executable, &format!("./{}", path.display()))?;
             files.push(Entry::of(path, executable)?);
         }
-        let bundle = match bundle::pack(&self.directory, &files) {
+        let bundle = match bundle::pack(&self.directory, &files, limit) {
             Err(_) if count < files.len() => {
-                let bundle = bundle::pack(&self.directory, &files[..count])?;
-                manifest = self.with_executables_in_place(&files[count..])?;
+                let bundle = bundle::pack(&self.directory, &files[..count], limit)?;
+                manifest = self.with_executables_in_place(&files[count..], limit)?;
                 bundle
             }
             bundle => bundle?,
@@ -129,14 +128,14 @@ impl AppFile {
     }
 
     /// The manifest for executables that are too large to travel, as debug builds are.
-    fn with_executables_in_place(&self, executables: &[Entry]) -> Result<Manifest> {
+    fn with_executables_in_place(&self, executables: &[Entry], limit: usize) -> Result<Manifest> {
         for Entry { source, metadata, .. } in executables {
             say(&format!(
                 "warning: {} ({}) does not fit into a bundle of {}, so agents run it from that path, or by name from \
                  their PATH\nhint: a stripped release build travels with the revision",
                 shown(&source.to_string_lossy()),
                 format_size(metadata.len()),
-                format_size(BUNDLE_BYTES as u64),
+                format_size(limit as u64),
             ));
         }
         // Another build must give another revision, and so new worker processes.

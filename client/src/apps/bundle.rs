@@ -11,7 +11,6 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use rekindle_agent::python::{Dependencies, Variables};
 use rekindle_files::format_size;
-use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 
 use super::ignore::{self, Rule, Verdict};
 
@@ -165,18 +164,18 @@ fn check_contained(directory: &Path, files: &[Entry]) -> Result<()> {
 }
 
 /// Packs files of a directory. Fails with [`NotPortable`] if they exceed the limit or reach outside it.
-pub fn pack(directory: &Path, files: &[Entry]) -> Result<Vec<u8>> {
+pub fn pack(directory: &Path, files: &[Entry], limit: usize) -> Result<Vec<u8>> {
     check_contained(directory, files)?;
     if files.iter().map(|file| file.metadata.len() + 1024).sum::<u64>() > UNPACKED_BYTES {
         return Err(too_large(files, UNPACKED_BYTES, "before compression"));
     }
-    let mut buffer = vec![0; BUNDLE_BYTES];
+    let mut buffer = vec![0; limit];
     match write(directory, files, &mut buffer) {
         Ok(length) => {
             buffer.truncate(usize::try_from(length)?);
             Ok(buffer)
         }
-        Err(error) if error.kind() == ErrorKind::WriteZero => Err(too_large(files, BUNDLE_BYTES as u64, "compressed")),
+        Err(error) if error.kind() == ErrorKind::WriteZero => Err(too_large(files, limit as u64, "compressed")),
         Err(error) => Err(error).context("cannot pack the app's code"),
     }
 }

@@ -35,6 +35,8 @@ use super::slots::Guest;
 const PREFIX: usize = 5;
 /// Messages up to this have a budget of their own.
 const SMALL: usize = 64 << 10;
+/// Each such part of a message extends its deadline, so that large uploads need only about 1 MiB/s.
+const BYTES_PER_PATIENCE: usize = 32 << 20;
 /// Calls between nodes have budgets of their own, …
 const BETWEEN_NODES: &str = "/rekindle.v1.Raft/";
 /// … and so have the streams of agents.
@@ -192,7 +194,8 @@ impl Counted {
         }
         match left_open {
             Some(length) => {
-                self.deadline = Some(Box::pin(sleep(self.budget.limits.patience)));
+                let periods = 1 + u32::try_from(length / BYTES_PER_PATIENCE).unwrap_or_default();
+                self.deadline = Some(Box::pin(sleep(self.budget.limits.patience * periods)));
                 self.waiting = Some((frame, self.budget.take(length)));
                 None
             }

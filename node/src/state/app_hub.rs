@@ -95,6 +95,8 @@ impl AppHub {
                 }
                 AppEffect::RevisionsChanged => {
                     lock(&self.hosts).values().for_each(|mailbox| mailbox.change(|changes| changes.revisions = true));
+                    // A deleted revision may have had its bundle in the blob store.
+                    self.stores.deletions.send_replace(());
                 }
                 AppEffect::Changed(session) => self.touch(session),
                 AppEffect::History(write) => {

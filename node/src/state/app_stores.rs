@@ -22,7 +22,7 @@ type Answer = oneshot::Sender<Result<Payload, String>>;
 pub(crate) struct Stores {
     pub(crate) links: watch::Sender<Vec<Arc<StoreLink>>>,
     pub(crate) transfers: Semaphore,
-    /// Changes when history is deleted.
+    /// Changes when history or a revision is deleted.
     pub(crate) deletions: watch::Sender<()>,
     uploads: Mutex<BTreeMap<Name, Instant>>,
 }

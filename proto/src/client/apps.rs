@@ -62,11 +62,15 @@ long_calls! {
 impl Client {
     /// Registers a revision, unless the latest one has the same content.
     pub async fn deploy(&self, request: v1::DeployRequest) -> Result<v1::DeployReply, ClientError> {
-        self.call_node(Some(new_request_id()), false, DEPLOY_ATTEMPT_TIMEOUT, request, |channel, request| {
-            let mut service = self.applications(channel);
-            async move { service.deploy(request).await }
-        })
-        .await
+        // A second for each MiB of code.
+        let extra = Duration::from_secs((request.bundle.len() >> 20) as u64);
+        let patient = self.clone().with_timeout(self.timeout.saturating_add(extra));
+        patient
+            .call_node(Some(new_request_id()), false, DEPLOY_ATTEMPT_TIMEOUT + extra, request, |channel, request| {
+                let mut service = self.applications(channel);
+                async move { service.deploy(request).await }
+            })
+            .await
     }
 
     pub async fn list_apps(&self) -> Result<Vec<v1::AppInfo>, ClientError> {

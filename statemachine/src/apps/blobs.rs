@@ -17,6 +17,7 @@ use super::history::id_hash;
 use super::journal::{Event, Journal, Record};
 use super::limits;
 use super::payload::Payload;
+use super::revision::Code;
 use super::session::AppSession;
 use crate::bytes;
 use crate::ids::{Epoch, Generation, SessionId};
@@ -58,7 +59,7 @@ impl Reference {
 pub enum Name {
     /// From this report of an agent.
     Reported { session: Generation, epoch: Epoch, sequence: u64, lifetime: Lifetime, nonce: u64 },
-    /// An input or signal for the session whose id has this hash.
+    /// An input or signal for the session whose id has this hash, or a code bundle.
     Uploaded { id: [u8; 16], nonce: u64 },
 }
 
@@ -196,10 +197,13 @@ impl Apps {
         let is_used = |name: &Name| {
             everywhere.get_or_init(|| self.sessions.values().flat_map(|it| it.blobs()).collect()).contains(name)
         };
+        let is_code = |name: &Name| {
+            self.revisions.values().any(|it| matches!(&it.spec.code, Code::Stored(bundle) if bundle.name == *name))
+        };
         let mut own: Option<(Generation, BTreeSet<Name>)> = None;
         found.sort_unstable();
         found.retain(|name| match *name {
-            Name::Uploaded { id, .. } => self.history.by_hash(&id).is_none() && !is_used(name),
+            Name::Uploaded { id, .. } => self.history.by_hash(&id).is_none() && !is_code(name) && !is_used(name),
             Name::Reported { session, lifetime: Lifetime::History, .. } => {
                 self.session(session).is_none() && !has_history(session) && !is_used(name)
             }

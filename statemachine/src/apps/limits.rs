@@ -12,7 +12,7 @@ pub const VALUE_BYTES: usize = 4 << 20;
 pub const INLINE_BYTES: usize = 512 << 10;
 /// A message between roles.
 pub const MESSAGE_BYTES: usize = 256 << 20;
-/// A revision's compressed code.
+/// A revision's compressed code in the log. Larger code needs the blob store.
 pub const BUNDLE_BYTES: usize = 6 << 20;
 pub const REVISIONS: usize = 1_024;
 /// Roles of a session, counting each member of a family.

@@ -8,6 +8,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, declared_name};
 use serde::{Deserialize, Serialize};
 
+use super::blobs::Reference;
 use super::command::{AppEffect, AppReply, Refusal};
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
@@ -75,12 +76,26 @@ pub struct RevisionSpec {
     pub schedules: Vec<Schedule>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 pub enum Code {
     /// A gzip-compressed tar archive.
     Bundle(#[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")] Bytes),
     /// An absolute path that exists on every agent.
     Directory(String),
+    /// An archive that is too large for the log.
+    Stored(Reference),
+}
+
+/// By content: each upload has its own name in the blob store.
+impl PartialEq for Code {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Code::Bundle(one), Code::Bundle(other)) => one == other,
+            (Code::Directory(one), Code::Directory(other)) => one == other,
+            (Code::Stored(one), Code::Stored(other)) => one.hash == other.hash,
+            _ => false,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,7 +174,7 @@ impl RevisionSpec {
             Code::Directory(path) if !path.starts_with('/') => {
                 return invalid("a revision needs a code bundle or an absolute directory");
             }
-            Code::Bundle(_) | Code::Directory(_) => {}
+            Code::Bundle(_) | Code::Directory(_) | Code::Stored(_) => {}
         }
         if self.schedules.len() > limits::SCHEDULES {
             return Err(Refusal::Limit(format!("an app has at most {} schedules", limits::SCHEDULES)));

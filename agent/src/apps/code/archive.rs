@@ -1,7 +1,9 @@
-//! Unpacks a code bundle, and checks an unpacked one against it.
+//! Unpacks a code bundle, and verifies an unpacked one.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use flate2::read::GzDecoder;
@@ -9,6 +11,9 @@ use rekindle_files::format_size;
 use tar::EntryType;
 
 const UNPACKED_BUNDLE_BYTES: u64 = 512 << 20;
+
+/// The path and hash of each file.
+type Index = Vec<(Vec<u8>, [u8; 32])>;
 
 /// Calls `visit` for each entry with its path, which stays inside the directory.
 fn entries<R: Read>(
@@ -42,19 +47,30 @@ fn entries<R: Read>(
     io::copy(&mut archive.into_inner().take(1 << 20), &mut io::sink()).map(drop)
 }
 
+/// Also writes an index of the files' hashes beside the directory.
 pub(super) fn unpack(bundle: impl Read, directory: &Path) -> io::Result<()> {
-    entries(bundle, |_, entry| entry.unpack_in(directory).map(drop))
+    let mut index: Index = Vec::new();
+    entries(bundle, |path, entry| {
+        entry.unpack_in(directory)?;
+        if entry.header().entry_type().is_file() {
+            index.push((path.as_os_str().as_bytes().to_vec(), hash(&directory.join(path))?));
+        }
+        Ok(())
+    })?;
+    fs::write(directory.with_extension("index"), postcard::to_stdvec(&index).map_err(io::Error::other)?)
 }
 
-/// Whether the directory has every file of the bundle, unchanged.
-pub(super) fn is_unpacked(bundle: impl Read, directory: &Path) -> bool {
-    let hash = |content: &mut dyn Read| Ok::<_, io::Error>(blake3::Hasher::new().update_reader(content)?.finalize());
-    let compared = entries(bundle, |path, entry| {
-        let is_file = entry.header().entry_type().is_file();
-        let is_same = !is_file || hash(entry)? == hash(&mut fs::File::open(directory.join(path))?)?;
-        if is_same { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
-    });
-    compared.is_ok()
+/// Whether the directory still has every file that was unpacked, unchanged.
+pub(super) fn is_intact(directory: &Path) -> bool {
+    let index = fs::read(directory.with_extension("index")).unwrap_or_default();
+    let is_same = |(path, expected): &(Vec<u8>, [u8; 32])| {
+        hash(&directory.join(OsStr::from_bytes(path))).is_ok_and(|found| found == *expected)
+    };
+    postcard::from_bytes::<Index>(&index).is_ok_and(|index| !index.is_empty() && index.iter().all(is_same))
+}
+
+fn hash(file: &Path) -> io::Result<[u8; 32]> {
+    Ok(blake3::Hasher::new().update_reader(fs::File::open(file)?)?.finalize().into())
 }
 
 #[cfg(test)]
@@ -96,10 +112,12 @@ mod tests {
 
     #[test]
     fn a_changed_file_is_noticed() {
-        let (directory, bundle) = (tempfile::tempdir().expect("a directory"), bundle(&[("a/app.py", None)]));
-        unpack(bundle.as_slice(), directory.path()).expect("unpacked");
-        assert!(is_unpacked(bundle.as_slice(), directory.path()));
-        fs::write(directory.path().join("a/app.py"), "changed").expect("writable");
-        assert!(!is_unpacked(bundle.as_slice(), directory.path()));
+        let root = tempfile::tempdir().expect("a directory");
+        let directory = root.path().join("code");
+        fs::create_dir(&directory).expect("writable");
+        unpack(bundle(&[("a/app.py", None)]).as_slice(), &directory).expect("unpacked");
+        assert!(is_intact(&directory));
+        fs::write(directory.join("a/app.py"), "changed").expect("writable");
+        assert!(!is_intact(&directory));
     }
 }

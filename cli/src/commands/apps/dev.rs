@@ -17,6 +17,7 @@ use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_proto::client::{Client, normalise};
 use rekindle_proto::v1;
+use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 use rekindle_statemachine::printable;
 use rekindle_web::{Site, Visitors};
 use serde_json::json;
@@ -110,11 +111,11 @@ impl Server<'_> {
         // The interpreter that has just imported the app is on this host.
         app.add_environment(&[(INSTALL_VARIABLE.to_owned(), "0".to_owned())])?;
         embedded::allow_debugging(&mut app, self.data_dir)?;
-        let request = match app.bundled() {
+        let request = match app.bundled(BUNDLE_BYTES) {
             Err(error) if error.is::<NotPortable>() => {
                 let warning = self.output.paint_error(Tone::Change, "warning:");
                 let problem = printable::lines(&error.to_string(), ERROR_CHARS);
-                say(&format!("{warning} workers run in place, and `rekindle deploy` would fail: {problem}"));
+                say(&format!("{warning} workers run in place, without a copy of the code: {problem}"));
                 // A changed manifest gives a new revision, and so new worker processes.
                 let stamp = humantime::format_rfc3339_nanos(SystemTime::now()).to_string();
                 app.add_environment(&[("REKINDLE_DEV_SAVED".to_owned(), stamp)])?;

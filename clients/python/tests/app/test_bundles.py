@@ -76,8 +76,8 @@ class Host:
         with open(self.directory / f"{name}.log", "a") as log:
             self.processes[name] = subprocess.Popen(command, cwd=self.directory, env=env, stderr=log, **other)
 
-    def start_agent(self):
-        self.start("agent", "--name", "agent", "--listen", "127.0.0.1:0")
+    def start_agent(self, *flags):
+        self.start("agent", "--name", "agent", "--listen", "127.0.0.1:0", *flags)
 
     def stop(self, name):
         process = self.processes.pop(name)
@@ -178,3 +178,20 @@ def test_deploy_refuses_what_reaches_outside_the_directory(host, tmp_path):
     (file.parent / "requirements.txt").write_text("rekindle\n")
     host.cli("deploy", file)
     assert host.result("escapes")["text"] == "shared"
+
+
+def test_a_large_bundle_needs_the_blob_store_and_leaves_it_with_its_revision(host, tmp_path):
+    file = write_app(tmp_path / "source", "large", "")
+    (file.parent / "greeting.py").write_text("import os; TEXT = os.path.getsize('weights.bin')")
+    (file.parent / "weights.bin").write_bytes(os.urandom(7 << 20))
+    error = host.cli("deploy", file, status=1).stderr
+    assert "largest files are weights.bin" in error and "--blobs" in error
+
+    host.stop("agent")
+    host.start_agent("--blobs", f"file://{host.directory}/blobs")
+    assert "revision 1" in host.cli("deploy", file).stdout
+    assert not json.loads(host.cli("deploy", file, "-o", "json").stdout)["created"]
+    assert host.result("large")["text"] == 7 << 20
+    [uploads] = host.directory.glob("blobs/*-apps/uploads")
+    host.cli("app", "delete", "large")
+    eventually(lambda: not uploads.exists())

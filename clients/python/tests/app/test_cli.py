@@ -86,7 +86,8 @@ def test_deploy_bundles_the_code_and_nothing_private(dev, tmp_path):
     os.utime(file, (1, 1))
     assert dev.json(*deploy) == {"app": "bundled", "revision": 1, "created": False}
 
-    (tmp_path / "weights.bin").write_bytes(os.urandom(7 << 20))
+    with open(tmp_path / "weights.bin", "wb") as weights:
+        weights.truncate(1 << 30)
     assert "largest files are weights.bin" in dev.cli(*deploy, status=1).stderr
     file.unlink()
     result = json.loads(dev.cli("session", "start", "--app", "bundled", "--input", "{}", "--wait").stdout)

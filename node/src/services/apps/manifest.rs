@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::program::Program;
-use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
@@ -98,12 +97,6 @@ pub(super) async fn revision(
         .map_err(|error| RequestError::invalid(format!("the manifest is not valid: {error}")))?;
     // A token that is limited to some sessions deploys only apps with that prefix.
     caller.sees(&manifest.name)?;
-    if request.bundle.len() > BUNDLE_BYTES {
-        let size = request.bundle.len();
-        return Err(RequestError::invalid(format!(
-            "the code bundle has {size} bytes, and the limit is {BUNDLE_BYTES}"
-        )));
-    }
     let source = ProtocolSource {
         main: manifest.protocol.clone(),
         include: request.include,

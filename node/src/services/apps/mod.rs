@@ -65,7 +65,8 @@ impl v1::applications_server::Applications for AppsService {
         self.cluster.consensus.leading()?;
         let spec = manifest::revision(&self.cluster, &caller, request).await?;
         let app = spec.app.clone();
-        match self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec))).await? {
+        let commit = |spec| self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec)));
+        match values::commit_revision(&self.cluster, spec, commit).await? {
             AppReply::Deployed { revision, created } => Ok(Response::new(v1::DeployReply { app, revision, created })),
             other => Err(Status::internal(format!("unexpected reply to a deployment: {other:?}"))),
         }

@@ -8,8 +8,9 @@ use rekindle_proto::status::{NO_BLOB_STORE, RequestError, VALUE_UNAVAILABLE};
 use rekindle_proto::v1;
 use rekindle_proto::values::ToStore;
 use rekindle_statemachine::apps::blobs::{Name, REFERENCE, Reference};
-use rekindle_statemachine::apps::limits::VALUE_BYTES;
+use rekindle_statemachine::apps::limits::{BUNDLE_BYTES, VALUE_BYTES};
 use rekindle_statemachine::apps::payload::{Payload, without_store};
+use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::ids::SessionId;
 use tokio::time::timeout;
 
@@ -54,6 +55,27 @@ pub(super) async fn commit_with<T, F: Future<Output = Result<T, RequestError>>>(
         stores.settle(name);
     }
     outcome
+}
+
+/// Calls `commit` with a revision whose bundle, if that is too large for the log, is in the blob store.
+pub(super) async fn commit_revision<T, F: Future<Output = Result<T, RequestError>>>(
+    cluster: &ClusterService,
+    spec: RevisionSpec,
+    commit: impl FnOnce(RevisionSpec) -> F,
+) -> Result<T, RequestError> {
+    let bundle = match &spec.code {
+        Code::Bundle(data) if data.len() > BUNDLE_BYTES => {
+            Payload { content_type: "application/gzip".to_owned(), data: data.clone() }
+        }
+        _ => return commit(spec).await,
+    };
+    let commit_stored = |stored: Payload| {
+        // The state machine rejects a bundle that is still inline.
+        let code = Reference::of(&stored).map_or_else(|| spec.code.clone(), Code::Stored);
+        commit(RevisionSpec { code, ..spec })
+    };
+    // No session has the empty id, so only revisions keep the blob.
+    commit_with(cluster, (&SessionId(String::new()), "the code bundle"), bundle, commit_stored).await
 }
 
 /// Replaces a reference by its value.
