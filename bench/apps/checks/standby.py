@@ -29,7 +29,9 @@ async def crash(progress: str, timeout: float) -> float:
 async def measure(cluster: Cluster, options: argparse.Namespace, standby: int, crashes: int) -> list[float]:
     progress, loads, timeout = progress_file(), progress_file(), 60 + 2 * options.load
     settings = {"standby": standby, "checkpoint_every": 20}
-    await cluster.deploy("rounds.py", {"WORKER": json.dumps(settings), "LOADS": loads, "LOAD_SECONDS": str(options.load)})
+    await cluster.deploy(
+        "rounds.py", {"WORKER": json.dumps(settings), "LOADS": loads, "LOAD_SECONDS": str(options.load)}
+    )
     client = rekindle.AsyncClient(await cluster.endpoints())
     handle = await client.start("rounds", rounds.Job(10**9, progress, pause=0.005))
     await processes.until(lambda: work.mark_count(progress), "the first round", timeout)

@@ -51,7 +51,9 @@ async def main(options: argparse.Namespace) -> bool:
     totals = list(itertools.accumulate(range(1, job.rounds + 1), rounds.fold, initial=0))
     effects = [(mark.round, mark.counted) for mark in work.marks(job.ledger)]
     is_exact, is_once = result == totals[-1], effects == list(enumerate(totals))[1:]
-    print(f"the result is exact: {is_exact}; each of {len(effects):,} side effects is right and happened once: {is_once}")
+    print(
+        f"the result is exact: {is_exact}; each of {len(effects):,} side effects is right and happened once: {is_once}"
+    )
 
     causes = [recovery.cause for recovery in (await handle.status()).recoveries]
     faulty = {mark.pid for mark in work.marks(job.progress) if mark.counted == 2}
