@@ -165,6 +165,6 @@ impl Instance {
 
     /// Whether only a frame from the agent can make it do anything.
     pub(super) fn is_idle(&self) -> bool {
-        self.idle && !self.held && !self.runs_a_step()
+        self.idle && !self.held && !self.has_stopped() && !self.runs_a_step()
     }
 }

@@ -34,8 +34,11 @@ pub(super) fn complete(slot: &mut Slot, context: &mut Context) {
         return;
     };
     let instance = &mut role.instance;
+    if context.stop.is_some() {
+        instance.relocation = None;
+    }
     let is_saved = slot.candidate.as_ref().is_none_or(|candidate| candidate.is_stuck(context.now));
-    let may_leave = is_saved && !instance.held && context.stop.is_none();
+    let may_leave = is_saved && !instance.held;
     if let Some(Relocation { restart, .. }) = instance.relocation.take_if(|_| may_leave) {
         context.log(slot.track.role, "info", format!("moves to a new process: {}", restart.cause));
         role.restart = Some(restart);

@@ -49,7 +49,7 @@ impl Runner<'_> {
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
                 _ if self.track.recorded().is_some() => self.replay(network)?,
                 Some(_) => self.act(network)?,
-                None => self.cancel() || self.deliver(network),
+                None => self.cancel() || (!self.instance.has_stopped() && self.deliver(network)),
             };
             if !moved {
                 break;
@@ -57,6 +57,7 @@ impl Runner<'_> {
         }
         let is_muted = self.instance.held
             || self.instance.awaits_provider
+            || self.instance.has_stopped()
             || (self.track.was_ended() && self.context.stop.is_none());
         if self.track.recorded().is_none() && !is_muted {
             self.steps.grant(self.track.role, self.instance, self.context, turn);
