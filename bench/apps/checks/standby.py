@@ -58,4 +58,4 @@ async def main(options: argparse.Namespace) -> bool:
     print(f"without a standby: {cold * 1000:,.0f} ms")
     print(f"with a standby: median {median * 1000:.1f} ms, at most {max(warm) * 1000:.1f} ms in {len(warm)} crashes")
     print(f"{cold / median:,.0f} times shorter; the goals are 50 ms and 100 times with a load of 10 s")
-    return max(warm) < options.load <= cold
+    return bool(max(warm) < options.load <= cold)

@@ -6,6 +6,7 @@ import { encode } from "./codecs/plain.js";
 import type { Compensate, Context, Parser } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
 import { AppError } from "./errors.js";
+import { type Hooks, type ReplicationOptions, splitReplication } from "./replication.js";
 import { type ErrorClass, isErrorClass } from "./retry.js";
 
 /** The code of a role. Any role may take the session's input. */
@@ -47,7 +48,7 @@ export interface AppOptions extends HostingOptions {
   environment?: Readonly<Record<string, string>>;
 }
 
-export interface RoleOptions<Input = unknown> extends HostingOptions {
+export interface RoleOptions<Input = unknown> extends HostingOptions, ReplicationOptions {
   /** Checks the session's input. If it throws, the session fails without a retry. */
   input?: Parser<Input>;
   /** Further sessions are queued. */
@@ -72,7 +73,7 @@ export interface ScheduleOptions {
 }
 
 /** @internal */
-export interface Role {
+export interface Role extends Hooks {
   readonly run: RoleFunction;
   readonly input: Parser<unknown> | undefined;
   readonly checkpointEvery: number | undefined;
@@ -147,7 +148,8 @@ export class App {
       );
     }
     const { hosting = this.#hosting.hosting, processes = this.#hosting.processes, ...others } = options;
-    const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, ...rest } = others;
+    const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, ...remaining } = others;
+    const { keys, hooks, rest } = splitReplication(remaining);
     rejectUnknown(`role \`${name}\``, rest);
     this.#declare(name, {
       hosting,
@@ -155,9 +157,10 @@ export class App {
       max_concurrent: integer("maxConcurrent", maxConcurrent),
       count: integer("count", count),
       checkpoint_interval_ms: optionalMs(checkpointInterval),
+      ...keys,
     });
     integer("checkpointEvery", checkpointEvery);
-    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery });
+    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery, ...hooks });
     return this;
   }
 

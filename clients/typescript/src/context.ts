@@ -113,6 +113,10 @@ export interface Context {
   readonly joined: boolean;
   /** Increases each time the role restarts. For diagnostics only: it differs on replay. */
   readonly incarnation: number;
+  /** Set if this incarnation is a restart. For diagnostics only: it differs on replay. */
+  readonly recovery: Restart | undefined;
+  /** Which copy of a role with `replicas` this is, from 0. For diagnostics only: copies must behave alike. */
+  readonly replica: number | undefined;
   /** The state of the checkpoint from which the role resumes, or `undefined`. */
   readonly restored: unknown;
 
@@ -212,4 +216,17 @@ export interface Context {
    * @throws PayloadError if the state or a registered compensation cannot be saved.
    */
   checkpoint(state?: unknown): Promise<void>;
+}
+
+/** Why a role was restarted, and from where. */
+export interface Restart {
+  readonly session: string;
+  readonly role: string;
+  readonly reason: "crash" | "exception" | "violation" | "agent" | "dependency" | "rejuvenation" | "disagreement";
+  /** A sentence for people. */
+  readonly cause: string;
+  /** Whether the role resumes from a checkpoint, and not from its beginning. */
+  readonly fromCheckpoint: boolean;
+  /** The number of recorded events that the role repeats before it does anything new. */
+  readonly replay: number;
 }

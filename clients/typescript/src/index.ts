@@ -11,5 +11,6 @@ export { NdArray } from "./codecs/arrays.js";
 export * from "./context.js";
 export type { Duration } from "./durations.js";
 export * from "./errors.js";
+export type { ReplicationOptions } from "./replication.js";
 export type { ErrorClass, Retry } from "./retry.js";
 export * as typed from "./typed.js";

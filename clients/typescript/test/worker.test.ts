@@ -222,3 +222,23 @@ test("an app rejects mistakes where it is declared", () => {
   assert.throws(() => new App("a").schedule("* * * * *", { input: Buffer.alloc(1) }), /must be JSON/);
   assert.throws(() => new App("a").manifest([]), /has no role/);
 });
+
+test("a role stops at the checkpoint at which it moves, and its hooks precede it in the next process", async () => {
+  const seen: unknown[] = [];
+  const app = appOf(
+    async (ctx) => {
+      await ctx.receive("b");
+      await ctx.checkpoint(1);
+      seen.push("continued");
+    },
+    { onLoad: () => void seen.push("loaded"), onRecovery: (it) => void seen.push([it.reason, it.fromCheckpoint]) },
+  );
+  const [first, second] = [new Agent(app), new Agent(app)];
+  await first.start();
+  const { stopped, payload } = only(await first.send({ type: "due", stop: true }, message(1, "b")), "checkpoint");
+  assert.equal(stopped, true);
+  assert.deepEqual(types(await first.send({ type: "abort" })), ["aborted"]);
+  await second.send({ type: "restore", payload });
+  await second.start({ recovery: { reason: "rejuvenation", cause: "its age", replay: 0 } });
+  assert.deepEqual(seen, ["loaded", ["rejuvenation", true]]);
+});

@@ -5,7 +5,7 @@ import { STREAM_BYTES, type Payload, checkSize } from "../codecs/envelope.js";
 import * as exact from "../codecs/exact.js";
 import * as plain from "../codecs/plain.js";
 import type { Child, ChildOptions, Context, DispatchOptions, Message, ParseOptions, Parser } from "../context.js";
-import type { ReceiveOptions, StepFunction, StepOptions, WaitOptions } from "../context.js";
+import type { ReceiveOptions, Restart, StepFunction, StepOptions, WaitOptions } from "../context.js";
 import { type Duration, milliseconds } from "../durations.js";
 import { PayloadError, Timeout, UsageError } from "../errors.js";
 import { RetryPolicy } from "../retry.js";
@@ -31,6 +31,8 @@ export class RoleContext implements Context {
   readonly session: string;
   readonly role: string;
   readonly incarnation: number;
+  readonly recovery: Restart | undefined;
+  readonly replica: number | undefined;
   readonly joined: boolean;
   readonly restored: unknown;
   readonly #instance: Instance;
@@ -42,6 +44,9 @@ export class RoleContext implements Context {
     this.session = instance.start.session;
     this.role = instance.start.role;
     this.incarnation = instance.start.incarnation;
+    const { session, role: name, recovery, replica } = instance.start;
+    this.recovery = recovery && { session, role: name, fromCheckpoint: checkpoint !== undefined, ...recovery };
+    this.replica = replica;
     this.joined = instance.start.joined === true;
     if (checkpoint === undefined) return;
     const saved = exact.decode(checkpoint) as Checkpoint;
@@ -231,10 +236,12 @@ export class RoleContext implements Context {
       if (!instance.checkpointDue || !instance.canCheckpoint) return;
       const compensations = instance.compensations.map((it) => saveCompensation(it, app));
       const saved: Checkpoint = { state, position: progress.position, compensations };
-      instance.write({ type: "checkpoint" }, checkSize(exact.encode(saved), "the checkpoint"));
+      const stopped = instance.stopsAtCheckpoint || undefined;
+      instance.write({ type: "checkpoint", stopped }, checkSize(exact.encode(saved), "the checkpoint"));
       instance.checkpointDue = false;
       instance.timers.clear();
       instance.children.clear();
+      if (stopped) await instance.stop();
     });
   }
 

@@ -1,6 +1,7 @@
 /** The headers of worker protocol 2. */
 
 import type { Payload } from "../codecs/envelope.js";
+import type { Restart } from "../context.js";
 
 export type Outcome = "ok" | "error" | "unknown";
 
@@ -14,6 +15,8 @@ export interface Start {
   now: number;
   stopping?: boolean;
   joined?: boolean;
+  recovery?: Pick<Restart, "reason" | "cause" | "replay">;
+  replica?: number;
   families?: Record<string, { size: number; pool?: { item: string; stop: string; asks_first?: boolean } }>;
 }
 
@@ -52,7 +55,8 @@ export type ToWorker =
   | ChildFrame
   | { type: "credit"; bytes: number }
   | { type: "cancel"; reason?: string }
-  | { type: "restore" | "due" | "abort" };
+  | { type: "due"; stop?: boolean }
+  | { type: "restore" | "abort" };
 
 /** The frames that the agent answers, without their `request`. */
 export type Request =
@@ -71,7 +75,8 @@ export type FromWorker =
   | { type: "idle"; seen: number }
   | { type: "done"; compensations: boolean; error?: string }
   | { type: "failed"; error: string; traceback: string }
-  | { type: "output" | "checkpoint" | "cancelled" | "aborted" };
+  | { type: "checkpoint"; stopped?: boolean }
+  | { type: "output" | "cancelled" | "aborted" };
 
 export type Write = (instance: bigint, header: FromWorker, payload?: Payload) => void;
 export type Receive = (instance: bigint, header: ToWorker, payload: Payload) => void;

@@ -35,6 +35,8 @@ export class Instance {
   compensations: Compensation[] = [];
   nowMs: number;
   checkpointDue = false;
+  /** The role continues in another process after its next checkpoint. */
+  stopsAtCheckpoint = false;
   /** Set by `cancel`. */
   cancellation: CancelledError | undefined;
   /** Whether `cancel` found no pending call to reject, so that the next call must throw. */
@@ -48,6 +50,7 @@ export class Instance {
   readonly #inbox: [ToWorker, Payload][] = [];
   /** Ends the role, as if its function had thrown. */
   readonly #interruption = new Answer<never>();
+  #stopped: Answer<void> | undefined;
   #wake: (() => void) | undefined;
 
   constructor(
@@ -98,6 +101,11 @@ export class Instance {
     const step = new Step(this, plan);
     step.beginAttempt();
     return step.answer.promise;
+  }
+
+  /** Waits at a checkpoint until `abort` or `cancel`. */
+  stop(): Promise<void> {
+    return (this.#stopped = new Answer<void>()).promise;
   }
 
   /** Adds a line to the session's log. */
@@ -157,6 +165,7 @@ export class Instance {
         break;
       case "due":
         this.checkpointDue = true;
+        this.stopsAtCheckpoint ||= header.stop === true;
         break;
       case "cancel":
         this.#cancel(header.reason || "the session was cancelled");
@@ -219,7 +228,11 @@ export class Instance {
     const role = this.app.roles.get(name);
     if (role === undefined) throw new AppError(`app \`${this.app.name}\` has no code for the role \`${name}\``);
     const value = terminal(`the input of role \`${name}\` does not decode`, () => plain.decode(input, role.input));
-    const result = await role.run(new RoleContext(this, role, checkpoint), value);
+    const context = new RoleContext(this, role, checkpoint);
+    // What the load starts belongs to the process, not to this instance.
+    if (role.load !== undefined) await scope.exit(role.load);
+    if (context.recovery !== undefined && role.onRecovery !== undefined) await role.onRecovery(context.recovery);
+    const result = await role.run(context, value);
     if (name !== this.app.resultRole) return NO_VALUE;
     return terminal(`the result of role \`${name}\` cannot be saved`, () => checkSize(plain.encode(result), "it"));
   }
@@ -241,7 +254,7 @@ export class Instance {
   /** The answers that the role still waits for. */
   #answers(): Pending[] {
     const steps = [...this.steps.values()].map((step) => step.answer);
-    const waits = [...this.timers.values(), ...this.children.values()];
+    const waits = [...this.timers.values(), ...this.children.values(), ...(this.#stopped ? [this.#stopped] : [])];
     return [...this.mailbox.answers(), ...waits, ...this.outbox.answers(), ...steps].filter((answer) => !answer.done);
   }
 
