@@ -23,6 +23,7 @@ use rekindle_proto::client::Client;
 use rekindle_proto::v1::channels_server::ChannelsServer;
 use rekindle_session::{CrashAt, Limits, Setup};
 use rekindle_statemachine::agents::check_agent;
+use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::ids::{AgentId, NodeId};
 use rekindle_statemachine::traits::Traits;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -31,7 +32,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
-use crate::apps::Apps;
+use crate::apps::{Apps, Inventory};
 use crate::blobs::{Blobs, Janitor};
 use crate::channel::carrier::{Carriers, MESSAGE_LIMIT};
 use crate::error::{AgentError, StartError};
@@ -78,6 +79,8 @@ pub struct AgentConfig {
     pub labels: Vec<String>,
     /// How many roles it is given at most.
     pub capacity: Option<NonZeroU32>,
+    /// Counted resources for the roles of apps, such as `gpu`. With `None` it takes every session and assigns no GPU.
+    pub resources: Option<Resources>,
     /// Of the connections of other agents to this one.
     pub connections: Bounds,
     /// Where the words of workers go.
@@ -104,6 +107,7 @@ impl AgentConfig {
             blobs: None,
             labels: Vec::new(),
             capacity: None,
+            resources: Some(Resources::new()),
             connections: Bounds::default(),
             log: tracing_sink(),
             hook: Arc::new(|_| {}),
@@ -156,6 +160,7 @@ impl Agent {
         address: String,
     ) -> Result<RunningAgent, StartError> {
         config.check(&address)?;
+        let inventory = Inventory::new(config.resources.take()).map_err(StartError::Resources)?;
         let cluster = Client::connect(&config.endpoints).map_err(StartError::Endpoint)?;
         descriptors::raise();
         // Workers, which are told of files there, run in other folders.
@@ -180,8 +185,14 @@ impl Agent {
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(ClusterSecret::follow_file(config.secret.clone())));
         let host = Arc::new(Host {
-            apps: Apps::new(keeper.clone(), Arc::clone(&config.log), config.limits.clone(), config.data_dir.as_deref())
-                .with_blobs(blobs.clone()),
+            apps: Apps::new(
+                keeper.clone(),
+                Arc::clone(&config.log),
+                config.limits.clone(),
+                config.data_dir.as_deref(),
+                inventory,
+            )
+            .with_blobs(blobs.clone()),
             setup: Setup {
                 me: config.id.clone(),
                 limits: config.limits,

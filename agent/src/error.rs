@@ -20,6 +20,9 @@ pub enum StartError {
     /// The cluster would refuse it: the name or the address is not well-formed.
     #[error(transparent)]
     Refused(Rejection),
+    /// The declared resources contradict its environment.
+    #[error("{0}")]
+    Resources(String),
     /// The data folder cannot be used.
     #[error("cannot use the data folder `{}`: {source}", .folder.display())]
     DataDir {

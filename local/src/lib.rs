@@ -44,6 +44,8 @@ pub struct SiteConfig {
     pub secret_file: Option<PathBuf>,
     /// The agent's limits.
     pub limits: Limits,
+    /// The agent's counted resources. With none, it runs every role, whatever the role requests.
+    pub resources: Vec<(String, u32)>,
 }
 
 impl SiteConfig {
@@ -59,6 +61,7 @@ impl SiteConfig {
             crashes: Vec::new(),
             kill_leader: false,
             limits: Limits::default(),
+            resources: Vec::new(),
         }
     }
 }
@@ -117,6 +120,7 @@ impl LocalSite {
         agent.data_dir = Some(data);
         agent.faults = config.crashes;
         agent.limits = config.limits;
+        agent.resources = (!config.resources.is_empty()).then(|| config.resources.into_iter().collect());
         agent.log = config.words;
         let (events, inbox) = mpsc::unbounded_channel();
         let (attach, attached) = watch::channel(false);

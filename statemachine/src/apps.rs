@@ -21,6 +21,7 @@ pub mod payload;
 mod replication;
 mod reports;
 pub mod reshaping;
+pub mod resources;
 pub mod revision;
 pub mod roles;
 mod scheduling;

@@ -115,7 +115,10 @@ impl Actor {
     fn input(&mut self, input: Input) {
         let now = self.now();
         match input {
-            Input::Connected(leader) => self.leader = Some(leader),
+            Input::Connected(leader) => {
+                drop(leader.send(ToLeader::Resources(self.environment.inventory.declared.clone())));
+                self.leader = Some(leader);
+            }
             Input::Directives(directives) => {
                 for directive in directives {
                     if let ToAgent::Revisions(live) = &directive {

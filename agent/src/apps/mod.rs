@@ -7,6 +7,7 @@ mod code;
 mod link;
 mod memory;
 mod process;
+mod resources;
 mod shared;
 mod socket;
 mod store;
@@ -27,6 +28,7 @@ use tonic::transport::Channel;
 
 use self::actor::Actor;
 use self::code::CodeStore;
+pub(crate) use self::resources::Inventory;
 use self::store::Store;
 use crate::blobs::Blobs;
 use crate::log::LogSink;
@@ -41,6 +43,7 @@ struct Environment {
     log: LogSink,
     limits: Limits,
     code: Arc<CodeStore>,
+    inventory: Inventory,
     /// Copies of replicated roles that were outvoted.
     disagreements: AtomicU64,
 }
@@ -67,9 +70,15 @@ struct Lease {
 }
 
 impl Apps {
-    pub(crate) fn new(keeper: Keeper, log: LogSink, limits: Limits, data_dir: Option<&Path>) -> Self {
+    pub(crate) fn new(
+        keeper: Keeper,
+        log: LogSink,
+        limits: Limits,
+        data_dir: Option<&Path>,
+        inventory: Inventory,
+    ) -> Self {
         let code = CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log));
-        let environment = Environment { keeper, log, limits, code, disagreements: AtomicU64::new(0) };
+        let environment = Environment { keeper, log, limits, code, inventory, disagreements: AtomicU64::new(0) };
         let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
         Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, sessions }
     }

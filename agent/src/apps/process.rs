@@ -97,7 +97,12 @@ impl Attendant {
         let own = self.settings().map(|role| &role.command).filter(|own| !own.is_empty());
         let command = own.unwrap_or(&self.code.spec.command).clone();
         let launch = self.kill.run_until_cancelled(self.code.launch(command)).await;
-        let program = self.program(launch.ok_or("it was stopped while its code was being installed")??);
+        let mut launch = launch.ok_or("it was stopped while its code was being installed")??;
+        let request = self.settings().map(|role| role.resources.clone()).unwrap_or_default();
+        let held = self.kill.run_until_cancelled(self.environment.inventory.take(&request)).await;
+        let held = held.ok_or("it was stopped while it waited for its resources")??;
+        launch.environment.extend(held.variable());
+        let program = self.program(launch);
         let socket = socket_pair().map_err(|error| error.to_string())?;
         let keeper = &self.environment.keeper;
         let number = keeper.number();

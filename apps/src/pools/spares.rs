@@ -29,12 +29,20 @@ struct Bench {
 
 /// Whether the general spare can replace a process of this role.
 pub(super) fn uses_general(role: &RoleSettings) -> bool {
-    role.hosting != Hosting::External && role.standby == 0 && role.command.is_empty() && role.image.is_none()
+    role.hosting != Hosting::External
+        && role.standby == 0
+        && role.command.is_empty()
+        && role.image.is_none()
+        && role.resources.is_empty()
 }
 
 /// How many processes wait for a role on this agent.
 pub(super) fn wanted(spec: &RevisionSpec, role: usize, is_used: bool, is_serving: bool) -> usize {
     let settings = &spec.roles[role];
+    // A spare would hold resources that the leader counts as free.
+    if !settings.resources.is_empty() {
+        return 0;
+    }
     // A session that arrives from a lost agent needs a loaded process for each of its roles.
     let is_kept_warm = !is_serving && settings.hosting != Hosting::External && spec.has_standby();
     let first = if is_kept_warm { settings.replicas.unwrap_or(1) } else { 0 };

@@ -90,6 +90,10 @@ pub(crate) struct AgentStart {
     /// How many roles it is given at most, but for those that can run nowhere else
     #[arg(long, value_name = "ROLES")]
     pub(crate) capacity: Option<NonZeroU32>,
+    /// A counted resource that roles of apps may request, such as `gpu=4`; may be repeated. GPUs are assigned through
+    /// `CUDA_VISIBLE_DEVICES`
+    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
+    pub(crate) resources: Vec<(String, u32)>,
     /// How long roles may take to leave for other agents when this one is to end (SIGTERM)
     #[arg(long, default_value = "5s", value_parser = rekindle_files::parse_duration)]
     pub(crate) drain: Duration,

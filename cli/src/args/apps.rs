@@ -34,6 +34,9 @@ pub(crate) struct Dev {
     /// Loopback address of the web UI and the HTTP API
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:7180", value_parser = own_address)]
     pub(crate) web: SocketAddr,
+    /// A counted resource for an app's roles, as for `agent start`. Without any, their requests are ignored
+    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
+    pub(crate) resources: Vec<(String, u32)>,
 }
 
 /// `app`

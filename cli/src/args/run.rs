@@ -33,6 +33,9 @@ pub(crate) struct Run {
     pub(crate) blobs: Option<String>,
     #[command(flatten)]
     pub(crate) limits: AgentLimits,
+    /// A counted resource for an app's roles, as for `agent start`. Without any, their requests are ignored
+    #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
+    pub(crate) resources: Vec<(String, u32)>,
     /// Id of the session; random without it
     #[arg(long)]
     pub(crate) session: Option<String>,

@@ -183,6 +183,7 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
     config.limits = start.limits.resolve();
     (config.labels, config.capacity) = (start.labels, start.capacity);
     config.labels.extend(start.namespaces.iter().map(|namespace| namespace_label(namespace)));
+    config.resources = Some(start.resources.into_iter().collect());
     config.log = workers::log();
     let monitor = monitoring::listen(start.monitoring.metrics)?;
     let counters = Counters::new();

@@ -152,6 +152,7 @@ class App:
         restart_every: Duration | int | None = None,
         restart_above: int | str | None = None,
         relies_on: str | Sequence[str] | None = None,
+        resources: Mapping[str, int] | None = None,
     ) -> Callable[[RoleFunction], RoleFunction]:
         """Declares `async def role(ctx, input)` as the code of a role.
 
@@ -170,6 +171,7 @@ class App:
             restart_every: Replace a process after this duration or, for an integer, after so many sessions.
             restart_above: Replace a process that uses more memory than this: bytes, or a size such as "2GiB".
             relies_on: Roles whose services this one uses outside the protocol. It is held while they restart.
+            resources: What each instance holds of its agent's resources, such as `{"gpu": 1}`. Implies its own process.
         """
         if name is not None and not isinstance(name, str):
             raise AppError('`app.role` needs parentheses: write `@app.role("name")`')
@@ -181,6 +183,7 @@ class App:
         else:
             calls = _count("checkpoint_every", checkpoint_every)
         settings |= replication.settings(standby, replicas, restart_every, restart_above, relies_on)
+        settings |= _resources(resources)
         caller = sys._getframe(1)
         names = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
 
@@ -300,6 +303,15 @@ def _count(name: str, value: int | None, least: int = 1) -> int | None:
     if value is not None and (type(value) is not int or value < least):
         raise AppError(f"`{name}` must be an integer of at least {least}, but is {value!r}")
     return value
+
+
+def _resources(resources: Mapping[str, int] | None) -> dict[str, Any]:
+    if resources is not None and not isinstance(resources, Mapping):
+        raise AppError(f'`resources` must be a mapping such as {{"gpu": 1}}, but is {resources!r}')
+    amounts = _present(
+        **{str(name): _count(f"resources[{name!r}]", count) for name, count in (resources or {}).items()}
+    )
+    return {"resources": amounts} if amounts else {}
 
 
 def _role_settings(hosting: str | None, processes: int | None, max_concurrent: int | None) -> dict[str, Any]:

@@ -55,6 +55,8 @@ export interface RoleOptions<Input = unknown> extends HostingOptions, Replicatio
   maxConcurrent?: number;
   /** The size of a family. A start may give another. */
   count?: number;
+  /** What each instance holds of its agent's resources, such as `{ gpu: 1 }`. Implies its own process. */
+  resources?: Readonly<Record<string, number>>;
   /** Also save at every n-th call of `ctx.checkpoint`, not only when one is due. */
   checkpointEvery?: number;
   /** The time after which a checkpoint is due. Default: one second. */
@@ -148,7 +150,7 @@ export class App {
       );
     }
     const { hosting = this.#hosting.hosting, processes = this.#hosting.processes, ...others } = options;
-    const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, ...remaining } = others;
+    const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, resources, ...remaining } = others;
     const { keys, hooks, rest } = splitReplication(remaining);
     rejectUnknown(`role \`${name}\``, rest);
     this.#declare(name, {
@@ -156,6 +158,7 @@ export class App {
       processes: integer("processes", processes),
       max_concurrent: integer("maxConcurrent", maxConcurrent),
       count: integer("count", count),
+      resources,
       checkpoint_interval_ms: optionalMs(checkpointInterval),
       ...keys,
     });

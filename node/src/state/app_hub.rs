@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
 use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::{Notify, watch};
@@ -34,6 +35,15 @@ pub(crate) struct Mailbox {
     notify: Notify,
     /// Set once the agent has said that it is not draining.
     takes_sessions: AtomicBool,
+    /// Declared before that.
+    resources: Mutex<Option<Arc<Resources>>>,
+}
+
+/// An agent that takes sessions.
+pub(crate) struct Offer {
+    pub(crate) host: Host,
+    /// `None` accepts every demand.
+    pub(crate) resources: Option<Arc<Resources>>,
 }
 
 #[derive(Default)]
@@ -43,6 +53,10 @@ pub(crate) struct Changes {
 }
 
 impl Mailbox {
+    pub(crate) fn declare(&self, resources: Option<Resources>) {
+        *lock(&self.resources) = resources.map(Arc::new);
+    }
+
     fn change(&self, change: impl FnOnce(&mut Changes)) {
         change(&mut lock(&self.changes));
         self.notify.notify_one();
@@ -164,9 +178,11 @@ impl AppHub {
     }
 
     /// The agents that have a stream to this node and take sessions.
-    pub(crate) fn hosts(&self) -> Vec<Host> {
+    pub(crate) fn hosts(&self) -> Vec<Offer> {
         let hosts = lock(&self.hosts);
         let willing = hosts.iter().filter(|(_, mailbox)| mailbox.takes_sessions.load(Ordering::Relaxed));
-        willing.map(|(host, _)| host.clone()).collect()
+        willing
+            .map(|(host, mailbox)| Offer { host: host.clone(), resources: lock(&mailbox.resources).clone() })
+            .collect()
     }
 }

@@ -106,7 +106,8 @@ impl AppFigures {
     pub(crate) fn of(state: &StateMachine) -> Self {
         let (index, history) = (state.app_index(), state.apps().history());
         let running: usize = index.hosts().map(|host| index.load(host)).sum();
-        let queued = index.ready().len() + index.queues().map(|(_, queue)| queue.len()).sum::<usize>();
+        let queued = index.ready().map(|(_, ready)| ready.len()).sum::<usize>()
+            + index.queues().map(|(_, queue)| queue.len()).sum::<usize>();
         let waiting = (state.apps().unfinished() - running - queued) as u64 - index.paused();
         let by_status =
             [("running", running as u64), ("queued", queued as u64), ("paused", index.paused()), ("waiting", waiting)];

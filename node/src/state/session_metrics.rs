@@ -24,8 +24,6 @@ const FINAL_STATUSES: [(Status, &str); 5] = [
 ];
 /// The label `app` of a deployment file's session.
 const NO_APP: &str = "";
-/// Of the sessions that wait for an agent, the oldest that a scrape looks at while it holds the state.
-const READY_SESSIONS: usize = 1_024;
 
 #[derive(Default)]
 pub(crate) struct SessionMetrics {
@@ -77,8 +75,8 @@ impl SessionMetrics {
         let mut oldest: BTreeMap<&str, EntryTime> = apps.apps().map(|(name, _)| (name.as_str(), now)).collect();
         let mut ready_since = self.ready_since.lock().unwrap_or_else(PoisonError::into_inner);
         let known = std::mem::take(&mut *ready_since);
-        let heads = index.queues().filter_map(|(_, queue)| queue.first().copied());
-        for session in heads.chain(index.ready().take(READY_SESSIONS)).filter_map(|it| apps.session(it)) {
+        let queues = index.queues().map(|(_, queue)| queue).chain(index.ready().map(|(_, ready)| ready));
+        for session in queues.filter_map(|queue| apps.session(*queue.first()?)) {
             let key = (session.generation, session.epoch);
             let since = if session.epoch.0 == 0 {
                 session.not_before

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::command::Host;
 use super::journal::{FiredTimer, Journal, Report, Signal};
 use super::payload::Payload;
+use super::resources::Resources;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use super::session::{AppSession, Reshape};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
@@ -49,6 +50,8 @@ pub enum ToLeader {
     Stream(Generation, StreamEvent),
     /// While the agent is draining, it would hand every new session straight back.
     Draining(bool),
+    /// What the agent has declared. `None` accepts every demand, as the embedded agent does by default.
+    Resources(Option<Resources>),
 }
 
 /// Provisional output, which goes to the leader and not into the log.

@@ -11,7 +11,7 @@ use crate::ids::{EntryTime, Generation};
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct AppIndex {
     due: BTreeSet<(EntryTime, Generation)>,
-    ready: BTreeSet<Generation>,
+    ready: BTreeMap<RevisionId, BTreeSet<Generation>>,
     hosted: BTreeMap<Host, BTreeSet<Generation>>,
     queues: BTreeMap<String, BTreeSet<Generation>>,
     active: BTreeMap<String, u64>,
@@ -33,7 +33,7 @@ impl AppIndex {
         let generation = session.generation;
         self.due.extend(session.due().map(|due| (due, generation)));
         match &session.phase {
-            Phase::Ready => _ = self.ready.insert(generation),
+            Phase::Ready => _ = self.ready.entry(session.revision).or_default().insert(generation),
             Phase::Running(host) => _ = self.hosted.entry(host.clone()).or_default().insert(generation),
             Phase::Queued => _ = self.queues.entry(app.to_owned()).or_default().insert(generation),
             Phase::Paused => self.paused += 1,
@@ -54,7 +54,7 @@ impl AppIndex {
             self.due.remove(&(due, generation));
         }
         match &session.phase {
-            Phase::Ready => _ = self.ready.remove(&generation),
+            Phase::Ready => take(&mut self.ready, &session.revision, generation),
             Phase::Running(host) => take(&mut self.hosted, host, generation),
             Phase::Queued => take(&mut self.queues, app, generation),
             Phase::Paused => self.paused -= 1,
@@ -72,9 +72,9 @@ impl AppIndex {
         self.due.iter().copied()
     }
 
-    /// Sessions that wait for an agent, oldest first.
-    pub fn ready(&self) -> impl ExactSizeIterator<Item = Generation> {
-        self.ready.iter().copied()
+    /// Sessions that wait for an agent, by revision and oldest first.
+    pub fn ready(&self) -> impl Iterator<Item = (RevisionId, &BTreeSet<Generation>)> {
+        self.ready.iter().map(|(revision, sessions)| (*revision, sessions))
     }
 
     /// Agents that have sessions. Their leases may have ended.

@@ -12,7 +12,7 @@ use super::blobs::Reference;
 use super::command::{AppEffect, AppReply, Refusal};
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
-use super::{ApplyContext, limits, replication};
+use super::{ApplyContext, limits, replication, resources};
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
 use crate::shared::Shared;
@@ -155,6 +155,7 @@ impl RevisionSpec {
         check_name("an app", &self.app)?;
         let invalid = |message: &str| Err(Refusal::Invalid(message.to_owned()));
         roles::check(&self.roles, &self.network)?;
+        self.roles.iter().try_for_each(resources::check)?;
         replication::check(&self.roles)?;
         if self.settings(&self.result_role).is_none() {
             return Err(unknown_role(&self.result_role, &self.network.declared()));

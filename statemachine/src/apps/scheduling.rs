@@ -12,7 +12,7 @@ use super::payload::Payload;
 use super::revision::{self, LastTick, RevisionSpec, unknown_app};
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
-use super::{ApplyContext, children, limits, roles};
+use super::{ApplyContext, children, limits, resources, roles};
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
 use crate::shared::Shared;
@@ -41,12 +41,14 @@ pub(super) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<App
         },
     };
     check_capacity(context, &revision.spec)?;
+    // Concurrent starts would all count on the same free resources, so the scheduler places such a session.
+    let host = start.host.as_ref().filter(|_| !resources::are_requested(&revision.spec.roles));
     let generation = Generation(context.entry);
     let session = AppSession::new(start, generation, (id, &revision.spec), context.now);
     context.index.add(&session, &start.app);
     context.state.ids.insert(start.id.clone(), generation);
     context.state.sessions.insert(Reverse(generation), Shared::new(session));
-    wake(context, generation, start.host.as_ref())?;
+    wake(context, generation, host)?;
     Ok(AppReply::Started { created: true })
 }
 

@@ -6,10 +6,10 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::journal::{Attempt, Event, Question, Recovery, StepOutcome, Verdict};
-use super::limits;
 use super::payload::Payload;
 use super::revision::Revision;
 use super::session::{AppSession, Log, Outputs, Phase};
+use super::{limits, resources};
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
 /// Errors that a step's summary keeps.
@@ -132,7 +132,9 @@ impl Summary {
             (Some(pause), None, _) => pause.reason.clone(),
             (_, Some(stop), _) => format!("stopping: {}", stop.reason),
             (_, _, Phase::Queued) => "the app has reached `max_concurrent`".to_owned(),
-            (_, _, Phase::Ready) => "waiting for an agent with free capacity".to_owned(),
+            (_, _, Phase::Ready) => {
+                resources::waiting_reason(&resources::demand(&revision.spec.roles, session.network(&revision.spec)))
+            }
             _ if session.reshape.is_some() => {
                 "resizing or upgrading: waiting for every role to call `ctx.checkpoint` at the head of its loop"
                     .to_owned()

@@ -49,7 +49,12 @@ pub(crate) fn run(args: &Dev, global: &Global, output: &Output) -> Result<ExitCo
         let web = rekindle_web::listen(args.web)?;
         let data = DataFolder::new(args.data_dir.clone())?;
         let secret_file = global.secret_file.clone();
-        let config = SiteConfig { addresses, secret_file, ..SiteConfig::new(data.path().to_owned(), &global.log) };
+        let config = SiteConfig {
+            addresses,
+            secret_file,
+            resources: args.resources.clone(),
+            ..SiteConfig::new(data.path().to_owned(), &global.log)
+        };
         let site = embedded::start(config).await?;
         let server = Server { args, global, output, site: &site, data_dir: data.path() };
         let outcome = tokio::select! {

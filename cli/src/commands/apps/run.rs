@@ -42,6 +42,7 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
         let config = SiteConfig {
             blobs: args.blobs.clone(),
             limits: args.limits.resolve(),
+            resources: args.resources.clone(),
             ..SiteConfig::new(data.path().to_owned(), &global.log)
         };
         let site = embedded::start(config).await?;

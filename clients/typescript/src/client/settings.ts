@@ -46,7 +46,10 @@ function headers(options: ClientOptions): Settings["headers"] {
   const fromEnvironment = { tokenFile: variable("TOKEN_FILE"), secretFile: variable("SECRET_FILE") };
   const { tokenFile, secretFile } = options.tokenFile || options.secretFile ? options : fromEnvironment;
   if (tokenFile) return { authorization: `Bearer ${credential(read(tokenFile).toString(), tokenFile)}` };
-  return secretFile ? { "rekindle-secret": credential(read(secretFile).toString(), secretFile) } : {};
+  if (!secretFile) return {};
+  // During a rotation the file has two lines, and every node still accepts the first.
+  const [secret = ""] = read(secretFile).toString().trim().split("\n");
+  return { "rekindle-secret": credential(secret, secretFile) };
 }
 
 function tls({ tlsDir = variable("TLS_DIR") }: ClientOptions): Settings["tls"] {

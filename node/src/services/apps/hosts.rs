@@ -140,6 +140,7 @@ impl AgentStream {
                     replica.apps().streams.push(session, event, replica.now());
                     replica.apps().touch(session);
                 }
+                ToLeader::Resources(resources) => self.mailbox.declare(resources),
                 ToLeader::Draining(draining) => replica.apps().set_draining(&self.mailbox, draining),
                 ToLeader::Stream(..) | ToLeader::Hello(_) => {}
             }

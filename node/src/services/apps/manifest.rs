@@ -113,6 +113,8 @@ impl RoleManifest {
     fn into_settings(self, name: &str) -> RoleSettings {
         let hosting = match self.hosting {
             _ if self.external => roles::Hosting::External,
+            // The devices of a process are chosen when it starts.
+            Hosting::Shared if !self.resources.is_empty() => roles::Hosting::Process,
             Hosting::Process => roles::Hosting::Process,
             Hosting::Shared => roles::Hosting::Shared { processes: self.processes },
         };

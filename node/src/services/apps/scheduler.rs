@@ -11,6 +11,7 @@ use futures::StreamExt;
 use rekindle_net::backoff::Backoff;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppCommand, Host, Tick};
+use rekindle_statemachine::apps::resources;
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::command::Command;
@@ -20,10 +21,13 @@ use tokio::time::{sleep, timeout};
 use super::placement::Placement;
 use super::schedules::{Times, session_id};
 use crate::raft::consensus::{Consensus, Leadership};
+use crate::state::app_hub::Offer;
 use crate::state::replica::Replica;
 
 /// Sessions that one round takes from each source of work.
 const BATCH: usize = 256;
+/// Of a revision that requests resources, the waiting sessions that a round tries to place. There may be such a backlog for days.
+const BACKLOG_BATCH: usize = 64;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_SLEEP_MS: u64 = 3_600_000;
@@ -85,8 +89,13 @@ impl Scheduler {
     }
 
     /// The commands that are due, and when the next one will be.
-    fn plan(&mut self, state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> (Vec<AppCommand>, Option<EntryTime>) {
-        let mut commands = wakes(state, hosts, now);
+    fn plan(
+        &mut self,
+        state: &StateMachine,
+        hosts: Vec<Offer>,
+        now: EntryTime,
+    ) -> (Vec<AppCommand>, Option<EntryTime>) {
+        let mut commands = wakes_on(state, hosts, now);
         let next_expiry = state.apps().history().next_expiry();
         commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
         let is_full = state.apps().history().bytes() >= self.history_budget;
@@ -126,7 +135,13 @@ impl Scheduler {
 }
 
 /// A `Wake` for each session that it would change, oldest first.
+///
+/// These agents accept every demand for resources.
 pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
+    wakes_on(state, hosts.into_iter().map(|host| Offer { host, resources: None }).collect(), now)
+}
+
+fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppCommand> {
     let (apps, index) = (state.apps(), state.app_index());
     let mut due: BTreeSet<Generation> =
         index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();
@@ -139,12 +154,17 @@ pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppC
     }
     let mut placement = Placement::new(state, hosts);
     // Sessions that no agent accepts stay at the front, so look some way past them.
-    let ready = index.ready().take(if placement.has_capacity() { 4 * BATCH } else { 0 });
+    let front = |revision: RevisionId| match apps.revision(revision) {
+        Some(revision) if resources::are_requested(&revision.spec.roles) => BACKLOG_BATCH,
+        _ => 4 * BATCH,
+    };
+    let waiting = index.ready().filter(|_| placement.has_capacity());
+    let ready: BTreeSet<Generation> = waiting.flat_map(|(id, ready)| ready.iter().take(front(id))).copied().collect();
     let mut wake = |session: Generation, only_with_host: bool| {
-        let host = apps.session(session).and_then(|session| placement.choose(&session.id));
+        let host = apps.session(session).and_then(|session| placement.place(session));
         (host.is_some() || !only_with_host).then_some(AppCommand::Wake { session, host })
     };
-    let mut commands: Vec<_> = ready.filter(|it| !due.contains(it)).filter_map(|it| wake(it, true)).collect();
+    let mut commands: Vec<_> = ready.difference(&due).filter_map(|it| wake(*it, true)).take(4 * BATCH).collect();
     for session in due {
         commands.extend(wake(session, false));
         // Each entry starts at most one child.

@@ -99,7 +99,11 @@ async fn links(cluster: &ClusterService) -> Result<Vec<Arc<StoreLink>>, RequestE
 /// Whether agents are connected, and none of them has a store.
 fn lacks_store(cluster: &ClusterService) -> bool {
     let hosts = cluster.replica.apps().hosts();
-    !hosts.is_empty() && hosts.into_iter().all(|host| cluster.leases.blobs(&(host.agent, host.instance)).is_empty())
+    !hosts.is_empty()
+        && hosts
+            .into_iter()
+            .map(|offer| offer.host)
+            .all(|host| cluster.leases.blobs(&(host.agent, host.instance)).is_empty())
 }
 
 /// Tries one agent after the other, because an agent may have lost its access to the store.
