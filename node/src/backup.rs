@@ -266,7 +266,7 @@ fn read(path: &Path) -> Result<(Contents, StateMachine, Vec<Op>), BackupError> {
     let (header, state, history) = decode(&bytes).map_err(unusable)?;
     let mut contents = contents(header, &state, bytes.len() as u64);
     let values: BTreeMap<_, _> =
-        state.apps().references().chain(history::references(&history)).map(|it| (it.name, it)).collect();
+        state.apps().references().chain(history::references(&history, state.apps())).map(|it| (it.name, it)).collect();
     contents.blobs.extend(values.into_values().map(StoredBlob::Value));
     Ok((contents, state, history))
 }

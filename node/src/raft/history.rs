@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
 use rekindle_statemachine::apps::blobs::Reference;
-use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::{Apps, history};
 
 use super::log_store::corrupt;
 use crate::state::app_hub::AppHub;
@@ -96,13 +96,19 @@ impl HistoryStore {
     }
 }
 
-/// The blobs that the records of such writes refer to.
-pub(crate) fn references(writes: &[Op]) -> impl Iterator<Item = Reference> {
-    let values = writes.iter().flat_map(|write| match write {
-        Op::Put { key, value, .. } => history::values(key.strip_prefix(PREFIX).unwrap_or_default(), value),
-        Op::Delete { .. } | Op::DeleteRange { .. } => Vec::new(),
+/// The blobs that the records of such writes refer to, without those of sessions that the state no longer has.
+pub(crate) fn references(writes: &[Op], apps: &Apps) -> Vec<Reference> {
+    let records = writes.iter().filter_map(|write| match write {
+        Op::Put { key, value, .. } => history::values(key.strip_prefix(PREFIX)?, value),
+        Op::Delete { .. } | Op::DeleteRange { .. } => None,
     });
-    values.filter_map(|value| Reference::of(&value))
+    let mut found = Vec::new();
+    for (session, values) in records {
+        found.extend(values.iter().filter_map(Reference::of).map(|reference| (session, reference)));
+    }
+    let kept = apps.history().among(&found.iter().map(|(session, _)| *session).collect());
+    found.retain(|(session, _)| kept.contains(session) || apps.session(*session).is_some());
+    found.into_iter().map(|(_, reference)| reference).collect()
 }
 
 /// The writes that store an exported page.

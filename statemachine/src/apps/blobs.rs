@@ -190,8 +190,8 @@ impl Apps {
     }
 
     /// Those of `found` that no entry refers to or will refer to. The state must be at least as recent as the listing of the store,
-    /// and the caller leaves out uploads that it has yet to propose. `has_history` tells whether a finished session is still kept.
-    pub fn garbage(&self, mut found: Vec<Name>, mut has_history: impl FnMut(Generation) -> bool) -> Vec<Name> {
+    /// and the caller leaves out uploads that it has yet to propose.
+    pub fn garbage(&self, mut found: Vec<Name>) -> Vec<Name> {
         // Reading every session is slow, and needed only for a blob whose own session is unknown.
         let everywhere = OnceCell::<BTreeSet<Name>>::new();
         let is_used = |name: &Name| {
@@ -200,12 +200,17 @@ impl Apps {
         let is_code = |name: &Name| {
             self.revisions.values().any(|it| matches!(&it.spec.code, Code::Stored(bundle) if bundle.name == *name))
         };
+        let owner = |name: &Name| match name {
+            Name::Reported { session, lifetime: Lifetime::History, .. } => Some(*session),
+            Name::Reported { .. } | Name::Uploaded { .. } => None,
+        };
+        let finished = self.history.among(&found.iter().filter_map(owner).collect());
         let mut own: Option<(Generation, BTreeSet<Name>)> = None;
         found.sort_unstable();
         found.retain(|name| match *name {
             Name::Uploaded { id, .. } => self.history.by_hash(&id).is_none() && !is_code(name) && !is_used(name),
             Name::Reported { session, lifetime: Lifetime::History, .. } => {
-                self.session(session).is_none() && !has_history(session) && !is_used(name)
+                self.session(session).is_none() && !finished.contains(&session) && !is_used(name)
             }
             Name::Reported { session, epoch, sequence, .. } => self.session(session).is_none_or(|session| {
                 let last_applied = if session.host().is_some() { session.sequence } else { u64::MAX };

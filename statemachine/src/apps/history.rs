@@ -7,6 +7,8 @@
 //! * `1, generation, role, last number`: a chunk of [`Outputs`], also of an unfinished session;
 //! * `2, hash of the id`: a session of a deployment file, as a snapshot that holds only that session.
 
+use std::collections::BTreeSet;
+
 use rekindle_protocol::image::RoleId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -77,6 +79,15 @@ impl History {
     pub(super) fn by_hash(&self, hash: &IdHash) -> Option<&Finished> {
         let shard = self.shards.get(&[hash[0], hash[1]])?;
         shard.binary_search_by_key(hash, |finished| finished.hash).ok().map(|at| &shard[at])
+    }
+
+    /// Those of some sessions that are kept. The store does not tell: it may still have the records of a deleted one.
+    pub fn among(&self, sessions: &BTreeSet<Generation>) -> BTreeSet<Generation> {
+        if sessions.is_empty() {
+            return BTreeSet::new();
+        }
+        let all = self.shards.values().flat_map(|shard| shard.iter());
+        all.map(|finished| finished.generation).filter(|generation| sessions.contains(generation)).collect()
     }
 
     pub fn count(&self) -> u64 {
@@ -236,18 +247,17 @@ pub(super) fn spill(generation: Generation, role: RoleId, outputs: &mut Outputs,
     bytes
 }
 
-/// The inputs, results and outputs in a record of the store.
-pub fn values(key: &[u8], value: &[u8]) -> Vec<Payload> {
-    if key.first() != Some(&DETAILS) {
-        Vec::new()
-    } else if key.len() > details_key(Generation(0)).len() {
-        decode::<Outputs>(value).unwrap_or_default().recent
-    } else if let Ok(details) = decode::<Details>(value) {
+/// The session of a record of the store, and the inputs, results and outputs in the record.
+pub fn values(key: &[u8], value: &[u8]) -> Option<(Generation, Vec<Payload>)> {
+    let (generation, chunk) = key.strip_prefix(&[DETAILS])?.split_first_chunk()?;
+    let values = if chunk.is_empty() {
+        let details: Details = decode(value).ok()?;
         let outputs = details.roles.into_iter().flat_map(|role| role.outputs.recent);
         outputs.chain([details.input]).chain(details.result).collect()
     } else {
-        Vec::new()
-    }
+        decode::<Outputs>(value).ok()?.recent
+    };
+    Some((Generation(u64::from_be_bytes(*generation)), values))
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {

@@ -8,7 +8,6 @@ use futures::stream::BoxStream;
 use rekindle_proto::v1::BatchPiece;
 use rekindle_proto::values::{self, FromStore, ToStore};
 use rekindle_statemachine::apps::blobs::Name;
-use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::payload::Payload;
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
@@ -81,8 +80,7 @@ impl StoreStream {
         // In this order: an upload that is no longer protected is in the state by then.
         found.retain(|name| !self.replica.apps().stores.is_protected(name));
         self.consensus.read_barrier().await.ok()?;
-        let (apps, records) = (self.replica.state().apps().clone(), self.consensus.history().clone());
-        let has_history = move |session| !matches!(records.get(&history::summary_key(session)), Ok(None));
-        beside(move || apps.garbage(found, has_history)).await.ok()
+        let apps = self.replica.state().apps().clone();
+        beside(move || apps.garbage(found)).await.ok()
     }
 }
