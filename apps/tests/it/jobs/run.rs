@@ -51,7 +51,7 @@ pub(super) fn for_seeds(spec: &RevisionSpec, program: Program, input: &Value, mu
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| test(&mut run)));
         assert!(
             outcome.is_ok(),
-            "seed {seed}: {:#?}",
+            "seed {seed}: {:?}",
             run.cluster.get(SESSION).map(|(summary, it)| (summary, it.recoveries))
         );
     }
@@ -82,7 +82,7 @@ impl Run {
                 return;
             }
         }
-        panic!("it did not finish: {:#?}", self.engine);
+        panic!("it did not finish: {:?}", self.engine);
     }
 
     pub(super) fn status(&self) -> Status {
