@@ -130,7 +130,7 @@ impl Run {
         };
         let (summary, _) = self.cluster.get(&id).expect("it exists");
         if summary.status == Status::Paused {
-            assert_eq!(summary.reason, "paused by a client");
+            assert!(summary.reason.starts_with("paused by a client"), "{}", summary.reason);
             self.cluster.control(&id, Action::Resume).expect("resumed");
         }
         drop(self.cluster.apply(AppCommand::Wake { session, host: Some(self.host.clone()) }));

@@ -83,7 +83,8 @@ impl Ctx {
     }
 
     pub(super) fn checkpoint(&self, state: impl Into<Value>) {
-        let (due, keys) = (std::mem::take(&mut self.io.borrow_mut().due), self.io.borrow().keys);
+        let keys = self.io.borrow().keys;
+        let due = std::mem::take(&mut self.io.borrow_mut().due);
         if due {
             self.emit(
                 FromWorker::Checkpoint { content_type: content_type(), stopped: false },
