@@ -55,7 +55,7 @@ pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context)
     let payload =
         context.signals.iter().find(|it| Some(it.number) == signal).map(|it| it.payload.clone()).unwrap_or_default();
     if take(slot, network, context, (branch, signal, time), payload) {
-        context.signals.retain(|it| Some(it.number) != signal);
+        context.signals.retain(|it| Some(it.number) != signal && !(it.role == role && it.question.is_some()));
     }
 }
 

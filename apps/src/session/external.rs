@@ -45,7 +45,9 @@ pub(super) fn awaits_signal(track: &Track, network: &Network) -> bool {
 
 /// The oldest buffered signal that the protocol allows now.
 pub(super) fn next_answer<'a>(track: &Track, network: &Network, context: &'a Context) -> Option<&'a Signal> {
-    let mut own = context.signals.iter().filter(|signal| signal.role == track.role);
+    let mut own = context.signals.iter().filter(|signal| {
+        signal.role == track.role && signal.question.is_none_or(|number| number == track.progress.received.sum())
+    });
     own.find(|signal| answers(track, network).any(|it| it.edge.action.label == signal.label))
 }
 

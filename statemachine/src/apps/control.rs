@@ -11,7 +11,7 @@ use super::scheduling::{cancel, finish};
 use super::session::{AppSession, Pause, Phase, Timer};
 use super::summary::Status;
 use super::{ApplyContext, limits, reshaping};
-use crate::ids::{Generation, SessionId};
+use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
 
 pub(super) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> Result<&'a AppSession, Refusal> {
@@ -23,19 +23,24 @@ pub(super) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> R
 
 pub(super) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) -> Result<AppReply, Refusal> {
     let session = unfinished(context, &request.id)?;
-    let role = check_signal(session, context.state.spec_of(session), request)?;
+    let role = check_signal(session, context.state.spec_of(session), request, context.now)?;
     let time = context.now;
     context.change(session.generation, |session, _, effects| {
         session.signalled += 1;
         session.bytes += request.payload.size() as u64;
         let (number, label, payload) = (session.signalled, request.label.clone(), request.payload.clone());
-        session.signals.push(Signal { number, role, label, payload, time });
+        session.signals.push(Signal { number, role, label, payload, time, question: request.question });
         session.notify(effects);
         AppReply::Done
     })
 }
 
-fn check_signal(session: &AppSession, spec: &RevisionSpec, request: &SignalRequest) -> Result<RoleId, Refusal> {
+fn check_signal(
+    session: &AppSession,
+    spec: &RevisionSpec,
+    request: &SignalRequest,
+    now: EntryTime,
+) -> Result<RoleId, Refusal> {
     let (network, name) = (session.network(spec), &request.role);
     let role = network.role(name).ok_or_else(|| unknown_role(name, &network.declared()))?;
     let nodes = &network.roles[role.index()].nodes;
@@ -54,7 +59,7 @@ fn check_signal(session: &AppSession, spec: &RevisionSpec, request: &SignalReque
         return Err(Refusal::Invalid(format!("role `{name}` is not external, so it sends its own messages")));
     }
     // The log settles the race between a deadline and an answer.
-    let has_expired = |timer: &Timer| timer.role == role && timer.fired && timer.key.starts_with(DEADLINE_KEY);
+    let has_expired = |timer: &Timer| timer.role == role && timer.due <= now && timer.key.starts_with(DEADLINE_KEY);
     if let Some(question) = &session.roles[role.index()].question
         && question.answers.contains(&request.label)
         && session.timers.iter().any(has_expired)

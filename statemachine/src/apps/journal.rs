@@ -203,6 +203,8 @@ pub struct Signal {
     pub label: String,
     pub payload: Payload,
     pub time: EntryTime,
+    /// It answers only this question.
+    pub question: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use rekindle_protocol::mutants::Mutant;
 
 use super::command::{AppEffect, AppReply, Refusal};
 use super::history::spill;
-use super::journal::{Checkpoint, Event, Record, Release, Report};
+use super::journal::{Checkpoint, Event, Record, Release, Report, Signal};
 use super::revision::{self, RevisionSpec};
 use super::scheduling::finish;
 use super::session::{AppSession, Pause, Phase, Stop, Timer};
@@ -143,7 +143,9 @@ fn append(session: &mut AppSession, id: RoleId, event: &Event) {
             if taken.hides_from.is_some() {
                 role.journal.begun.clear();
             }
-            session.signals.retain(|buffered| Some(buffered.number) != taken.signal);
+            // An answer to the question that the branch has closed is void.
+            let is_void = |signal: &Signal| signal.role == id && signal.question.is_some();
+            session.signals.retain(|buffered| Some(buffered.number) != taken.signal && !is_void(buffered));
         }
         Event::Sent { .. } | Event::Received { .. } | Event::Output => {}
     }

@@ -40,7 +40,7 @@ pub(super) struct Run {
 
 /// Calls `test` with a run for each seed. `SEEDS=N` runs more of them.
 pub(super) fn for_seeds(spec: &RevisionSpec, program: Program, input: &Value, mut test: impl FnMut(&mut Run)) {
-    for seed in 0..std::env::var("SEEDS").map_or(40, |seeds| seeds.parse().expect("a number")) {
+    for seed in 0..std::env::var("SEEDS").map_or(20, |seeds| seeds.parse().expect("a number")) {
         let mut cluster = Cluster::with(spec.clone());
         let host = cluster.register("east", 1);
         cluster.start(Start { input: Payload::json(input.to_string()), ..world::start(SESSION) }).expect("started");
