@@ -9,7 +9,7 @@ import pytest
 EXAMPLES = Path(__file__).resolve().parents[4] / "examples"
 
 
-@pytest.mark.parametrize("name", ["checkout", "fastapi-checkout", "llm-agent"])
+@pytest.mark.parametrize("name", sorted({test.parent.name for test in EXAMPLES.glob("*/test_*.py")}))
 def test_example(name):
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     process = subprocess.run(command, cwd=EXAMPLES / name, capture_output=True, text=True)
