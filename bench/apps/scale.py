@@ -24,10 +24,6 @@ def main() -> int:
 
     faults = add_check("faults", "checkouts under kills, a deploy and cancellations, then an audit")
     faults.add_argument("--sessions", type=size, default=100_000, help="orders")
-    faults.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
-    faults.add_argument("--seed", type=int, default=1, help="of the kills")
-    faults.add_argument("--clients", type=int, default=2, help="client processes")
-    faults.add_argument("--concurrency", type=int, default=256, help="calls in flight, over all clients")
 
     segfault = add_check("segfault", "one session of a pool crashes its process")
     segfault.add_argument("--sessions", type=size, default=1000, help="at most 4,096, which one agent hosts")
@@ -52,11 +48,40 @@ def main() -> int:
     leak.add_argument("--leak", type=size, default=200, help="KiB per round")
     leak.add_argument("--limit", type=size, default=128, help="MiB; `restart_above` is three quarters of it")
 
-    for check in (faults, capacity):
+    training = add_check("training", "data-parallel training under kills and resizes gives bit-identical weights")
+    restart_all = add_check("restart-all", "training with crashes, against restarting all roles from a snapshot")
+    restart_all.add_argument("--crash-steps", type=size, default=100, help="steps for each crash")
+    restart_all.add_argument("--snapshot-steps", type=size, default=50, help="steps between snapshots of restart-all")
+    for check, trainers, steps, gradient_mb in ((training, 8, 60, 4), (restart_all, 16, 500, 0.1)):
+        check.add_argument("--trainers", type=size, default=trainers, help="also the number of shards")
+        check.add_argument("--steps", type=size, default=steps, help="of each job")
+        check.add_argument("--gradient-mb", type=float, default=gradient_mb, help="of one shard")
+        check.add_argument("--checkpoint-mb", type=float, default=12.5 * gradient_mb, help="the server's state")
+        check.add_argument("--step-ms", type=float, default=100, help="for which a trainer waits in each step")
+
+    pool = add_check("pool", "a pool with a poison item under kills, then with one slow worker")
+    pool.add_argument("--item-ms", type=float, default=50, help="of an item when one worker is ten times slower")
+    pool.add_argument("--slow-seconds", type=float, default=30, help="the ideal duration of that job")
+    pool_speed = add_check("pool-speed", "trivial items per second, beside Ray's actor pool")
+    for check, workers, items in ((pool, 64, 1_000_000), (pool_speed, 8, 50_000)):
+        check.add_argument("--workers", type=size, default=workers, help="members of the pool")
+        check.add_argument("--items", type=size, default=items, help="of the job")
+
+    races = add_check("races", "races between a deadline and a message, under kills")
+    races.add_argument("--sessions", type=size, default=10_000, help="races")
+
+    for check in (faults, pool, races):
+        check.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
+    for check in (faults, pool, races, restart_all):
+        check.add_argument("--seed", type=int, default=1, help="of the kills")
+    for check in (faults, races):
+        check.add_argument("--clients", type=int, default=2, help="client processes")
+        check.add_argument("--concurrency", type=int, default=256, help="calls in flight, over all clients")
+    for check in (faults, capacity, races):
         check.add_argument("--seconds", type=float, default=3000, help="end each load early after this time")
 
     options = parser.parse_args()
-    succeeded = sandbox.run(f"checks.{options.check}", options, options.timeout)
+    succeeded = sandbox.run(f"checks.{options.check.replace('-', '_')}", options, options.timeout)
     print(f"{options.check}: {'passed' if succeeded else 'FAILED'}")
     return 0 if succeeded else 1
 
