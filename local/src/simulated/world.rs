@@ -17,6 +17,7 @@ use rekindle_statemachine::apps::journal::{Record, Release, Report};
 use rekindle_statemachine::apps::limits::VALUE_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::roles::Hosting;
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::command::{Command, Entry, Rejection, Reply};
 use rekindle_statemachine::features::Level;
@@ -47,6 +48,10 @@ pub(super) struct World {
 fn without_extra_processes(spec: &RevisionSpec) -> RevisionSpec {
     let mut spec = spec.clone();
     for role in &mut spec.roles {
+        // A kill then hits one instance only.
+        if role.hosting != Hosting::External {
+            role.hosting = Hosting::Process;
+        }
         (role.standby, role.replicas) = (0, None);
         (role.restart_every_ms, role.restart_every_sessions, role.restart_above_bytes) = (None, None, None);
     }

@@ -6,20 +6,13 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import json
 import subprocess
-import tempfile
-from pathlib import Path
 from typing import Any, NamedTuple
 
 from ..errors import AppError
 from ..machines import find_binary
 from ..worker.connection import PREFIX, Header
-
-# The Raft log holds no larger value. An agent passes the state machine a reference to it, and so does a test.
-INLINE_BYTES = 4 << 20
-_REFERENCE = b"\0rekindle.testing/"
 
 
 class Frame(NamedTuple):
@@ -49,30 +42,26 @@ class Cluster:
             raise AppError(f"cannot run {self._binary}: {error.strerror}") from None
         assert self._process.stdin is not None and self._process.stdout is not None
         self._input, self._output = self._process.stdin, self._process.stdout
-        self._values: tempfile.TemporaryDirectory[str] | None = None
 
     def close(self) -> None:
-        """Ends the process and deletes the large values."""
+        """Ends the process."""
         self._process.kill()
         with contextlib.suppress(OSError):
             self._input.close()
         self._output.close()
         self._process.wait()
-        if self._values is not None:
-            self._values.cleanup()
 
     def request(self, kind: str, body: bytes = b"", /, **fields: Any) -> None:
         """Queues a frame for the cluster itself."""
         self.send(Frame(0, {"type": kind, **fields}, body))
 
-    def send(self, frame: Frame) -> int:
-        """Queues a frame. Returns how many bytes of its body a reference has replaced."""
-        header, body = json.dumps(frame.header).encode(), self._store(frame.body)
+    def send(self, frame: Frame) -> None:
+        """Queues a frame."""
+        header, body = json.dumps(frame.header).encode(), frame.body
         # The next `sync` reports a broken pipe.
         with contextlib.suppress(BrokenPipeError):
             self._input.write(PREFIX.pack(frame.instance, len(header), len(body)) + header)
             self._input.write(body)
-        return len(frame.body) - len(body)
 
     def sync(self) -> list[Frame]:
         """Returns everything that follows from the queued frames without time passing."""
@@ -86,7 +75,7 @@ class Cluster:
             if not instance and header["type"] == "synced":
                 self.next_ms = header["next"]
                 return frames
-            frames.append(Frame(instance, header, self._load(self._read(body_bytes))))
+            frames.append(Frame(instance, header, self._read(body_bytes)))
 
     def refusal(self) -> str | None:
         """Like `sync`, but returns only why a queued request was refused."""
@@ -100,18 +89,3 @@ class Cluster:
                 "use the binary of the same release as this package"
             )
         return data
-
-    def _store(self, body: bytes) -> bytes:
-        if len(body) <= INLINE_BYTES and not body.startswith(_REFERENCE):
-            return body
-        if self._values is None:
-            self._values = tempfile.TemporaryDirectory(prefix="rekindle-test-")
-        path = Path(self._values.name, hashlib.sha256(body).hexdigest())
-        if not path.exists():
-            path.write_bytes(body)
-        return _REFERENCE + path.name.encode()
-
-    def _load(self, body: bytes) -> bytes:
-        if self._values is None or not body.startswith(_REFERENCE):
-            return body
-        return Path(self._values.name, body.removeprefix(_REFERENCE).decode()).read_bytes()

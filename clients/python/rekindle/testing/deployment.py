@@ -11,9 +11,6 @@ from ..machines import project
 from .cluster import Cluster
 from .plan import Plan, family_of
 
-# These decide how many processes run a role, and a test has one instance of each.
-_PROCESS_SETTINGS = ("processes", "standby", "replicas", "restart_every", "restart_above")
-
 
 def deploy(cluster: Cluster, plan: Plan) -> None:
     """Prepares the cluster for all runs of a plan.
@@ -38,13 +35,7 @@ def deploy(cluster: Cluster, plan: Plan) -> None:
 
 def _manifest(app: App, sizes: dict[str, int]) -> dict[str, Any]:
     manifest = app.manifest(app.protocol)
-    roles = {
-        name: {key: value for key, value in settings.items() if not key.startswith(_PROCESS_SETTINGS)}
-        for name, settings in manifest["roles"].items()
-    }
-    for name in app.roles:
-        # A kill then hits one role only.
-        roles[name]["hosting"] = "process"
+    roles = {name: dict(settings) for name, settings in manifest["roles"].items()}
     for family, size in sizes.items():
         if family not in roles:
             raise UsageError(

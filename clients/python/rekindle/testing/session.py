@@ -197,8 +197,7 @@ class Session:
             option = "`--app FILE`" if self._plan.command_line else "`apps=[...]`"
             raise UsageError(f"role `{player.name}` calls the app `{app}`, which the test does not have: pass {option}")
         player.note_sent(frame.header)
-        if (unpaid := self._cluster.send(frame)) and kind in ("send", "output", "stream"):
-            player.host.receive(frame.instance, {"type": "credit", "bytes": unpaid}, b"")
+        self._cluster.send(frame)
         if kind == "checkpoint":
             self._request_checkpoint(player)
 
