@@ -42,11 +42,9 @@ app = rekindle.App("scoring")
 async def writer(ctx: rekindle.Context, job: Job) -> Summary:
     summary: Summary = ctx.restored or Summary()
     async for message in ctx.collect("worker", {"row": tuple[int, int], "failed": rekindle.Failure}):
-        if message.label == "stop":
-            continue
         if message.label == "failed":
             summary.dead_letters.append(message.payload.message.payload)
-        else:
+        elif message.label == "row":
             line = b"%d,%d\n" % message.payload
             await ctx.step("write", write, job.output, summary.bytes, line, idempotent=True)
             summary.rows, summary.bytes = summary.rows + 1, summary.bytes + len(line)

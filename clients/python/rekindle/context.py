@@ -198,9 +198,16 @@ class Context:
             if (delivery := mailbox.take(name)) is None:
                 mailbox.unclaimed += await batches.receive(instance, name, "available")
                 continue
-            yield _message(delivery, type)
-            if delivery[0].get("last"):
-                return
+            if not delivery[0].get("last"):
+                yield _message(delivery, type)
+                continue
+            # A role that resumed from a checkpoint in this round would come back here and wait for another message.
+            instance.checkpoint_holds += 1
+            try:
+                yield _message(delivery, type)
+            finally:
+                instance.checkpoint_holds -= 1
+            return
 
     async def call(
         self,

@@ -56,6 +56,8 @@ class Instance:
         self.running_steps: set[Step] = set()
         self.compensations: list[Compensation] = []
         self.checkpoint_due = False
+        self.checkpoint_holds = 0
+        """While positive, the role is at a place to which it could not return from a checkpoint."""
         self.stops_at_checkpoint = False
         """The role continues in another process after its next checkpoint."""
         self.cancelled = False
@@ -197,7 +199,9 @@ class Instance:
         """Whether nothing is pending except abandoned timers, which a checkpoint drops."""
         mailbox = self.mailbox
         pending = self.steps or mailbox.requests or mailbox.batches or mailbox.unclaimed or self._credit_waiters
-        return not pending and not self.cancelled and all(timer.done() for timer in self.timers.values())
+        if pending or self.cancelled or self.checkpoint_holds:
+            return False
+        return all(timer.done() for timer in self.timers.values())
 
     def is_blocked(self) -> bool:
         """Whether every task waits for the agent, directly or through other tasks of the instance."""
