@@ -156,9 +156,9 @@ $(PREVIOUS)/target/debug/rekindle:
 	cd $(PREVIOUS) && $(CARGO) build --locked --target-dir target --bin rekindle
 
 # The experiments of docker/README.md on a cluster in containers, and half a minute of faults; said and skipped where there is no engine for them.
-compose: build
+compose: build venv
 	@if docker info > /dev/null 2>&1; then \
-	    docker/images.sh $(TARGET)/debug && docker/experiments.sh && \
+	    docker/images.sh $(TARGET)/debug && docker/experiments.sh && $(IN_VENV) python -m pytest docker/tests && \
 	    { $(TARGET)/debug/rekindle-jepsen compose --seed $(SEED) --duration 30s --out $(TARGET)/jepsen-compose || [ $$? = 75 ]; }; \
 	else \
 	    echo "no container engine: skipped"; \

@@ -3,6 +3,7 @@
 //! They are prepared once, in the agent's cache, and stay there while the revision is in use.
 
 mod archive;
+mod container;
 
 use std::collections::HashMap;
 use std::io;
@@ -13,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rekindle_keeper::lookup::Places;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
+use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -71,7 +73,10 @@ struct Prepared {
     bundle: Option<(Entry, String)>,
     /// By the program that the command names.
     interpreters: HashMap<String, Interpreter>,
-    failures: HashMap<Vec<String>, (Instant, String)>,
+    /// The carried Python package, for containers.
+    package: Option<Entry>,
+    /// By role.
+    failures: HashMap<Option<usize>, (Instant, String)>,
 }
 
 impl CodeDir {
@@ -79,28 +84,35 @@ impl CodeDir {
         CodeDir { spec, store, runtime: Handle::current(), prepared: Mutex::default() }
     }
 
-    /// An installation continues if the caller stops waiting, and does not delay the agent's exit.
-    pub(super) async fn launch(self: &Arc<Self>, command: Vec<String>) -> Result<Launch, String> {
+    /// `role` indexes the spec's roles. An installation continues if the caller stops waiting, and does not delay the agent's exit.
+    pub(super) async fn launch(self: &Arc<Self>, role: Option<usize>) -> Result<Launch, String> {
         let (this, (sender, launch)) = (Arc::clone(self), oneshot::channel());
         let thread = std::thread::Builder::new().name("code".to_owned());
-        thread.spawn(move || drop(sender.send(this.launch_blocking(command)))).map_err(|error| error.to_string())?;
+        thread.spawn(move || drop(sender.send(this.launch_blocking(role)))).map_err(|error| error.to_string())?;
         launch.await.map_err(|error| error.to_string())?
     }
 
-    fn launch_blocking(&self, command: Vec<String>) -> Result<Launch, String> {
+    fn launch_blocking(&self, role: Option<usize>) -> Result<Launch, String> {
         let mut prepared = self.prepared.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, cause)) = prepared.failures.get(&command).filter(|(at, _)| at.elapsed() < FAILURE_TIMEOUT) {
+        if let Some((_, cause)) = prepared.failures.get(&role).filter(|(at, _)| at.elapsed() < FAILURE_TIMEOUT) {
             return Err(cause.clone());
         }
-        self.prepare(&mut prepared, command.clone()).map_err(|error| {
-            prepared.failures.insert(command, (Instant::now(), error.to_string()));
+        self.prepare(&mut prepared, role.and_then(|role| self.spec.roles.get(role))).map_err(|error| {
+            prepared.failures.insert(role, (Instant::now(), error.to_string()));
             error.to_string()
         })
     }
 
-    fn prepare(&self, prepared: &mut Prepared, mut command: Vec<String>) -> io::Result<Launch> {
+    fn prepare(&self, prepared: &mut Prepared, role: Option<&RoleSettings>) -> io::Result<Launch> {
         let directory = self.directory(prepared)?;
-        let mut environment = self.spec.environment.clone();
+        let own = role.map(|role| &role.command).filter(|own| !own.is_empty());
+        let (mut command, mut environment) = (own.unwrap_or(&self.spec.command).clone(), self.spec.environment.clone());
+        environment.extend(role.map(|role| ("REKINDLE_WORKER_ROLE".to_owned(), role.name.clone())));
+        if let Some(image) = role.and_then(|role| role.image.as_deref()) {
+            let package = prepared.package.take().map_or_else(|| python::package(self.store.cache()?), Ok)?;
+            let package = prepared.package.insert(package).path();
+            return container::wrap(Launch { command, directory, environment }, image, package);
+        }
         let Some((program, arguments)) = command.split_first_mut() else {
             return Err(io::Error::other("its command is empty"));
         };

@@ -9,7 +9,6 @@ use std::time::Duration;
 use rekindle_apps::ProcessId;
 use rekindle_apps::frames::{Frame, FromWorker};
 use rekindle_keeper::orders::{End, Limits, Program};
-use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use tokio::io::AsyncReadExt;
@@ -94,11 +93,10 @@ struct Attendant {
 impl Attendant {
     /// Returns how the process ended, or why it did not start.
     async fn run(&self, outgoing: mpsc::UnboundedReceiver<Outgoing>) -> Result<String, String> {
-        let own = self.settings().map(|role| &role.command).filter(|own| !own.is_empty());
-        let command = own.unwrap_or(&self.code.spec.command).clone();
-        let launch = self.kill.run_until_cancelled(self.code.launch(command)).await;
+        let launch = self.kill.run_until_cancelled(self.code.launch(self.role)).await;
         let mut launch = launch.ok_or("it was stopped while its code was being installed")??;
-        let request = self.settings().map(|role| role.resources.clone()).unwrap_or_default();
+        let settings = self.role.and_then(|role| self.code.spec.roles.get(role));
+        let request = settings.map(|role| role.resources.clone()).unwrap_or_default();
         let held = self.kill.run_until_cancelled(self.environment.inventory.take(&request)).await;
         let held = held.ok_or("it was stopped while it waited for its resources")??;
         launch.environment.extend(held.variable());
@@ -152,14 +150,9 @@ impl Attendant {
         Ok(if tail.is_empty() { cause } else { format!("{cause}; its standard error ends with:\n{tail}") })
     }
 
-    fn settings(&self) -> Option<&RoleSettings> {
-        self.code.spec.roles.get(self.role?)
-    }
-
     fn program(&self, Launch { command, directory, mut environment }: Launch) -> Program {
         let spec = &self.code.spec;
         environment.insert("REKINDLE_WORKER_FD".to_owned(), "0".to_owned());
-        environment.extend(self.settings().map(|role| ("REKINDLE_WORKER_ROLE".to_owned(), role.name.clone())));
         Program {
             name: spec.app.clone(),
             command,

@@ -153,6 +153,7 @@ class App:
         restart_above: int | str | None = None,
         relies_on: str | Sequence[str] | None = None,
         resources: Mapping[str, int] | None = None,
+        image: str | None = None,
     ) -> Callable[[RoleFunction], RoleFunction]:
         """Declares `async def role(ctx, input)` as the code of a role.
 
@@ -172,11 +173,14 @@ class App:
             restart_above: Replace a process that uses more memory than this: bytes, or a size such as "2GiB".
             relies_on: Roles whose services this one uses outside the protocol. It is held while they restart.
             resources: What each instance holds of its agent's resources, such as `{"gpu": 1}`. Implies its own process.
+            image: A container image with `python3` and the app's dependencies, in which Docker runs the role.
         """
         if name is not None and not isinstance(name, str):
             raise AppError('`app.role` needs parentheses: write `@app.role("name")`')
         settings = self._role_defaults | _role_settings(hosting, processes, max_concurrent)
-        settings |= _present(count=_count("count", count))
+        if image is not None and not (isinstance(image, str) and re.fullmatch(r"\w[\w.:/@-]*", image)):
+            raise AppError(f'`image` must name a container image, such as "python:3.12", but is {image!r}')
+        settings |= _present(count=_count("count", count), image=image)
         calls = None
         if isinstance(checkpoint_every, (timedelta, str)):
             settings["checkpoint_interval_ms"] = milliseconds(checkpoint_every, "checkpoint_every")

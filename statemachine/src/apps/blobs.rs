@@ -181,11 +181,19 @@ impl AppSession {
 }
 
 impl Apps {
-    /// The blobs of unfinished sessions, without the outputs that have moved to the history store. Some may be repeated.
+    /// The blobs of revisions and unfinished sessions, without the outputs that have moved to the history store. Some may be repeated.
     pub fn references(&self) -> impl Iterator<Item = Reference> {
-        self.sessions.values().flat_map(|session| {
+        let values = self.sessions.values().flat_map(|session| {
             let outputs = session.roles.iter().flat_map(|role| &role.outputs.recent);
             session.references().chain(outputs.filter_map(Reference::of))
+        });
+        self.bundles().cloned().chain(values)
+    }
+
+    fn bundles(&self) -> impl Iterator<Item = &Reference> {
+        self.revisions.values().filter_map(|revision| match &revision.spec.code {
+            Code::Stored(bundle) => Some(bundle),
+            Code::Bundle(_) | Code::Directory(_) => None,
         })
     }
 
@@ -197,9 +205,7 @@ impl Apps {
         let is_used = |name: &Name| {
             everywhere.get_or_init(|| self.sessions.values().flat_map(|it| it.blobs()).collect()).contains(name)
         };
-        let is_code = |name: &Name| {
-            self.revisions.values().any(|it| matches!(&it.spec.code, Code::Stored(bundle) if bundle.name == *name))
-        };
+        let is_code = |name: &Name| self.bundles().any(|bundle| bundle.name == *name);
         let owner = |name: &Name| match name {
             Name::Reported { session, lifetime: Lifetime::History, .. } => Some(*session),
             Name::Reported { .. } | Name::Uploaded { .. } => None,

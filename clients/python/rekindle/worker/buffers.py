@@ -14,7 +14,9 @@ from collections.abc import Sequence
 
 from ..codecs.envelope import Part
 
-AVAILABLE = hasattr(os, "memfd_create") and hasattr(fcntl, "F_ADD_SEALS")
+AVAILABLE = (
+    hasattr(os, "memfd_create") and hasattr(fcntl, "F_ADD_SEALS") and os.environ.get("REKINDLE_SHARED_MEMORY") != "0"
+)
 
 _MAX_BUFFERS = 32
 _MAX_BYTES = 256 << 20
