@@ -149,7 +149,7 @@ fn only_for_apps(feature: Feature) -> Option<Refusal> {
         Feature::OnDemand => "on-demand roles",
         _ => return None,
     };
-    Some((format!("only an app can execute {what}"), USE_AN_APP))
+    Some((format!("the runtime cannot execute {what} outside an app"), USE_AN_APP))
 }
 
 /// Refuses a `par` whose interleavings, which an image spells out, are too many.
@@ -168,6 +168,6 @@ fn too_many_lanes(global: &Global) -> Option<Diagnostic> {
     });
     let ((par, role), parts) = crowded.min()?;
     let (name, count) = (global.role_name(role), parts.len());
-    let message = format!("only an app can execute a `par` with {count} lanes for `{name}`");
+    let message = format!("the runtime cannot execute a `par` with {count} lanes for `{name}` outside an app");
     Some(Diagnostic::new(Code::NotRunnable, global.node(par).span, message).hint(USE_AN_APP))
 }

@@ -21,6 +21,7 @@ use crate::check::CheckOptions;
 use crate::diagnostics::Report;
 use crate::global::Role;
 use crate::global::inline::{self, CallBudget};
+use crate::global::sizes::Sizing;
 use crate::program::Program;
 
 pub(crate) use dot::quoted;
@@ -122,7 +123,8 @@ impl Program {
     /// Checks nothing but the size: see [`Program::flaws`].
     pub fn graph(&self, protocol: Option<&str>) -> Result<Graph, Report> {
         let id = self.choose(protocol)?;
-        let global = inline::inline(self, id, &mut CallBudget::default());
+        let known = Sizing::exact(&self.sizes).all_known(self, std::slice::from_ref(self.protocol(id)));
+        let global = known.and_then(|()| inline::inline(self, id, &mut CallBudget::default()));
         let graph = global.and_then(|global| build::graph(self, &global));
         graph.map_err(|finding| self.report(vec![finding]))
     }

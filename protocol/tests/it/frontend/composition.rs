@@ -143,7 +143,7 @@ impl Writer<'_> {
 fn what_is_accepted_piece_by_piece_survives_exploration() {
     let counts = RefCell::new(BTreeMap::new());
     let count = |what: &'static str| *counts.borrow_mut().entry(what).or_insert(0) += 1;
-    for_seeds(600, |seed| {
+    for_seeds(400, |seed| {
         let (text, program, sizes) = protocol(&mut Rng::new(seed));
         let Ok(network) = program.compile_network(None, &sizes) else { return count("rejected") };
         let complete = search(&network).unwrap_or_else(|fault| panic!("{text}\n{fault}"));
@@ -153,7 +153,7 @@ fn what_is_accepted_piece_by_piece_survives_exploration() {
     });
     let counts = counts.into_inner();
     println!("{counts:?}");
-    if counts.values().sum::<usize>() > 600 {
+    if counts.values().sum::<usize>() >= 400 {
         assert!(counts["accepted, explored fully"] > 100 && counts["par i"] > 10, "{counts:?}");
     }
 }

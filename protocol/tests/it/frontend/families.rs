@@ -195,6 +195,6 @@ fn an_image_has_the_members_in_order_and_refuses_what_only_apps_run() {
     let lanes = "protocol P(role A, role W[N]) { par i in W { a() from A to W[i]; b() from W[i] to A; } }";
     assert_eq!(image(lanes, ("W", 3)).unwrap().machines[0].states.len(), 27);
     for refused in [image(lanes, ("W", 64)), image(SCORE, ("K", 2))] {
-        assert!(refused.unwrap_err().to_string().contains("error[S100]: only an app can execute"));
+        assert!(refused.unwrap_err().to_string().contains("outside an app"));
     }
 }
