@@ -12,6 +12,7 @@ use rekindle_proto::convert::request::{self, BACKOFF};
 use rekindle_proto::status::{NAME_TAKEN, SESSION_EXISTS};
 use rekindle_proto::v1;
 use rekindle_protocol::image::{Image, Machine};
+use rekindle_protocol::network::folded;
 use rekindle_protocol::program::Program;
 use rekindle_protocol::recovery::endless::{Hold, anchors};
 use rekindle_protocol::recovery::policy::Mode;
@@ -220,7 +221,7 @@ impl Warning {
                  `mode = \"stateless\"`",
             ),
         };
-        let named = cause::roles(&roles);
+        let named = cause::roles(&folded(&roles).split(", ").map(str::to_owned).collect::<Vec<_>>());
         let message = format!("everything since the start of this session is kept, because {named} {can}");
         Warning { roles, message, hint: format!("{}. {cure}", waits_for_ever(image)) }
     }

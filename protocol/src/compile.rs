@@ -19,8 +19,7 @@ use crate::program::{Program, ProtocolId};
 /// How many states the interleaved lanes of one role may have in an image, estimated from their messages.
 const MAX_INTERLEAVED: usize = 20_000;
 
-const USE_AN_APP: &str =
-    "run the protocol with `rekindle.App`; deployment files and the recovery analysis cover the rest of the language";
+const USE_AN_APP: &str = "an app (`rekindle.App`) can run this protocol; a deployment file cannot";
 
 impl Program {
     /// Checks and compiles the protocol of that name, or the only one that is not `aux`.
@@ -31,6 +30,17 @@ impl Program {
     pub fn compile(&self, protocol: Option<&str>) -> Result<Image, Report> {
         let valid = self.valid(self.choose(protocol)?, &self.sizes)?;
         self.runnable(&valid.global, |feature| refusal(feature).or_else(|| only_for_apps(feature)))?;
+        self.image(valid)
+    }
+
+    /// Like [`Program::compile`], for the recovery table and its relatives. To recovery, a branch that the runtime takes is a plain
+    /// one, and a quorum is a whole gather.
+    pub fn compile_for_analysis(&self, protocol: Option<&str>) -> Result<Image, Report> {
+        let valid = self.valid(self.choose(protocol)?, &self.sizes)?;
+        self.runnable(&valid.global, |feature| match feature {
+            Feature::Trigger | Feature::Quorum => None,
+            _ => refusal(feature).or_else(|| only_for_apps(feature)),
+        })?;
         self.image(valid)
     }
 
@@ -149,7 +159,7 @@ fn only_for_apps(feature: Feature) -> Option<Refusal> {
         Feature::OnDemand => "on-demand roles",
         _ => return None,
     };
-    Some((format!("the runtime cannot execute {what} outside an app"), USE_AN_APP))
+    Some((format!("the runtime cannot execute {what}"), USE_AN_APP))
 }
 
 /// Refuses a `par` whose interleavings, which an image spells out, are too many.
@@ -168,6 +178,6 @@ fn too_many_lanes(global: &Global) -> Option<Diagnostic> {
     });
     let ((par, role), parts) = crowded.min()?;
     let (name, count) = (global.role_name(role), parts.len());
-    let message = format!("the runtime cannot execute a `par` with {count} lanes for `{name}` outside an app");
+    let message = format!("the runtime cannot execute a `par` with {count} lanes for `{name}`");
     Some(Diagnostic::new(Code::NotRunnable, global.node(par).span, message).hint(USE_AN_APP))
 }

@@ -38,7 +38,7 @@ fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
 
 fn from_module(args: &ProtocolTable) -> Result<(Image, Deployment)> {
     let program = super::read(&args.file, &args.include, args.protocol.as_deref(), &args.sizes)?;
-    let image = program.compile(args.protocol.as_deref()).map_err(protocols::invalid)?;
+    let image = program.compile_for_analysis(args.protocol.as_deref()).map_err(protocols::invalid)?;
     let roles = vec![RoleDeployment { mode: Mode::default(), fresh_at_borders: false }; image.roles.len()];
     Ok((image, Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None }))
 }

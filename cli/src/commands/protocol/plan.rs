@@ -22,7 +22,8 @@ pub(super) fn run(file: &Path, sizes: &Sizes, output: &Output) -> Result<()> {
     let module = parse_path(file.parent().unwrap_or(Path::new("")), Path::new(&input.protocol)).map_err(invalid)?;
     let program =
         protocols::read(&module, &[]).with_context(|| file.display().to_string())?.map_err(protocols::invalid)?;
-    let image = program.with_sizes(sizes.by_family()).compile(Some(&input.name)).map_err(protocols::invalid)?;
+    let image =
+        program.with_sizes(sizes.by_family()).compile_for_analysis(Some(&input.name)).map_err(protocols::invalid)?;
     let plan = plan(&image, &input).with_context(|| file.display().to_string())?;
     output.value(&plan, text_of)
 }

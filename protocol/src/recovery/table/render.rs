@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use serde::{Serialize, Serializer};
 
 use crate::image::{Image, Machine, RoleId, StateId};
-use crate::network::folded;
+use crate::network::{declared_name, folded};
 use crate::recovery::analysis::NamedAnalysis;
 use crate::recovery::table::rows::{RecoveryTable, Row};
 
@@ -73,18 +73,13 @@ impl NamedTable {
 /// was measured, `A:1|3 (this round)`.
 pub fn table_text(named: &NamedTable, image: &Image) -> String {
     let mut text = String::new();
-    for row in &named.rows {
-        let back = |role: &String| row.back_to.iter().find(|(name, _)| name == role);
-        let resume = |(role, states): &(String, Vec<String>)| {
-            let back = back(role).map(|(_, back)| format!(" ({back})")).unwrap_or_default();
-            format!("{role}:{}{back}", states.join("/"))
-        };
-        let resumes: Vec<String> = row.resumes.iter().map(resume).collect();
-        let _ = write!(text, "failure of {} at {}   →   {}", row.role, row.state, resumes.join(", "));
-        if !row.untouched.is_empty() {
-            let _ = write!(text, "        ({} untouched)", folded(&row.untouched));
+    let by_role: Vec<&[NamedRow]> = named.rows.chunk_by(|one, next| one.role == next.role).collect();
+    for alike in by_role.chunk_by(|one, next| one.len() == next.len() && one.iter().zip(*next).all(are_alike)) {
+        text.extend(alike[0].iter().map(row_text));
+        let others: Vec<&str> = alike[1..].iter().map(|rows| rows[0].role.as_str()).collect();
+        if !others.is_empty() {
+            let _ = writeln!(text, "failure of {}   →   like that of {}", folded(&others), alike[0][0].role);
         }
-        text.push('\n');
     }
     // In a protocol without loops nearly every state is one.
     if image.machines.iter().any(Machine::has_loop) {
@@ -97,6 +92,32 @@ pub fn table_text(named: &NamedTable, image: &Image) -> String {
             writeln!(text, "failure of {role}   →   any role in any state        (the protocol is too large to tell)");
     }
     text
+}
+
+fn row_text(row: &NamedRow) -> String {
+    let back = |role: &String| row.back_to.iter().find(|(name, _)| name == role);
+    let resume = |(role, states): &(String, Vec<String>)| {
+        let back = back(role).map(|(_, back)| format!(" ({back})")).unwrap_or_default();
+        format!("{role}:{}{back}", states.join("/"))
+    };
+    let resumes: Vec<String> = row.resumes.iter().map(resume).collect();
+    let untouched = if row.untouched.is_empty() {
+        String::new()
+    } else {
+        format!("        ({} untouched)", folded(&row.untouched))
+    };
+    format!("failure of {} at {}   →   {}{untouched}\n", row.role, row.state, resumes.join(", "))
+}
+
+/// Whether the failures of two members of a family roll back as many roles of each family, and as far.
+fn are_alike((one, other): (&NamedRow, &NamedRow)) -> bool {
+    fn effects(row: &NamedRow) -> Vec<(&str, Option<&String>)> {
+        let back = |role: &String| row.back_to.iter().find(|(name, _)| name == role).map(|(_, back)| back);
+        let mut effects: Vec<_> = row.resumes.iter().map(|(role, _)| (declared_name(role), back(role))).collect();
+        effects.sort_unstable();
+        effects
+    }
+    declared_name(&one.role) == declared_name(&other.role) && effects(one) == effects(other)
 }
 
 fn border_names(image: &Image, role: RoleId) -> Vec<String> {

@@ -194,7 +194,8 @@ fn an_image_has_the_members_in_order_and_refuses_what_only_apps_run() {
     assert_eq!(image(TRAIN, ("trainer", 2)).unwrap().roles, ["ps", "trainer[1]", "trainer[2]"]);
     let lanes = "protocol P(role A, role W[N]) { par i in W { a() from A to W[i]; b() from W[i] to A; } }";
     assert_eq!(image(lanes, ("W", 3)).unwrap().machines[0].states.len(), 27);
+    assert!(load(SCORE).unwrap().with_sizes(sizes(&[("K", 2)])).compile_for_analysis(None).is_ok());
     for refused in [image(lanes, ("W", 64)), image(SCORE, ("K", 2))] {
-        assert!(refused.unwrap_err().to_string().contains("outside an app"));
+        assert!(refused.unwrap_err().to_string().contains("hint: an app"));
     }
 }
