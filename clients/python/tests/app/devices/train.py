@@ -6,7 +6,8 @@ from pathlib import Path
 
 import rekindle
 
-app = rekindle.App("train")
+# A terminated trainer keeps its devices until its step has ended or this time has passed.
+app = rekindle.App("train", abort_timeout=0.5)
 
 
 @app.role("ps")
