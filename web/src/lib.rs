@@ -9,6 +9,7 @@
 //!   write markup.
 
 mod api;
+mod app_session;
 pub mod connection_limit;
 mod guard;
 mod recorder;

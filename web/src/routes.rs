@@ -18,7 +18,7 @@ use rekindle_statemachine::command::Duty;
 use serde::{Deserialize, Serialize};
 
 use crate::responses::{Answer, Problem, json, text};
-use crate::{Site, Visitor, search};
+use crate::{Site, Visitor, app_session, search};
 
 /// Of each role, the newest events that are told.
 pub(super) const EVENTS: u32 = 200;
@@ -29,6 +29,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
     Router::new()
         .route("/cluster", get(cluster))
         .route("/agents/{agent}/{duty}", post(assign))
+        .route("/app-session", get(app_session::show))
         .route("/find", get(search::find))
         .route("/sessions", get(search::deployments))
         .route("/sessions/{session}", get(session))

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::Visitor;
+use crate::app_session::without_values;
 use crate::responses::{Answer, json};
 
 const MAX_PAGE: usize = 500;
@@ -50,7 +51,7 @@ pub(super) struct Exact {
 
 /// The session with this id, under the key of its kind. An id that is unknown or outside the token's prefix finds nothing.
 pub(super) async fn find(Visitor(client): Visitor, Query(Exact { id }): Query<Exact>) -> Answer {
-    if let Some(session) = found(client.get_app_session(&id).await)? {
+    if let Some(session) = found(without_values(&client, &id).await)? {
         return json(&json!({"app": Summary::of(&session)}));
     }
     let summary = found(client.get_session(&id, false).await)?.and_then(|session| session.summary);

@@ -12,6 +12,7 @@ import { Problem, call } from "../calls.js";
  *   time_ms: number}} Step
  * @typedef {{time_ms: number, cause: string, restarted: string[], unaffected: string[]}} Recovery
  * @typedef {Summary & {input: unknown, input_content_type?: string, result: unknown, result_content_type?: string,
+ *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,
  *   roles: Role[], questions: Question[], steps: Step[], recoveries: Recovery[]}} Session
  * @typedef {{number: number, deployed_ms: number, sessions: number, protocol: string, roles: string[]}} Revision
  * @typedef {{name: string, cron: string, timezone: string, next_ms: number}} Schedule
@@ -33,6 +34,9 @@ export function parameters(query) {
   const pairs = Object.entries(query).flatMap(([name, values]) => [values].flat().map((value) => [name, String(value)]));
   return new URLSearchParams(pairs.filter(([, value]) => value !== ""));
 }
+
+/** Characters of one event. An output may have hundreds of megabytes. */
+const EVENT_CHARS = 2 << 20;
 
 const rawJSON = /** @type {{rawJSON?: (text: string) => unknown}} */ (/** @type {unknown} */ (JSON)).rawJSON;
 
@@ -69,7 +73,7 @@ export const find = (id) => get(["find"], { id });
 export const listApps = async () => /** @type {{apps: App[]}} */ (await get(["v1", "apps"])).apps;
 
 /**
- * Reads the stored outputs or log lines of a session, and closes the stream after `limit` of them.
+ * Reads the stored outputs or log lines of a session, and closes the stream after `limit` of them, or at one that is too large.
  * @template T
  * @param {string} id
  * @param {"outputs" | "logs"} feed
@@ -94,6 +98,7 @@ export async function readFeed(id, feed, query, limit) {
         if (name === "error") throw new Problem(500, JSON.parse(data).error);
         if (name === "end" || items.push(JSON.parse(data, exactNumbers)) >= limit) return items;
       }
+      if (pending.length > EVENT_CHARS) return items;
     }
   } finally {
     reader.cancel().catch(() => {});

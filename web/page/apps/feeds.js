@@ -61,7 +61,8 @@ export class Outputs {
         `${after + 1} to ${last} of ${role.outputs}`,
         newest > 0 && button("Later", after < newest && go(after + OUTPUTS_PER_PAGE)),
       ),
-      table(["Number", "Value"], this.#page.items.map((it) => [it.number, payload(it.payload, it.payload_content_type)])),
+      table(["Number", "Value"], this.#page.items.map((it) => [it.number, payload(it.payload, it.payload_content_type)]), ""),
+      this.#page.items.length < last - after && note("The next output is too large to show; “rekindle session output” prints it."),
     ];
   }
 }

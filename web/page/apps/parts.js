@@ -45,8 +45,10 @@ export const labelLinks = (labels) =>
  * A payload: JSON as text, and anything else as its type and size.
  * @param {unknown} value
  * @param {string} [contentType] Set if `value` is base64.
+ * @param {number | null} [omittedBytes] Set if the value was left out because of its size.
  */
-export function payload(value, contentType) {
+export function payload(value, contentType, omittedBytes) {
+  if (omittedBytes) return note(`${omittedBytes.toLocaleString("en")} bytes, too large to show.`);
   if (contentType !== undefined) {
     const bytes = Math.floor((String(value).replace(/=*$/, "").length * 3) / 4);
     return note(`${contentType}, ${bytes.toLocaleString("en")} bytes`);

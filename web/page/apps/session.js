@@ -25,6 +25,11 @@ export class AppSession {
   seen;
   /** @type {Session | undefined} */
   #session;
+  /**
+   * The session as it was when its input and result were read.
+   * @type {Session | undefined}
+   */
+  #values;
   #outputs = new Outputs();
   #log = new Log();
   /** The outcome of the last action. */
@@ -40,10 +45,13 @@ export class AppSession {
 
   async look() {
     /** @type {Session} */
-    const session = await get(["v1", "sessions", this.title]);
+    const session = await get(["app-session"], { id: this.title });
     if (session.started_ms !== this.#session?.started_ms) {
       // An id can be deleted and used again.
       [this.#outputs, this.#log] = [new Outputs(), new Log()];
+    }
+    if (session.started_ms !== this.#values?.started_ms || session.finished_ms !== this.#values.finished_ms) {
+      this.#values = await get(["app-session"], { id: this.title, values: "true" });
     }
     await Promise.all([this.#outputs.load(session), this.#log.load(session)]);
     this.#session = session;
@@ -53,13 +61,14 @@ export class AppSession {
 
   /** @param {Act} act */
   draw(act) {
-    const session = this.#session;
-    if (!session) return [];
+    const [session, values] = [this.#session, this.#values];
+    if (!session || !values) return [];
     /** @type {Perform} */
     const perform = (request) => act(() => this.#perform(request));
     const section = (/** @type {string} */ heading, /** @type {import("../elements.js").Child} */ content) =>
       html("section", { id: heading.toLowerCase() }, html("h2", {}, heading), content);
-    const result = session.status === "completed" ? payload(session.result, session.result_content_type) : note("No result.");
+    const input = payload(values.input, values.input_content_type, values.omitted_input_bytes);
+    const result = values.status === "completed" ? payload(values.result, values.result_content_type, values.omitted_result_bytes) : note("No result.");
     // Every child keeps its position, so that a refresh leaves forms and scroll positions alone.
     return [
       html("div", { class: "title" }, html("h1", {}, session.id), badge(session.status), about(session), actions(session, perform)),
@@ -77,7 +86,7 @@ export class AppSession {
         html("section", { class: "recoveries" }, html("h2", {}, "Recoveries"), recoveries(session)),
       ),
       html("div", {}, signals(session, perform)),
-      html("div", { class: "halves" }, section("Input", payload(session.input, session.input_content_type)), section("Result", result)),
+      html("div", { class: "halves" }, section("Input", input), section("Result", result)),
       section("Steps", steps(session)),
       section("Outputs", this.#outputs.draw(session, act)),
       section("Log", this.#log.draw(act)),
