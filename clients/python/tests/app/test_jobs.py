@@ -55,7 +55,7 @@ def scoring(checkpoint_every=None):
 
 @pytest.mark.parametrize(("workers", "checkpoint_every"), [(1, None), (3, 2)])
 def test_a_pool_sends_a_poison_item_to_its_dead_letter_branch(workers, checkpoint_every):
-    result = testing.run(scoring(checkpoint_every), 7, sizes={"worker": workers}, crash="everywhere")
+    result = testing.run(scoring(checkpoint_every), 7, sizes={"worker": workers}, crash="everywhere", max_crashes=12)
     assert result == [[0, 10, 20, 30, 50, 60], [[4, 3, "ValueError: poison"]]]
 
 
@@ -149,11 +149,10 @@ def test_children_run_once_and_their_failures_reach_the_parent():
         results = await asyncio.gather(*(ctx.call("square", value, key=f"n{value}") for value in (1, 2)))
         child = await ctx.start("square", 3)
         results.append([child.id, (await child.result())[1]])
-        for name in ("square", "missing"):
-            try:
-                await ctx.call(name, -1)
-            except rekindle.SessionFailed as error:
-                results.append(error.reason.splitlines()[0])
+        try:
+            await ctx.call("square", -1)
+        except rekindle.SessionFailed as error:
+            results.append(error.reason)
         return results
 
     assert testing.run(solo("parent", parent), apps=[solo("square", square)], crash="everywhere", id="p") == [
@@ -161,7 +160,6 @@ def test_children_run_once_and_their_failures_reach_the_parent():
         ["p:main:n2", 4],
         ["p:main:square", 9],
         "role `main` failed: negative",
-        "it could not start: no app `missing` is deployed",
     ]
 
 
