@@ -15,7 +15,7 @@ from harness.cluster import Cluster
 from programs import rounds, work
 from systems.base import progress_file
 
-SAMPLE_INTERVAL = 0.5
+SAMPLE_INTERVAL = 1
 REPORT_INTERVAL = 300
 
 
