@@ -332,14 +332,16 @@ impl Pools {
             if !taken.insert(self.turn_of(group, &self.processes[&id])) {
                 continue;
             }
-            let is_serving = self.processes[&id].duty == Duty::Serving(group);
+            // Resources pass to the next process only when this one has exited, so no successor can load in advance.
+            let holds_resources = self.settings(group).is_some_and(|settings| !settings.resources.is_empty());
+            let needs_successor = self.processes[&id].duty == Duty::Serving(group) && !holds_resources;
             let mut spares = self.revisions[&group.revision].spares.of(Some(group.role)).iter();
-            if is_serving && !spares.any(|spare| self.processes[spare].ready) {
+            if needs_successor && !spares.any(|spare| self.processes[spare].ready) {
                 waiting.push(group);
                 continue;
             }
             self.vacate(id, reason, EntryTime(now.0 + TURN_MS));
-            if is_serving {
+            if needs_successor {
                 self.add(group);
             }
         }

@@ -229,6 +229,20 @@ def test_a_step_that_fails_with_its_provider_runs_again(rounds):
     assert reasons == [("worker", "crash"), ("driver", "dependency")]
 
 
+def test_roles_learn_that_their_agent_was_lost(rounds, cluster):
+    rounds.deploy()
+    rounds.start()
+    first = rounds.process()
+    agent = cluster.processes["agent"]
+    agent.kill()
+    agent.wait()
+    cluster._spawn("agent", *agent.args[1:])
+    rounds.process(other_than=first)
+    assert rounds.finish() == ["agent `agent` was lost"]
+    reasons = {recovery["role"]: recovery["reason"] for _, recovery in rounds.notes("recoveries")}
+    assert reasons == {"driver": "agent", "worker": "agent"}
+
+
 @pytest.mark.parametrize(
     ("keywords", "keys"),
     [
