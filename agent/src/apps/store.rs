@@ -24,7 +24,7 @@ use crate::blobs::Blobs;
 /// The least time between two collections for running sessions.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between two sweeps of the whole store, and what each of its directories adds to that.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 const SWEEP_INTERVAL_PER_DIRECTORY: Duration = Duration::from_millis(200);
 /// A sweep at least this often finds what agents left behind when they were killed.
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_hours(1);

@@ -70,7 +70,7 @@ class Cluster:
             self.environment["REKINDLE_TLS_DIR"] = str(self.directory / "tls" / "client")
         if self.snapshot:
             printed = self.cli(
-                "cluster", "snapshot", "restore", self.snapshot, "--data-dir", "n", "--at", *self.endpoints
+                "cluster", "snapshot", "restore", self.snapshot, "--data-dir", "n", "--at", *self.endpoints, *self._blobs()
             )
             self._spawn("restored", *re.search(r"rekindle (node start .*)", printed)[1].split())
         for number in range(1, 1 if self.snapshot else len(self.endpoints) + 1):
@@ -78,8 +78,11 @@ class Cluster:
         self.start_agent()
 
     def start_agent(self):
-        flags = ["--blobs", f"file://{self.blobs}"] if self.blobs else []
-        self._spawn("agent", "agent", "start", "--name", "agent", "--listen", "127.0.0.1:0", "--data-dir", "agent", *flags)
+        flags = ["--name", "agent", "--listen", "127.0.0.1:0", "--data-dir", "agent", *self._blobs()]
+        self._spawn("agent", "agent", "start", *flags)
+
+    def _blobs(self):
+        return ["--blobs", f"file://{self.blobs}"] if self.blobs else []
 
     def restart_agent(self):
         self.processes["agent"].kill()

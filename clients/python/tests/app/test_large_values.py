@@ -3,6 +3,7 @@
 import hashlib
 import json
 import random
+import shutil
 from pathlib import Path
 
 import dev_cluster
@@ -24,7 +25,9 @@ def cluster(tmp_path_factory):
     directory = tmp_path_factory.mktemp("cluster")
     with Cluster(directory, nodes=1, blobs=directory / "blobs") as cluster:
         cluster.deploy(APP)
-        cluster.cli("deploy", APP, "--env", "NAME=durable", "--env", "DURABLE=1")
+        variant = Path(shutil.copytree(APP.parent, directory / "durable")) / APP.name
+        variant.write_text(APP.read_text().replace('App("large"', 'App("durable", durable_messages=True'))
+        cluster.deploy(variant)
         yield cluster
 
 
@@ -34,10 +37,12 @@ def client(cluster):
         yield client
 
 
-def blobs(cluster, pattern="*"):
+def blobs(cluster, pattern="*", containing=b""):
+    """Lists the store, from which the agent may be deleting."""
     while True:
         try:
-            return list(cluster.blobs.glob(f"*-apps/*/{pattern}"))
+            files = cluster.blobs.glob(f"*-apps/*/{pattern}")
+            return [file for file in files if not containing or containing in file.read_bytes()[:1000]]
         except FileNotFoundError:
             continue
 
@@ -55,8 +60,8 @@ def expected(echo, rounds):
 def test_values_come_back_equal_after_the_loss_of_the_agent_and_are_deleted(cluster, client, tmp_path, app):
     handle = client.start(app, {"directory": tmp_path, "size": SIZE, "rounds": 3, "text": TEXT})
     assert next(handle.outputs()) == DATA
-    # Of three checkpoints the last one stays, with the step's outcome and at most three messages.
-    until(lambda: 2 <= len(blobs(cluster, "journal-*")) <= 5)
+    # Only the last of the trainer's checkpoints stays.
+    until(lambda: len(blobs(cluster, "journal-*", containing=b'"calls"')) == 1)
     cluster.restart_agent()
     handle.signal("person", "note", TEXT[::-1])
     # The peer changed each array in place and crashed once, so the retained messages must have stayed as they were.
@@ -92,7 +97,7 @@ def test_a_backup_contains_the_values_of_waiting_and_finished_sessions(cluster, 
     waiting.terminate()
     waiting.delete()
     delete(cluster, finished)
-    with Cluster(tmp_path, nodes=1, snapshot=tmp_path / "snapshot", blobs=cluster.blobs) as restored:
+    with Cluster(tmp_path, nodes=1, snapshot=tmp_path / "snapshot", blobs=tmp_path / "blobs") as restored:
         with restored.client() as other:
             other.session(waiting.id).signal("person", "note", "")
             for handle in map(other.session, (finished.id, waiting.id)):

@@ -10,9 +10,7 @@ import numpy as np
 
 import rekindle
 
-app = rekindle.App(
-    os.environ.get("NAME", "large"), protocol="large.scr", durable_messages="DURABLE" in os.environ
-)
+app = rekindle.App("large", protocol="large.scr")
 app.external("person")
 
 
