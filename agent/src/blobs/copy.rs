@@ -14,6 +14,12 @@ pub(super) struct Measure {
     pub(super) hash: [u8; 32],
 }
 
+impl Measure {
+    pub(super) fn of(data: &[u8]) -> Self {
+        Measure { bytes: data.len() as u64, hash: *blake3::hash(data).as_bytes() }
+    }
+}
+
 /// Where a copy came to its end.
 #[derive(Debug)]
 pub(super) enum CopyError {

@@ -3,9 +3,10 @@
 //! Invariant: a blob has its name only once it is whole and synced.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use rekindle_files::Links;
 use rekindle_statemachine::ids::StoreId;
 
@@ -17,6 +18,8 @@ use crate::blocking::blocking;
 const MARK: &str = "store";
 /// Many times what it has.
 const MARK_BYTES: u64 = 1 << 10;
+/// A node on the same disk waits with its own sync behind no more than this.
+const UNSYNCED_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug)]
 pub(super) struct Folder {
@@ -88,6 +91,41 @@ impl Folder {
         let measure = copied?;
         finished.map_err(CopyError::To)?;
         Ok(measure)
+    }
+
+    /// [`Folder::write`] on one blocking thread, so that the runtime's threads, which renew the lease, neither copy nor hash.
+    pub(super) async fn write_all(&self, path: &str, data: Bytes) -> io::Result<Measure> {
+        let (store, whole) = (self.clone(), self.root.join(path));
+        blocking(move || {
+            store.id()?;
+            let (part, folder) = (whole.with_added_extension("part"), whole.parent().unwrap_or(&store.root));
+            make_folders(&store.root, folder)?;
+            remove_if_there(&part)?;
+            let mut file = rekindle_files::create_new(&part)?;
+            let written = data.chunks(UNSYNCED_BYTES).try_for_each(|chunk| {
+                file.write_all(chunk)?;
+                file.sync_data()
+            });
+            if let Err(error) = written {
+                return remove_if_there(&part).and(Err(error));
+            }
+            fs::rename(&part, &whole)?;
+            sync_folder(folder)?;
+            Ok(Measure::of(&data))
+        })
+        .await
+    }
+
+    /// Reads at most `limit` bytes and one more, also on one blocking thread.
+    pub(super) async fn read_all(&self, path: &str, limit: usize) -> io::Result<(Vec<u8>, Measure)> {
+        let path = self.root.join(path);
+        blocking(move || {
+            let mut data = Vec::with_capacity(limit + 1);
+            rekindle_files::open(&path, Links::Refused)?.take(limit as u64 + 1).read_to_end(&mut data)?;
+            let measure = Measure::of(&data);
+            Ok((data, measure))
+        })
+        .await
     }
 
     pub(super) async fn read(&self, path: &str) -> io::Result<Reader> {

@@ -50,7 +50,7 @@ const ATTEMPTS: usize = 6;
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// Values of applications that are written or read at a time.
-const TRANSFERS: usize = 16;
+const TRANSFERS: usize = 8;
 
 /// Of clusters that have no identity.
 const UNNAMED: &str = "unnamed";

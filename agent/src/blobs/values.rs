@@ -3,6 +3,7 @@
 
 use std::io::{self, ErrorKind};
 
+use bytes::Bytes;
 use rekindle_net::backoff::Backoff;
 use rekindle_statemachine::apps::blobs::{Name, Reference};
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
@@ -29,12 +30,7 @@ impl Blobs {
         let (mut backoff, mut attempts) = (Backoff::new(FIRST_PAUSE, LONGEST_PAUSE), 1..ATTEMPTS);
         let _turn = self.0.transfers.acquire().await;
         loop {
-            let mut from: Reader = Box::new(io::Cursor::new(value.data.clone()));
-            let written = match self.0.place.id().await {
-                Ok(_) => self.0.place.write(&path, &mut from, BLOB_BYTES as u64).await,
-                Err(error) => Err(CopyError::To(error)),
-            };
-            match written {
+            match self.write_value(&path, value.data.clone()).await {
                 Ok(Measure { bytes, hash }) => {
                     let (cluster, content_type) = (self.of_cluster().to_owned(), value.content_type.clone());
                     return Ok(Reference { cluster, name, content_type, bytes, hash }.payload());
@@ -46,6 +42,15 @@ impl Blobs {
                 }
             }
         }
+    }
+
+    async fn write_value(&self, path: &str, data: Bytes) -> Result<Measure, CopyError> {
+        if let Place::Folder(folder) = &self.0.place {
+            return folder.write_all(path, data).await.map_err(CopyError::To);
+        }
+        self.0.place.id().await.map_err(CopyError::To)?;
+        let mut from: Reader = Box::new(io::Cursor::new(data));
+        self.0.place.write(path, &mut from, BLOB_BYTES as u64).await
     }
 
     /// Reads a value and verifies it. Retries for a few seconds.
@@ -72,9 +77,15 @@ impl Blobs {
             _ => NotFetched::Failed(format!("cannot read from the blob store {url}: {}", describe(&error))),
         };
         let length = usize::try_from(reference.bytes).unwrap_or(usize::MAX).min(BLOB_BYTES);
-        let (mut from, mut data) = (self.0.place.read(&path).await.map_err(failed)?, Vec::with_capacity(length));
-        match copy(&mut from, &mut data, length as u64).await {
-            Ok(measure) if measure == (Measure { bytes: reference.bytes, hash: reference.hash }) => Ok(data),
+        let read = if let Place::Folder(folder) = &self.0.place {
+            folder.read_all(&path, length).await.map_err(CopyError::From)
+        } else {
+            let (mut from, mut data) = (self.0.place.read(&path).await.map_err(failed)?, Vec::with_capacity(length));
+            let copied = copy(&mut from, &mut data, length as u64).await;
+            copied.map(|measure| (data, measure))
+        };
+        match read {
+            Ok((data, measure)) if measure == (Measure { bytes: reference.bytes, hash: reference.hash }) => Ok(data),
             Ok(_) | Err(CopyError::TooLong) => Err(NotFetched::Lost(format!("the blob {url}/{path} is damaged"))),
             Err(CopyError::From(error) | CopyError::To(error)) => Err(failed(error)),
         }
