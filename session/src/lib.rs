@@ -30,6 +30,4 @@ pub use faults::CrashAt;
 pub use limits::Limits;
 pub use role::recent::RoleEvent;
 pub use role::{Exit, Published};
-pub use session::departing::Lacking;
-pub use session::describing::RoleNow;
-pub use session::{Effect, Launch, Report, Session, Setup, Wanted, Wire};
+pub use session::{Effect, Lacking, Launch, Report, RoleNow, Session, Setup, Wanted, Wire};

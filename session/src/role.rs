@@ -15,11 +15,11 @@ pub(crate) mod recent;
 pub(crate) mod replay;
 pub(crate) mod steps;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::counts::Counts;
-use rekindle_protocol::image::RoleId;
+use rekindle_protocol::image::{Direction, RoleId, StateId};
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::{FailureCause, Hold};
@@ -33,7 +33,7 @@ use crate::channel::outbox::Outbox;
 use crate::worker_api::WorkerLine;
 use borders::Borders;
 use checkpoints::{Checkpoint, Checkpoints, Data};
-use monitor::Monitor;
+use monitor::{Monitor, Move};
 use outputs::Outputs;
 use replay::Replay;
 use steps::Steps;
@@ -43,7 +43,6 @@ const LOADING: u32 = 10;
 /// How long a process may take to end after its last event, before somebody is told.
 const LINGERS: Duration = Duration::from_secs(10);
 
-/// See the head of the file.
 #[derive(Debug)]
 pub(crate) struct Role {
     pub(crate) incarnation: Incarnation,
@@ -294,6 +293,42 @@ impl Role {
     /// How many events its process has done.
     pub(crate) fn done(&self) -> u64 {
         self.replay.as_ref().map_or(self.monitor.position(), Replay::position)
+    }
+
+    /// The state that its process is in.
+    pub(crate) fn state(&self) -> StateId {
+        self.replay.as_ref().map_or(self.monitor.state(), Replay::state)
+    }
+
+    /// The events that this state allows, as `peer!label` or `peer?label`.
+    pub(crate) fn next(&self) -> Vec<String> {
+        self.monitor.next(self.state())
+    }
+
+    /// The peers from which it may receive now, restricted to `only`.
+    pub(crate) fn senders(&self, only: Option<RoleId>) -> BTreeSet<RoleId> {
+        let actions = self.monitor.edges(self.monitor.state()).iter().map(|edge| &edge.action);
+        let senders = actions.filter(|action| action.direction == Direction::Receive).map(|action| action.peer);
+        senders.filter(|peer| only.is_none_or(|only| only == *peer)).collect()
+    }
+
+    /// The first message, by order of arrival, that it may receive now.
+    pub(crate) fn first_available(&self, from: Option<RoleId>) -> Option<(RoleId, Move)> {
+        let inboxes = self.inboxes.iter().filter(|(sender, _)| from.is_none_or(|from| from == **sender));
+        let allowed = inboxes.filter_map(|(&sender, inbox)| {
+            let (order, message) = inbox.head()?;
+            Some((order, sender, self.monitor.find(Direction::Receive, sender, &message.label)?))
+        });
+        allowed.min_by_key(|(order, _, _)| *order).map(|(_, sender, event)| (sender, event))
+    }
+
+    /// Whether it may prepare to leave now, if it is to leave.
+    pub(crate) fn may_start_to_leave(&self) -> bool {
+        match self.departure {
+            Departure::Possible => true,
+            Departure::After(arrived) => self.monitor.position() > arrived,
+            Departure::Asked | Departure::Impossible => false,
+        }
     }
 
     /// Whether a line may be processed now.

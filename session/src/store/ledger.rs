@@ -22,11 +22,6 @@ impl Ledger {
         Ledger { durable, ..Ledger::default() }
     }
 
-    /// Whether the session has its messages on disk.
-    pub(crate) fn is_durable(&self) -> bool {
-        self.durable
-    }
-
     /// Asks for a change, if the session is one that is kept.
     pub(crate) fn ask(&mut self, change: impl FnOnce() -> Change) {
         if self.durable {

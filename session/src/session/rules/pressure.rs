@@ -1,128 +1,106 @@
-//! Limits that only a checkpoint relieves: checkpoints are requested in time, and a role that is stuck names its limit.
+//! Limits that only a rise of the stable line relieves: events, retained messages, steps and unreleased outputs.
+//!
+//! A role that is blocked at such a limit cannot reach its next checkpoint, so checkpoints are requested long before. A role that
+//! reaches the limit all the same reports it, and the cluster pauses the session once no other role can raise the line.
 
 use std::num::NonZeroU64;
 
-use rekindle_statemachine::command::Step;
-use rekindle_statemachine::limits::{OUTPUTS, STEPS_BYTES};
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_protocol::recovery::policy::Mode;
+use rekindle_protocol::recovery::table::groups;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::spec::Strategy;
 use rekindle_statemachine::waiting::{Awaits, Limit};
 
-use super::*;
+use super::Scope;
+use crate::role::load::Load;
+use crate::role::{Role, Wait};
+use crate::session::config::Config;
+use crate::session::effects::Wanted;
+use crate::worker_api::WorkerLine;
 
-const RECEIVE: &str = r#"{"type":"receive"}"#;
-const ASK: &str = r#"{"type":"send","to":"B","label":"ask"}"#;
-const ANSWER: &str = r#"{"type":"send","to":"A","label":"answer"}"#;
-const OUTPUT: &str = r#"{"type":"output","data":1}"#;
+/// At a raised load, the requested interval is at most this fraction of the borders that it took to get there.
+const INTERVALS: u64 = 4;
 
-fn both(mode: Mode, limits: &Limits, now: Instant) -> (Plan, Session) {
-    let mut plan = Plan::launch(rounds(), mode, Retention::Retained, &["here"; 2]);
-    plan.spec.checkpoint_every = 1_000;
-    let session = running(plan.clone(), Limits { unread_lines: usize::MAX, ..limits.clone() }, now);
-    (plan, session)
+/// Requests checkpoints of all roles if this one approaches a limit.
+pub(in crate::session) fn relieve(scope: &mut Scope) {
+    let (config, role) = (scope.config, &mut *scope.role);
+    let can_relieve = config.level.has(Feature::LimitRelief) && can_rise(config, role);
+    if !can_relieve || Mutant::NoCheckpointBeforeLimit.is_in() {
+        return;
+    }
+    let retained = role.kept_bytes().max(if config.durable { role.sent_bytes() } else { 0 });
+    let load = Load::of(retained as u64, config.setup.limits.kept_bytes).max(role.monitor.load());
+    let base = &role.monitor.history().base;
+    let every = match load.max(role.outputs.load()).max(role.steps.load()) {
+        Load::Low => return,
+        // A power of two, because those checkpoints survive thinning.
+        Load::Raised => 1 << (role.monitor.border().saturating_sub(base.border) / INTERVALS).max(1).ilog2(),
+        Load::High | Load::Full => 1,
+    };
+    if role.pressure.requested.is_some_and(|requested| requested <= every) {
+        return;
+    }
+    role.pressure.requested = Some(every);
+    let stable = base.position;
+    scope.report(Wanted::Never, |session, generation, role, incarnation| Command::RequestCheckpoints {
+        session,
+        generation,
+        role,
+        incarnation,
+        stable,
+        every,
+    });
 }
 
-fn play(session: &mut Session, rounds: usize, now: Instant) {
-    for _ in 0..rounds {
-        write(session, A, &[ASK, RECEIVE], now);
-        write(session, B, &[RECEIVE, ANSWER], now);
+/// Whether the role's next event waits until its urgent request has taken effect. A slow cluster must not let it use up the rest
+/// of the limit, which it needs to reach the next border.
+pub(super) fn awaits_relief(Scope { config, role, .. }: &Scope) -> bool {
+    config.save_every != Some(NonZeroU64::MIN) && role.pressure.requested == Some(1) && !role.has_crashed()
+}
+
+/// Whether the stable line can rise for the role.
+fn can_rise(config: &Config, role: &Role) -> bool {
+    matches!(config.spec.strategy, Strategy::Protocol | Strategy::AllForOne) && role.mode != Mode::Restart
+}
+
+/// Whether a role has too many retained messages to accept another one from `sender`.
+///
+/// Unreceived messages of other peers do not count against an empty channel: the role may need this message first.
+pub(in crate::session) fn retains_too_much(config: &Config, role: &Role, sender: RoleId) -> bool {
+    let most = config.setup.limits.kept_bytes;
+    let has_unreceived = || role.inboxes.get(&sender).is_some_and(|inbox| inbox.unreceived_bytes() > 0);
+    role.kept_bytes() > most && (has_unreceived() || role.received_bytes() > most)
+}
+
+/// The limit that blocks a role, if the cluster can be told about it.
+pub(super) fn limit_reached(config: &Config, role: &Role) -> Option<Limit> {
+    if !role.may_act() || role.held || !config.level.has(Feature::LimitRelief) {
+        return None;
+    }
+    match role.wait? {
+        Wait::Stable => Some(Limit::History),
+        Wait::Kept => Some(Limit::KeptBytes),
+        Wait::Outside if matches!(role.lines.front(), Some((WorkerLine::Output { .. }, _))) => Some(Limit::Outputs),
+        Wait::Outside => Some(Limit::Steps),
+        Wait::Message | Wait::Room => {
+            (role.pressure.refuses && role.kept_bytes() > config.setup.limits.kept_bytes).then_some(Limit::KeptBytes)
+        }
+        Wait::Disk | Wait::Stored | Wait::Reader | Wait::Others | Wait::Cluster | Wait::Outputs | Wait::Relief => None,
     }
 }
 
-fn requested(session: &mut Session, role: RoleId) -> Vec<u64> {
-    let every = |command| match command {
-        Command::RequestCheckpoints { role: who, every, .. } if who == role => Some(every),
-        _ => None,
+/// The wait of a role at a limit. It depends on every role that it is connected with, or on none if its line can never rise.
+pub(super) fn awaits_stable_line(config: &Config, id: RoleId, role: &Role, limit: Limit) -> Awaits {
+    let can_drain = matches!(role.wait, Some(Wait::Message | Wait::Room | Wait::Kept))
+        && role.received_bytes() <= config.setup.limits.kept_bytes;
+    let peers = if can_drain || can_rise(config, role) {
+        let group = groups(&config.image).into_iter().find(|group| group.contains(&id.index())).unwrap_or_default();
+        config.image.role_ids().filter(|peer| group.contains(&peer.index())).collect()
+    } else {
+        vec![id]
     };
-    reports(session).into_iter().filter_map(every).collect()
-}
-
-fn blocked(session: &mut Session, now: Instant) -> Vec<Awaits> {
-    session.on_time(now + Duration::from_secs(5));
-    let on = |command| match command {
-        Command::ReportBlocked { blocked, .. } => Some(blocked.on),
-        _ => None,
-    };
-    reports(session).into_iter().filter_map(on).collect()
-}
-
-#[test]
-fn checkpoints_are_requested_at_a_quarter_of_a_limit_and_at_every_border_from_half() {
-    let now = Instant::now();
-    let (mut plan, mut session) = both(Mode::Checkpoint, &Limits { kept_bytes: 10_000, ..Limits::default() }, now);
-    play(&mut session, 30, now);
-    assert_eq!(requested(&mut session, A), [0; 0]);
-    play(&mut session, 10, now);
-    assert_eq!(requested(&mut session, A), [8]);
-    play(&mut session, 28, now);
-    assert_eq!(requested(&mut session, A), [1]);
-    write(&mut session, A, &[ASK], now);
-    assert_eq!(session.describe(now)[0].position, 136, "it waits until all roles are told");
-
-    plan.revision += 1;
-    session.obey(Order { save_every: Some(NonZeroU64::MIN), ..plan.next(Goal::Run) }, now);
-    assert_eq!(session.describe(now)[0].position, 137);
-    write(&mut session, B, &[RECEIVE, ANSWER], now);
-    session.take_effects();
-    write(&mut session, B, &[r#"{"type":"border"}"#], now);
-    assert_eq!(messages(&mut session), [r#"{"type":"border","number":69,"save":true}"#]);
-}
-
-#[test]
-fn outputs_and_steps_request_checkpoints_too() {
-    let now = Instant::now();
-    let (_, mut session) = both(Mode::Checkpoint, &Limits::default(), now);
-    write(&mut session, A, &vec![OUTPUT; OUTPUTS / 4], now);
-    assert_eq!(requested(&mut session, A), [1]);
-    write(&mut session, B, &[r#"{"type":"step","key":"k"}"#], now);
-    session.stepped(B, ONE, Reply::Step(Step::Done(vec![b'1'; STEPS_BYTES / 4])), now);
-    assert_eq!(requested(&mut session, B), [1]);
-}
-
-#[test]
-fn a_role_that_is_stuck_at_a_limit_names_it() {
-    let now = Instant::now();
-    let (_, mut session) = both(Mode::Restart, &Limits { kept_bytes: 1_000, ..Limits::default() }, now);
-    play(&mut session, 20, now);
-    let stuck = blocked(&mut session, now);
-    assert!(stuck.contains(&Awaits::StableLine { limit: Limit::KeptBytes, peers: vec![A] }), "{stuck:?}");
-
-    let (_, mut session) = both(Mode::Checkpoint, &Limits::default(), now);
-    write(&mut session, A, &vec![OUTPUT; OUTPUTS + 1], now);
-    assert_eq!(blocked(&mut session, now), [Awaits::StableLine { limit: Limit::Outputs, peers: vec![A, B] }]);
-}
-
-/// The receiver may need another message of this role before it takes those that the checkpoints wait for.
-#[test]
-fn checkpoints_behind_undelivered_messages_do_not_block_their_role_for_ever() {
-    let now = Instant::now();
-    let plan = Plan::launch(fan_in(), Mode::Checkpoint, Retention::Retained, &["here", "here", "there"]);
-    let mut session = running(plan, Limits { pending_checkpoints: 2, ..Limits::default() }, now);
-    let round = [r#"{"type":"send","to":"C","label":"m"}"#, r#"{"type":"checkpoint","data":1}"#];
-    write(&mut session, A, &round.repeat(5), now);
-    assert_eq!(session.describe(now)[0].position, 3);
-    session.on_time(now + Duration::from_secs(10));
-    assert_eq!(session.describe(now)[0].position, 5);
-    assert_eq!(messages(&mut session).iter().filter(|line| line.contains("refused")).count(), 3);
-}
-
-#[test]
-fn unreceived_messages_of_one_peer_do_not_keep_out_the_one_that_is_needed() {
-    let now = Instant::now();
-    let plan = Plan::launch(fan_in(), Mode::Restart, Retention::Volatile, &["here"; 3]);
-    let mut session = running(plan, Limits { kept_bytes: 100, ..Limits::default() }, now);
-    write(&mut session, A, &[r#"{"type":"send","to":"C","label":"m"}"#; 4], now);
-    write(&mut session, B, &[r#"{"type":"send","to":"C","label":"n"}"#], now);
-    write(&mut session, C, &[r#"{"type":"receive","from":"B"}"#, RECEIVE, RECEIVE, RECEIVE, RECEIVE], now);
-    assert_eq!(session.describe(now)[2].position, 5);
-}
-
-/// A deadline that stays in the past would keep the agent busy, and keep it from reporting the wait.
-#[test]
-fn a_role_that_cannot_save_waits_quietly_at_a_border() {
-    let now = Instant::now();
-    let (_, mut session) = both(Mode::Restart, &Limits::default(), now);
-    play(&mut session, 1, now);
-    write(&mut session, B, &[r#"{"type":"border"}"#], now);
-    let later = now + Duration::from_secs(1);
-    session.on_time(later);
-    assert!(session.next_deadline() > Some(later));
+    Awaits::StableLine { limit, peers }
 }

@@ -1,255 +1,177 @@
-//! Steps of workers: what they are told, and what waits for the cluster.
+//! Side effects. Before a step the agent asks the cluster whether it has run, and afterwards it reports the result. The worker's
+//! next lines wait for both answers, so that no consequence of a result is known before the result.
 
-use rekindle_statemachine::command::Step;
-use rekindle_statemachine::limits::STEP_RESULT_BYTES;
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::command::{Command, Reply, Step};
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
+use rekindle_statemachine::limits::{STEP_KEY_BYTES, STEP_RESULT_BYTES};
+use serde_json::value::RawValue;
 
-use super::*;
+use super::{Halt, Scope};
+use crate::channel::message::Message;
+use crate::role::Wait;
+use crate::role::steps::Inquiry;
+use crate::session::effects::{Effects, Wanted};
+use crate::worker_api::{StepState, SupervisorLine, WorkerLine};
 
-const STEP: &str = r#"{"type":"step","key":"k"}"#;
-const RESULT: &str = r#"{"type":"result","key":"k","data":7}"#;
-const SEND: &str = r#"{"type":"send","to":"C","label":"m"}"#;
-
-fn fan_in_here(mode: Mode, now: Instant) -> (Plan, Session) {
-    let plan = Plan::launch(fan_in(), mode, Retention::Retained, &["here"; 3]);
-    let session = running(plan.clone(), Limits::default(), now);
-    (plan, session)
-}
-
-/// What a session has asked the cluster of a step: by key, or key and result.
-fn asked(session: &mut Session) -> Vec<String> {
-    let said = |command| match command {
-        Command::BeginStep { key, number, .. } => Some(format!("{number}: {key}")),
-        Command::EndStep { key, result, .. } => Some(format!("{key} = {}", String::from_utf8_lossy(&result))),
-        _ => None,
-    };
-    reports(session).into_iter().filter_map(said).collect()
-}
-
-#[test]
-fn what_follows_a_result_waits_until_the_cluster_has_it() {
-    let now = Instant::now();
-    let (_, mut session) = fan_in_here(Mode::Restart, now);
-    write(&mut session, A, &[STEP, RESULT, SEND], now);
-    assert_eq!(asked(&mut session), ["1: k"]);
-    session.stepped(A, ONE, Reply::Step(Step::New), now);
-    let effects = session.take_effects();
-    let told =
-        effects.iter().any(|effect| matches!(effect, Effect::Write { line, .. } if line.ends_with(b"\"new\"}\n")));
-    let told_the_cluster =
-        |effect: &Effect| matches!(effect, Effect::Report(report) if matches!(report.command, Command::EndStep { .. }));
-    assert!(told && effects.iter().any(told_the_cluster), "{effects:?}");
-    assert_eq!(session.describe(now)[0].position, 0, "nobody hears of it yet");
-    assert_eq!(session.describe(now)[0].waits_for, "waits for the cluster to take note of a step");
-    session.stepped(A, ONE, Reply::Done, now);
-    assert_eq!(messages(&mut session), [r#"{"type":"remembered","key":"k"}"#]);
-    assert_eq!(session.describe(now)[0].position, 1);
-}
-
-#[test]
-fn a_worker_is_told_what_is_known_of_a_step() {
-    let now = Instant::now();
-    for (line, reply, expected) in [
-        (STEP, Step::Unknown, r#"{"type":"step","key":"k","state":"unknown"}"#),
-        (r#"{"type":"step","key":"k","idempotent":true}"#, Step::Unknown, r#"{"type":"step","key":"k","state":"new"}"#),
-        (STEP, Step::Done(b"[7]".to_vec()), r#"{"type":"step","key":"k","state":"done","result":[7]}"#),
-    ] {
-        let (_, mut session) = fan_in_here(Mode::Restart, now);
-        write(&mut session, A, &[line], now);
-        session.stepped(A, ONE, Reply::Step(reply), now);
-        assert_eq!(messages(&mut session), [expected]);
+pub(super) fn begin(scope: &mut Scope, key: &str, idempotent: bool, thread: Option<u64>) -> Result<(), Halt> {
+    if key.len() > STEP_KEY_BYTES {
+        let length = key.len();
+        return Err(
+            scope.violation(&format!("a step whose key has {length} bytes; at most {STEP_KEY_BYTES} are taken"))
+        );
     }
-}
-
-/// A recovery stops events. What was done outside has happened, and the next process is to know.
-#[test]
-fn a_result_is_told_also_while_the_role_is_frozen() {
-    let now = Instant::now();
-    let (mut plan, mut session) = fan_in_here(Mode::Restart, now);
-    write(&mut session, A, &[STEP], now);
-    session.stepped(A, ONE, Reply::Step(Step::New), now);
-    session.obey(plan.freeze(&[A]), now);
-    session.take_effects();
-    write(&mut session, A, &[RESULT, SEND], now);
-    assert_eq!(asked(&mut session), ["k = 7"]);
-    session.stepped(A, ONE, Reply::Done, now);
-    assert_eq!(session.describe(now)[0].position, 0);
-    session.obey(plan.next(Goal::Run), now);
-    assert_eq!(session.describe(now)[0].position, 1);
-}
-
-#[test]
-fn what_a_worker_said_of_a_step_before_it_died_counts() {
-    let now = Instant::now();
-    let (_, mut session) = fan_in_here(Mode::Restart, now);
-    write(&mut session, A, &[STEP], now);
-    session.stepped(A, ONE, Reply::Step(Step::New), now);
-    write(&mut session, A, &[RESULT], now);
-    session.exited(A, ONE, Exit::Signal(9), "", now);
-    let told = reports(&mut session);
-    assert!(matches!(told.as_slice(), [Command::BeginStep { .. }, Command::EndStep { .. }]), "{told:?}");
-    session.stepped(A, ONE, Reply::Done, now);
-    assert!(matches!(reports(&mut session).as_slice(), [Command::ReportFailure { .. }]));
-}
-
-#[test]
-fn where_no_more_steps_can_be_remembered_the_worker_waits_for_the_stable_line() {
-    let now = Instant::now();
-    let (mut plan, mut session) = fan_in_here(Mode::Stateless, now);
-    write(&mut session, A, &[SEND, STEP], now);
-    session.take_effects();
-    let full = Rejection::Limit { what: "steps".to_owned(), limit: 1 };
-    session.stepped(A, ONE, Reply::Rejected(full), now);
-    let held = reports(&mut session);
-    assert!(
-        matches!(
-            held.as_slice(),
-            [Command::RequestCheckpoints { every: 1, .. }, Command::ReportHold { hold: Some(Hold::Outside), .. }]
-        ),
-        "{held:?}"
-    );
-    write(&mut session, A, &[RESULT], now);
-    assert_eq!(reports(&mut session), [], "it is not asked again and again");
-    let rise = Order { stable: vec![1, 0, 0], ..plan.next(Goal::Run) };
-    session.obey(rise, now);
-    assert_eq!(asked(&mut session), ["2: k"]);
-}
-
-#[test]
-fn a_result_of_nothing_and_one_that_is_too_large_are_violations() {
-    let now = Instant::now();
-    let large = format!(r#"{{"type":"result","key":"k","data":"{}"}}"#, "x".repeat(STEP_RESULT_BYTES));
-    for (begun, line, said) in
-        [(false, RESULT, "that it has not begun"), (true, &large, "keep larger ones elsewhere, and give their names")]
-    {
-        let (_, mut session) = fan_in_here(Mode::Restart, now);
-        if begun {
-            write(&mut session, A, &[STEP], now);
-            session.stepped(A, ONE, Reply::Step(Step::New), now);
-            session.take_effects();
+    let (position, number) = (scope.role.done(), scope.role.steps.questions + 1);
+    let command = |session, generation, role, incarnation| Command::BeginStep {
+        session,
+        generation,
+        role,
+        incarnation,
+        number,
+        key: key.to_owned(),
+        position,
+    };
+    let answer = if scope.reads() { consult(scope, command) } else { Err(Wait::Reader) };
+    let reply =
+        answer.map_err(|wait| Halt::Later(wait, WorkerLine::Step { key: key.to_owned(), idempotent, thread }))?;
+    let (state, result) = match reply {
+        Reply::Step(Step::Done(result)) => (StepState::Done, serde_json::from_slice::<Box<RawValue>>(&result).ok()),
+        Reply::Step(Step::Unknown) if !idempotent => (StepState::Unknown, None),
+        _ => (StepState::New, None),
+    };
+    let steps = &mut scope.role.steps;
+    steps.count(position);
+    steps.count_result(result.as_ref().map_or(0, |result| result.get().len()));
+    if state != StepState::Done {
+        steps.open.insert(key.to_owned(), position);
+        steps.acts = true;
+        if !idempotent {
+            steps.guarded.insert(key.to_owned(), thread);
         }
-        write(&mut session, A, &[line], now);
-        match reports(&mut session).as_slice() {
-            [Command::ReportFailure { cause: FailureCause::Violation { got, .. }, .. }] => {
-                assert!(got.contains(said), "{got}");
-            }
-            other => panic!("{other:?}"),
+    }
+    scope.write(SupervisorLine::Step { key, state, result: result.as_deref() }.to_bytes());
+    Ok(())
+}
+
+pub(super) fn end(scope: &mut Scope, key: String, data: Box<RawValue>) -> Result<(), Halt> {
+    let (position, length) = (scope.role.done(), data.get().len());
+    scope.role.steps.guarded.remove(&key);
+    if !scope.role.steps.open.contains_key(&key) {
+        return Err(scope.violation("the result of a step that it has not begun"));
+    }
+    if length > STEP_RESULT_BYTES {
+        return Err(scope.violation(&format!(
+            "the result of a step with {length} bytes; at most {STEP_RESULT_BYTES} are remembered: keep larger ones \
+             elsewhere, and give their names"
+        )));
+    }
+    if let Err(wait) = consult(scope, end_step(position, &key, &data)) {
+        return Err(Halt::Later(wait, WorkerLine::Result { key, data }));
+    }
+    scope.role.steps.close(&key);
+    scope.role.steps.count_result(length);
+    scope.write(SupervisorLine::Remembered { key: &key }.to_bytes());
+    Ok(())
+}
+
+/// Discards the lines of a process that has exited, but reports the results that its other threads wrote behind a question.
+pub(in crate::session) fn salvage_results(scope: &mut Scope) {
+    let (position, role) = (scope.role.done(), &mut *scope.role);
+    for (line, _) in role.lines.drain(..) {
+        if let WorkerLine::Result { key, data } = line
+            && role.steps.open.contains_key(&key)
+        {
+            report_result(scope.effects, scope.id, role.incarnation, position, &key, &data);
         }
     }
 }
 
-#[test]
-fn a_role_does_not_leave_in_the_middle_of_a_step() {
-    let now = Instant::now();
-    let (_, mut session) = fan_in_here(Mode::Stateless, now);
-    write(&mut session, A, &[STEP], now);
-    session.stepped(A, ONE, Reply::Step(Step::New), now);
-    session.take_effects();
-    let leaves = |session: &mut Session| {
-        reports(session).iter().any(|command| matches!(command, Command::LeaveRole { role: A, .. }))
+/// Reports a result of a process that is being replaced. Reports keep their order, so the next process asks after it.
+pub(in crate::session) fn report_result(
+    effects: &mut Effects,
+    role: RoleId,
+    incarnation: Incarnation,
+    position: u64,
+    key: &str,
+    data: &RawValue,
+) {
+    if data.get().len() <= STEP_RESULT_BYTES {
+        effects.report(role, incarnation, Wanted::Never, end_step(position, key, data));
+    }
+}
+
+fn end_step(
+    position: u64,
+    key: &str,
+    data: &RawValue,
+) -> impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> Command {
+    move |session, generation, role, incarnation| {
+        let (key, result) = (key.to_owned(), data.get().as_bytes().to_vec());
+        Command::EndStep { session, generation, role, incarnation, key, result, position }
+    }
+}
+
+/// Succeeds once the role may receive the next message from `sender`.
+///
+/// A message to an external role is first recorded in the cluster, because a rollback may replace it with another at the same
+/// position. The cluster then withdraws the answer to the earlier question before the role's worker can read it.
+pub(super) fn record_question(scope: &mut Scope, sender: RoleId) -> Result<(), Wait> {
+    let (config, role) = (scope.config, &mut *scope.role);
+    if !config.is_external(scope.id) || !config.level.has(Feature::Questions) || Mutant::AnswerToAnyQuestion.is_in() {
+        return Ok(());
+    }
+    let Some((_, message)) = role.inboxes.get(&sender).and_then(|inbox| inbox.head()) else { return Ok(()) };
+    let digest = digest(sender, message);
+    match role.steps.inquiry {
+        Inquiry::Asked => return Err(Wait::Cluster),
+        // A recovery has replaced the message while the cluster recorded it.
+        _ if role.question != Some(digest) => (role.steps.inquiry, role.question) = (Inquiry::None, Some(digest)),
+        _ => {}
+    }
+    let (position, sent) = (role.monitor.position(), role.sent().sum());
+    let command = |session, generation, role, incarnation| Command::RecordQuestion {
+        session,
+        generation,
+        role,
+        incarnation,
+        position,
+        sent,
+        digest,
     };
-    session.drain(true, now);
-    assert!(!leaves(&mut session));
-    write(&mut session, A, &[RESULT], now);
-    assert!(!leaves(&mut session));
-    session.stepped(A, ONE, Reply::Done, now);
-    assert!(leaves(&mut session));
+    consult(scope, command).map(drop)
 }
 
-/// What is done about the processes of `A` and their steps.
-fn done_about_it(session: &mut Session) -> Vec<&'static str> {
-    let word = |effect| match effect {
-        Effect::Stop { role: A, .. } => Some("stop"),
-        Effect::Start(launch) if launch.role == A => Some("start"),
-        Effect::Write { role: A, .. } => Some("answer"),
-        Effect::Report(report) if matches!(report.command, Command::EndStep { .. }) => Some("result"),
-        _ => None,
-    };
-    session.take_effects().into_iter().filter_map(word).collect()
+fn digest(sender: RoleId, message: &Message) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&sender.0.to_be_bytes());
+    hasher.update(&(message.label.len() as u64).to_be_bytes());
+    hasher.update(message.label.as_bytes());
+    hasher.update(message.payload.get().as_bytes());
+    *hasher.finalize().as_bytes()
 }
 
-/// `A` says `line`, which the cluster answers or not, and is sent back.
-fn sent_back_in(line: &str, reply: Option<Step>, now: Instant) -> Session {
-    let (mut plan, mut session) = fan_in_here(Mode::Restart, now);
-    write(&mut session, A, &[line], now);
-    if let Some(reply) = reply {
-        session.stepped(A, ONE, Reply::Step(reply), now);
+/// The cluster's answer to the current line. The first call sends the question.
+fn consult(
+    scope: &mut Scope,
+    command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> Command,
+) -> Result<Reply, Wait> {
+    let steps = &mut scope.role.steps;
+    match std::mem::replace(&mut steps.inquiry, Inquiry::Asked) {
+        Inquiry::Answered(reply) => {
+            steps.inquiry = Inquiry::None;
+            Ok(reply)
+        }
+        Inquiry::Full => {
+            steps.inquiry = Inquiry::Full;
+            Err(Wait::Outside)
+        }
+        Inquiry::Asked => Err(Wait::Cluster),
+        Inquiry::None => {
+            steps.questions += 1;
+            scope.report(Wanted::Step, command);
+            Err(Wait::Cluster)
+        }
     }
-    session.obey(plan.freeze(&[A]), now);
-    session.take_effects();
-    plan.roles[A.index()].incarnation = Incarnation(2);
-    (plan.revision, plan.recovery) = (plan.revision + 1, 1);
-    session.obey(plan.order(), now);
-    session
-}
-
-#[test]
-fn who_goes_back_for_another_first_says_what_came_of_its_step() {
-    let now = Instant::now();
-    let mut session = sent_back_in(STEP, Some(Step::New), now);
-    write(&mut session, A, &[r#"{"type":"alive"}"#], now);
-    assert!(done_about_it(&mut session).is_empty());
-    assert_eq!(session.describe(now)[0].waits_for, "finishes a step before it goes back");
-    write(&mut session, A, &[RESULT, SEND], now);
-    assert_eq!(done_about_it(&mut session), ["stop", "start", "result"]);
-    assert_eq!(session.describe(now)[0].position, 0);
-}
-
-#[test]
-fn a_step_that_the_cluster_takes_for_begun_is_done_though_the_answer_comes_after_the_order_to_go_back() {
-    let now = Instant::now();
-    for (reply, expected) in [(Step::New, &["answer"][..]), (Step::Unknown, &["stop", "start"])] {
-        let mut session = sent_back_in(STEP, None, now);
-        assert!(done_about_it(&mut session).is_empty());
-        session.stepped(A, ONE, Reply::Step(reply), now);
-        assert_eq!(done_about_it(&mut session), expected);
-    }
-}
-
-#[test]
-fn nobody_waits_for_a_step_that_may_be_done_twice_or_whose_process_is_gone_or_for_ever() {
-    let now = Instant::now();
-    let twice = sent_back_in(r#"{"type":"step","key":"k","idempotent":true}"#, Some(Step::New), now);
-    let mut gone = sent_back_in(STEP, Some(Step::New), now);
-    gone.exited(A, ONE, Exit::Signal(9), "", now);
-    let mut slow = sent_back_in(STEP, Some(Step::New), now);
-    slow.on_time(slow.next_deadline().expect("a deadline"));
-    for mut session in [twice, gone, slow] {
-        assert_eq!(done_about_it(&mut session), ["stop", "start"]);
-    }
-}
-
-#[test]
-fn a_recovery_waits_for_every_running_step() {
-    let now = Instant::now();
-    let step = |thread: u64| format!(r#"{{"type":"step","key":"k{thread}","thread":{thread}}}"#);
-    let result = |thread: u64| format!(r#"{{"type":"result","key":"k{thread}","data":7}}"#);
-    let (mut plan, mut session) = fan_in_here(Mode::Restart, now);
-    for thread in 1..=4 {
-        write(&mut session, A, &[&step(thread)], now);
-        session.stepped(A, ONE, Reply::Step(Step::New), now);
-    }
-    // The main thread continues meanwhile.
-    write(&mut session, A, &[SEND], now);
-    session.take_effects();
-    plan.roles[A.index()].incarnation = Incarnation(2);
-    (plan.revision, plan.recovery) = (plan.revision + 2, 1);
-    session.obey(plan.order(), now);
-
-    // A thread that is done starts its next task, and another one gets an exception.
-    write(&mut session, A, &[&result(1), r#"{"type":"step","key":"next","thread":1}"#], now);
-    write(&mut session, A, &[r#"{"type":"abandon","key":"k4"}"#, &result(3)], now);
-    assert_eq!(done_about_it(&mut session), ["answer", "answer", "result", "result"]);
-    write(&mut session, A, &[&result(2)], now);
-    assert_eq!(done_about_it(&mut session), ["stop", "start", "result"]);
-}
-
-#[test]
-fn a_result_behind_an_open_question_survives_a_crash() {
-    let now = Instant::now();
-    let (_, mut session) = fan_in_here(Mode::Restart, now);
-    write(&mut session, C, &[STEP], now);
-    session.stepped(C, ONE, Reply::Step(Step::New), now);
-    write(&mut session, C, &[r#"{"type":"receive"}"#, RESULT], now);
-    session.exited(C, ONE, Exit::Signal(9), "", now);
-    assert_eq!(asked(&mut session), ["1: k", "k = 7"]);
 }

@@ -8,11 +8,11 @@ use rekindle_statemachine::command::Command;
 use rekindle_statemachine::effect::{Goal, Order, Place};
 use rekindle_statemachine::waiting::Awaits;
 
-use super::Effect;
-use super::rules::{A, B, ONE, Wires, held_by, reports, running, write};
-use super::testing::{Plan, image};
+use super::{A, B, ONE, Wires, held_by, reports, running, write};
 use crate::limits::Limits;
 use crate::role::Exit;
+use crate::session::Effect;
+use crate::session::testing::{Plan, image};
 
 /// `A` sends one message to `B`.
 fn once() -> Image {

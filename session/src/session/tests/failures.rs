@@ -7,11 +7,11 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::{Command, FailureCause};
 use rekindle_statemachine::ids::Incarnation;
 
-use super::rules::{reports, running, write};
-use super::testing::{Plan, ping_pong};
-use super::{Effect, Session};
+use super::{reports, running, write};
 use crate::limits::Limits;
 use crate::role::Exit;
+use crate::session::testing::{Plan, ping_pong};
+use crate::session::{Effect, Session};
 
 const A: RoleId = RoleId(0);
 const B: RoleId = RoleId(1);
