@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::orders::{Event, Order, Program};
-use crate::{frames, worker};
+use crate::{family, frames};
 
 /// A running keeper. Dropping it ends the keeper and all that it started.
 ///
@@ -99,6 +99,6 @@ impl Drop for Connection {
 fn wake(guard: &mut Child) {
     // The id of one that is reaped may be somebody else's.
     if matches!(guard.try_wait(), Ok(None)) {
-        let _ = kill(Pid::from_raw(worker::pid(guard)), Signal::SIGCONT);
+        let _ = kill(Pid::from_raw(family::pid(guard)), Signal::SIGCONT);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -10,8 +11,6 @@ use nix::unistd::Pid;
 use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use rekindle_os::read_proc;
-
-use crate::groups::{Group, Groups};
 
 /// What `/proc/PID/stat` says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,11 +44,6 @@ impl Process {
     /// Whether it has ended, and nobody has asked for its exit status.
     pub fn is_zombie(&self) -> bool {
         self.state == 'Z'
-    }
-
-    /// Whether it is stopped, by a signal or with its control group.
-    pub fn is_stopped(&self) -> bool {
-        matches!(self.state, 'T' | 't') || Group::of(self.pid).is_some_and(|group| group.is_frozen())
     }
 
     fn environment(&self) -> Vec<u8> {
@@ -87,47 +81,6 @@ fn parse(stat: &[u8]) -> Option<Process> {
         started: stat.starttime,
         ticks: stat.utime.saturating_add(stat.stime),
     })
-}
-
-/// Processes that were sent `SIGSTOP`.
-#[derive(Debug, Default)]
-pub(crate) struct Stopped(BTreeSet<(i32, u64)>);
-
-impl Stopped {
-    /// Stops every running descendant of a process, except the members of `groups` and those that are `exempt`.
-    pub(crate) fn stop_descendants(
-        &mut self,
-        ancestor: i32,
-        groups: Option<&Groups>,
-        exempt: impl Fn(&Process) -> bool,
-    ) {
-        // Repeats until no process has forked in the meantime.
-        loop {
-            let grouped: BTreeSet<i32> = groups.iter().flat_map(|groups| groups.members()).collect();
-            let mut running = descendants(&[ancestor]);
-            running.retain(|process| {
-                !grouped.contains(&process.pid)
-                    && !matches!(process.state, 'T' | 't')
-                    && !exempt(process)
-                    && self.add(process)
-            });
-            if running.is_empty() {
-                return;
-            }
-            signal_all(&running, Signal::SIGSTOP);
-        }
-    }
-
-    /// Records a process that the caller stops. Returns whether it is new.
-    pub(crate) fn add(&mut self, process: &Process) -> bool {
-        self.0.insert((process.pid, process.started))
-    }
-
-    /// Resumes those that still exist.
-    pub(crate) fn resume(self) {
-        let same = |(pid, started)| Process::find(pid).filter(|process| process.started == started);
-        signal_all(&self.0.into_iter().filter_map(same).collect::<Vec<_>>(), Signal::SIGCONT);
-    }
 }
 
 /// All that descends from one of these, without them. Zombies are not among them: their children have gone to somebody else.
@@ -180,6 +133,11 @@ pub(crate) fn end_all(patience: Duration) {
         }
         std::thread::sleep(Duration::from_millis(1));
     }
+}
+
+pub(crate) fn pid(process: &Child) -> i32 {
+    // The kernel has none above 4 million.
+    i32::try_from(process.id()).unwrap_or(i32::MAX)
 }
 
 #[cfg(test)]

@@ -18,24 +18,12 @@ use rekindle_os::priority;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
-use crate::family::{Process, Stopped};
+use crate::family::Process;
 use crate::groups::Groups;
-use crate::launcher::{self, ENTERS};
 use crate::sentinel::Sentinel;
-use crate::{family, inherited, keeper, worker};
-
-/// Marks the keeper, and names its guard's process id.
-const GUARDED_BY: &str = "REKINDLE_GUARDED_BY";
-/// The directory in which the keeper creates cgroups.
-const GROUPS: &str = "REKINDLE_GROUPS";
-/// The descriptor to which the keeper writes the lease deadline.
-const DEADLINE: &str = "REKINDLE_DEADLINE";
-/// The descriptor that the keeper holds open for the sentinel.
-const SENTINEL: &str = "REKINDLE_SENTINEL";
-/// The nice value of the agent, which workers get instead of the keeper's.
-const WORKER_NICE: &str = "REKINDLE_WORKER_NICE";
-/// Variables that workers do not inherit.
-pub(crate) const VARIABLES: [&str; 6] = [GUARDED_BY, GROUPS, DEADLINE, SENTINEL, WORKER_NICE, ENTERS];
+use crate::stopped::Stopped;
+use crate::variables::{DEADLINE, ENTERS, GROUPS, GUARDED_BY, SENTINEL, WORKER_NICE};
+use crate::{family, inherited, keeper, launcher};
 
 /// How long to wait for killed processes to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -103,7 +91,7 @@ pub fn run() -> io::Result<()> {
 
 /// Returns when the keeper has exited, with the reason if it had to be killed while its agent was running.
 fn watch(mut keeper: Child, deadline: &Deadline, groups: Option<&Groups>) -> io::Result<Option<&'static str>> {
-    let pid = worker::pid(&keeper);
+    let pid = family::pid(&keeper);
     let known = pidfd_open(rustix::process::Pid::from_child(&keeper), PidfdFlags::empty())?;
     let agent = io::stdin();
     let mut freezer = Freezer { keeper: pid, groups, stopped: None };

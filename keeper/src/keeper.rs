@@ -21,7 +21,7 @@ use rekindle_os::load::Load;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
-use crate::family::{self, Process, Stopped};
+use crate::family::{self, Process};
 use crate::frames;
 use crate::groups::Groups;
 use crate::launcher::Launcher;
@@ -29,6 +29,7 @@ use crate::lineage;
 use crate::orders::{End, Event, Obstacle, Order, Program, since_boot};
 use crate::pacing::Pacer;
 use crate::starvation::Starvation;
+use crate::stopped::Stopped;
 use crate::worker::{self, Born, Start};
 
 /// How often the lease is looked at. The machine may have been suspended, which no timer notices.
@@ -53,7 +54,7 @@ const LONGEST_CALM: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// What the keeper hears.
-pub(crate) enum Heard {
+enum Heard {
     /// The supervisor has an order, which may come with open files.
     Order(Order, Vec<OwnedFd>),
     /// The supervisor is gone, or the guard.
@@ -257,9 +258,11 @@ impl Keeper {
         self.last_start = Instant::now();
         let launcher = self.launchers.pop();
         // If there is none, its thread starts one: a session begins with many at once.
-        let start = Start { number, program, files, launcher, group: self.next_group, groups: self.groups.clone() };
+        let start = Start { program, files, launcher, group: self.next_group, groups: self.groups.clone() };
         self.next_group += 1;
-        if let Err(error) = worker::start(start, self.heard.clone()) {
+        let (born, dead) = (self.heard.clone(), self.heard.clone());
+        let on_start = move |outcome| born.send(Heard::Born(number, outcome)).is_ok();
+        if let Err(error) = worker::start(start, on_start, move || drop(dead.send(Heard::Dead(number)))) {
             self.born(number, Err(Obstacle::passing(format!("no thread for it: {error}"))));
         }
     }

@@ -14,15 +14,13 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use rekindle_os::KillSwitch;
 
+use crate::family;
 use crate::frames;
 use crate::groups::{Group, Groups};
 use crate::limits;
 use crate::lineage;
 use crate::orders::{Obstacle, Program};
-use crate::worker;
-
-/// Tells a launcher that it is one, and which group to enter: none if it is empty.
-pub(crate) const ENTERS: &str = "REKINDLE_ENTERS";
+use crate::variables::ENTERS;
 
 /// A launcher that waits for its program.
 #[derive(Debug)]
@@ -50,7 +48,7 @@ impl Launcher {
         command.args(std::env::args_os().skip(1)).env(ENTERS, group.as_ref().map_or(Path::new(""), Group::folder));
         let started = command.stdin(Stdio::from(OwnedFd::from(theirs))).process_group(0).spawn();
         // Armed before the launcher receives its program, so no worker ever runs without it.
-        let armed = started.and_then(|mut process| match KillSwitch::arm(worker::pid(&process)) {
+        let armed = started.and_then(|mut process| match KillSwitch::arm(family::pid(&process)) {
             Ok(kill_switch) => Ok((process, kill_switch)),
             Err(error) => process.kill().and_then(|()| process.wait()).and(Err(error)),
         });
@@ -69,7 +67,7 @@ impl Launcher {
     }
 
     pub(crate) fn pid(&self) -> i32 {
-        worker::pid(&self.process)
+        family::pid(&self.process)
     }
 
     /// The group that it enters.
@@ -127,12 +125,14 @@ pub(crate) fn run(socket: OwnedFd, group: PathBuf) {
 }
 
 fn become_worker(program: &Program, files: Vec<OwnedFd>, group: Option<&Group>) -> Obstacle {
-    match worker::command(program, files) {
+    match crate::program::command(program, files) {
         // The C library would have the shell run it, which it does nowhere else.
-        Ok((path, _)) if crate::script::defect(&path).is_some() => worker::obstacle(&path, &Errno::ENOEXEC.into()),
+        Ok((path, _)) if crate::script::defect(&path).is_some() => {
+            crate::program::obstacle(&path, &Errno::ENOEXEC.into())
+        }
         Ok((path, mut command)) => {
             let error = limits::while_limited(&program.limits, group, || command.exec());
-            worker::obstacle(&path, &error)
+            crate::program::obstacle(&path, &error)
         }
         Err(obstacle) => obstacle,
     }

@@ -33,10 +33,13 @@ pub mod lineage;
 pub mod lookup;
 pub mod orders;
 mod pacing;
+mod program;
 mod requirements;
 pub mod script;
 mod sentinel;
 mod starvation;
+mod stopped;
+mod variables;
 mod worker;
 
 pub use connection::Connection;

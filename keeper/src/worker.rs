@@ -1,13 +1,10 @@
 //! The thread of one process: starts it, and waits for its end.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Child;
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -17,14 +14,11 @@ use nix::unistd::Pid;
 use rekindle_os::KillSwitch;
 use wait4::Wait4;
 
+use crate::family::pid;
 use crate::groups::{Group, Groups};
-use crate::guard;
-use crate::keeper::Heard;
 use crate::launcher::{Failed, Launcher};
 use crate::limits;
-use crate::lookup::Places;
 use crate::orders::{End, Obstacle, Program, Used};
-use crate::script;
 
 /// Of a thread that does little.
 const STACK: usize = 128 << 10;
@@ -92,7 +86,6 @@ impl Born {
 
 /// What a process is started with.
 pub(crate) struct Start {
-    pub(crate) number: u64,
     pub(crate) program: Program,
     pub(crate) files: Vec<OwnedFd>,
     /// One that waits for it, if there is one.
@@ -102,15 +95,17 @@ pub(crate) struct Start {
     pub(crate) groups: Option<Arc<Groups>>,
 }
 
-/// Starts a process on a thread of its own, which tells what becomes of it.
-pub(crate) fn start(start: Start, heard: Sender<Heard>) -> io::Result<()> {
+/// Starts a process on a thread of its own. `on_start` returns whether the keeper still listens.
+pub(crate) fn start(
+    start: Start,
+    on_start: impl FnOnce(Result<Box<Born>, Obstacle>) -> bool + Send + 'static,
+    on_exit: impl FnOnce() + Send + 'static,
+) -> io::Result<()> {
     let thread = std::thread::Builder::new().name(start.program.name.clone()).stack_size(STACK);
     thread.spawn(move || {
-        let number = start.number;
         let born = spawn(start);
         let pid = born.as_ref().ok().map(|born| born.pid);
-        // The keeper has ended if nobody hears it.
-        if heard.send(Heard::Born(number, born.map(Box::new))).is_err() {
+        if !on_start(born.map(Box::new)) {
             return;
         }
         if let Some(pid) = pid {
@@ -118,14 +113,14 @@ pub(crate) fn start(start: Start, heard: Sender<Heard>) -> io::Result<()> {
             while waitid(Id::Pid(Pid::from_raw(pid)), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) == Err(Errno::EINTR)
             {
             }
-            let _ = heard.send(Heard::Dead(number));
+            on_exit();
         }
     })?;
     Ok(())
 }
 
 fn spawn(start: Start) -> Result<Born, Obstacle> {
-    let Start { number: _, program, files, launcher, group, groups } = start;
+    let Start { program, files, launcher, group, groups } = start;
     let own = launcher.or_else(|| Launcher::start_in(groups.as_deref(), group).ok());
     let group = own.as_ref().and_then(Launcher::group).cloned();
     let mut unlimited = limits::set(&program.limits, groups.as_deref().zip(group.as_ref()));
@@ -143,54 +138,4 @@ fn spawn(start: Start) -> Result<Born, Obstacle> {
     let pid = pid(&process);
     unlimited.extend(limits::set_of_processes(pid, &program.limits, group.as_ref()));
     Ok(Born { pid, process, group, unlimited, _kill_switch: kill_switch })
-}
-
-pub(crate) fn pid(process: &Child) -> i32 {
-    // The kernel has none above 4 million.
-    i32::try_from(process.id()).unwrap_or(i32::MAX)
-}
-
-/// Why a program does not start that is there.
-pub(crate) fn obstacle(path: &Path, error: &io::Error) -> Obstacle {
-    let lasts =
-        matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::ENOENT | Errno::EACCES | Errno::ENOEXEC));
-    let why = match error.raw_os_error().map(Errno::from_raw) {
-        // The program is there: it was found. What is not is named in its first line.
-        Some(Errno::ENOENT) => script::missing_interpreter(path),
-        Some(Errno::ENOEXEC) => script::defect(path).unwrap_or(script::NOT_A_PROGRAM).to_owned(),
-        _ => error.to_string(),
-    };
-    Obstacle { message: format!("`{}` does not start: {why}", path.display()), lasts }
-}
-
-/// The file of a program, and how to run it.
-pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf, Command), Obstacle> {
-    let Ok([input, output, error]) = <[OwnedFd; 3]>::try_from(files) else {
-        return Err(Obstacle::passing("the order to start it came without its pipes"));
-    };
-    let folder = Path::new(&program.folder);
-    // The `.` makes the lookup need search permission on the directory itself.
-    let found = folder.join(".").metadata();
-    if found.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
-        let message =
-            format!("permission denied: the agent's user cannot enter its working directory `{}`", program.folder);
-        return Err(Obstacle::lasting(message));
-    }
-    if program.folder.is_empty() || found.is_err() {
-        let message = format!("it is to run in `{}`, which is no folder on this host", program.folder);
-        return Err(Obstacle::lasting(message));
-    }
-    let (name, arguments) = program.command.split_first().ok_or_else(|| Obstacle::lasting("it has no command"))?;
-    let path = program.environment.get("PATH").map(Into::into).or_else(|| std::env::var_os("PATH"));
-    let found =
-        Places::new(folder, path.as_deref()).find(name).map_err(|error| Obstacle::lasting(error.to_string()))?;
-    let mut command = Command::new(&found);
-    let own: &BTreeMap<String, String> = &program.environment;
-    command.args(arguments).current_dir(folder);
-    for ours in guard::VARIABLES {
-        command.env_remove(ours);
-    }
-    command.envs(own).envs(&program.marks);
-    command.stdin(Stdio::from(input)).stdout(Stdio::from(output)).stderr(Stdio::from(error));
-    Ok((found, command))
 }

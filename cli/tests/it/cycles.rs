@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use crate::support::root;
 
-const CRATES: [&str; 16] = [
+const CRATES: &[&str] = &[
     "agent",
     "bench",
     "cli",
     "client",
     "clients/rust",
+    "clients/rust-sdk",
     "files",
     "keeper",
     "local",
@@ -25,9 +26,6 @@ const CRATES: [&str; 16] = [
     "web",
 ];
 
-/// Cycles that remain, as `crate: modules`. Remove an entry when its cycle is gone; do not add any.
-const KNOWN: &[&str] = &["keeper: family, groups", "keeper: guard, keeper, launcher, worker"];
-
 /// For each top-level module, the top-level modules that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
@@ -39,7 +37,10 @@ fn product_crates_have_no_import_cycles() {
         assert!(!sources.is_empty(), "{name} has no sources");
         found.extend(cycles(&graph(&sources)).iter().map(|modules| format!("{name}: {modules}")));
     }
-    assert_eq!(found, KNOWN, "hint: move the items that these modules share into a module that imports none of them");
+    assert!(
+        found.is_empty(),
+        "{found:?}\nhint: move the items that these modules share into a module that imports none of them"
+    );
 }
 
 #[test]

@@ -1,0 +1,58 @@
+//! The command that runs a worker's program, and why it may not start.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use nix::errno::Errno;
+
+use crate::lookup::Places;
+use crate::orders::{Obstacle, Program};
+use crate::{script, variables};
+
+/// Why a program does not start that is there.
+pub(crate) fn obstacle(path: &Path, error: &io::Error) -> Obstacle {
+    let lasts =
+        matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::ENOENT | Errno::EACCES | Errno::ENOEXEC));
+    let why = match error.raw_os_error().map(Errno::from_raw) {
+        // The program is there: it was found. What is not is named in its first line.
+        Some(Errno::ENOENT) => script::missing_interpreter(path),
+        Some(Errno::ENOEXEC) => script::defect(path).unwrap_or(script::NOT_A_PROGRAM).to_owned(),
+        _ => error.to_string(),
+    };
+    Obstacle { message: format!("`{}` does not start: {why}", path.display()), lasts }
+}
+
+/// The file of a program, and how to run it.
+pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf, Command), Obstacle> {
+    let Ok([input, output, error]) = <[OwnedFd; 3]>::try_from(files) else {
+        return Err(Obstacle::passing("the order to start it came without its pipes"));
+    };
+    let folder = Path::new(&program.folder);
+    // The `.` makes the lookup need search permission on the directory itself.
+    let found = folder.join(".").metadata();
+    if found.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
+        let message =
+            format!("permission denied: the agent's user cannot enter its working directory `{}`", program.folder);
+        return Err(Obstacle::lasting(message));
+    }
+    if program.folder.is_empty() || found.is_err() {
+        let message = format!("it is to run in `{}`, which is no folder on this host", program.folder);
+        return Err(Obstacle::lasting(message));
+    }
+    let (name, arguments) = program.command.split_first().ok_or_else(|| Obstacle::lasting("it has no command"))?;
+    let path = program.environment.get("PATH").map(Into::into).or_else(|| std::env::var_os("PATH"));
+    let found =
+        Places::new(folder, path.as_deref()).find(name).map_err(|error| Obstacle::lasting(error.to_string()))?;
+    let mut command = Command::new(&found);
+    let own: &BTreeMap<String, String> = &program.environment;
+    command.args(arguments).current_dir(folder);
+    for ours in variables::ALL {
+        command.env_remove(ours);
+    }
+    command.envs(own).envs(&program.marks);
+    command.stdin(Stdio::from(input)).stdout(Stdio::from(output)).stderr(Stdio::from(error));
+    Ok((found, command))
+}
