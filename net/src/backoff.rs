@@ -5,20 +5,18 @@
 use std::iter;
 use std::time::Duration;
 
+use rekindle_statemachine::backoff::Exponential;
+
 /// Exponential, with jitter and a cap: each wait is random between half and all of a span, and the span doubles up to
 /// the longest. So those who lost the same thing at the same moment do not come back together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Backoff {
-    first: Duration,
-    longest: Duration,
-    span: Duration,
-}
+pub struct Backoff(Exponential);
 
 impl Backoff {
     /// Waits of up to `first` to begin with, and never of more than `longest`.
     #[must_use]
     pub const fn new(first: Duration, longest: Duration) -> Self {
-        Backoff { first, longest, span: first }
+        Backoff(Exponential::new(first, longest))
     }
 
     /// The next wait.
@@ -28,19 +26,17 @@ impl Backoff {
 
     /// The next wait, where randomness is somebody else's matter: `drawn` is from 0 to 1.
     pub fn next_drawn(&mut self, drawn: f64) -> Duration {
-        let wait = self.span.mul_f64(0.5 + drawn.clamp(0.0, 1.0) / 2.0);
-        self.span = (self.span * 2).min(self.longest);
-        wait
+        self.0.advance().mul_f64(0.5 + drawn.clamp(0.0, 1.0) / 2.0)
     }
 
     /// The next wait, but not shorter than who was asked wishes; a wish beyond the longest wait is not heeded.
     pub fn next_at_least(&mut self, wish: Duration) -> Duration {
-        self.next_wait().max(wish.min(self.longest))
+        self.next_wait().max(wish.min(self.0.longest()))
     }
 
     /// It worked: start over.
     pub fn reset(&mut self) {
-        self.span = self.first;
+        self.0.reset();
     }
 
     /// All further waits.

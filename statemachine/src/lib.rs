@@ -16,6 +16,7 @@
 pub mod access;
 pub mod agents;
 pub mod apps;
+pub mod backoff;
 mod bytes;
 mod clients;
 pub mod codec;

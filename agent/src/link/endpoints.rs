@@ -11,6 +11,7 @@ use rekindle_proto::status::{FOREIGN_REFUSAL, Verdict, verdict};
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind;
 use rekindle_proto::v1::agents_client::AgentsClient;
+use rekindle_statemachine::backoff::Exponential;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -156,7 +157,7 @@ impl Endpoints {
 
     /// Attaches to the leader, however long it takes to find one.
     pub(crate) async fn attach(&mut self, hello: &v1::Hello) -> Attached {
-        let mut patience = MIN_ATTACH_TIMEOUT * Load(hello.load).slowdown();
+        let mut patience = Exponential::new(MIN_ATTACH_TIMEOUT * Load(hello.load).slowdown(), MAX_ATTACH_TIMEOUT);
         let mut rounds = 0;
         let mut search = Search::begin();
         loop {
@@ -172,7 +173,7 @@ impl Endpoints {
                     break;
                 }
                 let endpoint = fallback.unwrap_or_else(|| self.next());
-                match tokio::time::timeout(patience, self.try_one(&endpoint, hello, relays)).await {
+                match tokio::time::timeout(patience.current(), self.try_one(&endpoint, hello, relays)).await {
                     Ok(Ok(attached)) => {
                         self.current = Some(endpoint);
                         search.end();
@@ -195,7 +196,7 @@ impl Endpoints {
                 }
             }
             if silent {
-                patience = (patience * 2).min(MAX_ATTACH_TIMEOUT);
+                patience.advance();
             }
             if refused {
                 self.back_off().await;

@@ -213,9 +213,10 @@ fn no_crate_re_exports_another() {
 /// The supervisor and its core speak the state machine's words and never run it.
 #[test]
 fn the_supervisor_uses_only_the_vocabulary_of_the_state_machine() {
-    const WORDS: [&str; 12] = [
+    const WORDS: &[&str] = &[
         "agents",
         "apps",
+        "backoff",
         "command",
         "effect",
         "features",

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use rekindle_net::secret::Credential;
 use rekindle_net::transport::{Approach, is_refusal};
+use rekindle_statemachine::backoff::Exponential;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
@@ -158,10 +159,10 @@ impl Dial for Approach {
         // Rounds in which the leader was asked and did not answer.
         let mut in_vain = 0;
         let mut backoff = retry::backoff();
-        let mut patience = FIRST_DIAL;
+        let mut patience = Exponential::new(FIRST_DIAL, LONGEST_DIAL);
         let mut last = String::new();
         loop {
-            let round = timeout_at(deadline, self.ask_all(&known, patience)).await;
+            let round = timeout_at(deadline, self.ask_all(&known, patience.current())).await;
             let Ok(round) = round else {
                 let asked: Vec<_> = known.iter().map(String::as_str).collect();
                 let unanswered = format!("no answer in time from {}", asked.join(", "));
@@ -188,7 +189,7 @@ impl Dial for Approach {
                 return Err(Unfound::NoLeader(last));
             }
             tokio::time::sleep(wait).await;
-            patience = (patience * 2).min(LONGEST_DIAL);
+            patience.advance();
         }
     }
 

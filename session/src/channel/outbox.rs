@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rekindle_statemachine::backoff::Exponential;
 use rekindle_statemachine::ids::Incarnation;
 use serde_json::value::RawValue;
 
@@ -46,7 +47,7 @@ pub(crate) struct Outbox {
     refused: bool,
     route: Option<Route>,
     retry_at: Option<Instant>,
-    pause: Duration,
+    pause: Exponential,
 }
 
 #[derive(Clone, Debug)]
@@ -73,7 +74,7 @@ impl Outbox {
             refused: false,
             route: None,
             retry_at: None,
-            pause: FIRST_PAUSE,
+            pause: Exponential::new(FIRST_PAUSE, LONGEST_PAUSE),
         }
     }
 
@@ -152,7 +153,7 @@ impl Outbox {
         if self.route != Some(route) {
             self.route = Some(route);
             self.retry_at = None;
-            self.pause = FIRST_PAUSE;
+            self.pause.reset();
             self.start_over();
         }
     }
@@ -203,7 +204,8 @@ impl Outbox {
                 self.next = self.acked + 1;
             }
         }
-        (self.pause, self.refused) = (FIRST_PAUSE, false);
+        self.pause.reset();
+        self.refused = false;
         true
     }
 
@@ -224,8 +226,7 @@ impl Outbox {
     /// Nothing can be taken now, by the receiver's supervisor or by the way to it.
     pub(crate) fn pause_until(&mut self, now: Instant) {
         if self.retry_at.is_none() && self.acked < self.sent {
-            self.retry_at = Some(now + self.pause);
-            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+            self.retry_at = Some(now + self.pause.advance());
         }
     }
 
@@ -264,7 +265,7 @@ impl Outbox {
         }
         self.measure();
         self.retry_at = None;
-        self.pause = FIRST_PAUSE;
+        self.pause.reset();
         self.start_over();
     }
 

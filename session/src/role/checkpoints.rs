@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::counts::Counts;
+use rekindle_statemachine::backoff::Exponential;
 use rekindle_statemachine::command::Rejection;
 use rekindle_statemachine::saved::{Blob, BlobName, SavedState};
 
@@ -41,7 +42,7 @@ pub(crate) struct Checkpoints {
     /// … the first one is asked for again at this time.
     retry_at: Option<Instant>,
     /// After which the next pause is this long.
-    pause: Duration,
+    pause: Exponential,
 }
 
 /// A worker's state at a position.
@@ -83,7 +84,7 @@ impl Checkpoints {
             thinning: false,
             turned_away: 0,
             retry_at: None,
-            pause: FIRST_PAUSE,
+            pause: Exponential::new(FIRST_PAUSE, LONGEST_PAUSE),
         }
     }
 
@@ -197,7 +198,8 @@ impl Checkpoints {
         }
         let checkpoint = self.pending.remove(at).filter(|_| stored)?;
         self.known = self.known.max(position);
-        (self.pause, self.thinning) = (FIRST_PAUSE, false);
+        self.pause.reset();
+        self.thinning = false;
         Some(checkpoint)
     }
 
@@ -217,14 +219,13 @@ impl Checkpoints {
     pub(crate) fn pause(&mut self, now: Instant) {
         if self.turned_away > 0 && self.turned_away >= self.asked {
             (self.asked, self.turned_away) = (0, 0);
-            self.retry_at = Some(now + self.pause);
-            self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+            self.retry_at = Some(now + self.pause.advance());
         }
     }
 
     /// Whether the cluster had no room when it was last asked.
     pub(crate) fn lack_room(&self) -> bool {
-        self.turned_away > 0 || self.pause > FIRST_PAUSE
+        self.turned_away > 0 || self.pause.has_grown()
     }
 
     /// When it is asked again, if it had no room.
