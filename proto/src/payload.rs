@@ -5,7 +5,7 @@
 use std::num::NonZeroU64;
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::command::{Command, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Reply};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::features::Level;
 use serde::Serialize;
@@ -125,6 +125,11 @@ impl Format {
 /// For `AgentCommand.command`.
 pub fn encode_command(command: &Command) -> Vec<u8> {
     COMMAND.encode(command)
+}
+
+/// The same bytes as for [`Command::Report`], without a copy of the report.
+pub fn encode_report(report: &AgentReport) -> Vec<u8> {
+    COMMAND.encode(report)
 }
 
 /// Of `AgentCommand.command`.

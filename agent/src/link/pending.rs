@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use rekindle_proto::payload::encode_command;
+use rekindle_proto::payload::encode_report;
 use rekindle_proto::v1;
 use rekindle_session::Report;
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 
 /// Reports that are not answered, oldest first. On each stream they are sent in that order.
 #[derive(Debug, Default)]
@@ -44,10 +44,11 @@ impl Pending {
     pub(crate) fn send_next(&mut self, now: Instant) -> Option<v1::AgentCommand> {
         let next = self.queue.get_mut(self.sent)?;
         self.sent += 1;
-        if let (Some(since), Command::ReportFailure { age_ms, .. }) = (next.report.since, &mut next.report.command) {
+        if let (Some(since), AgentReport::ReportFailure { age_ms, .. }) = (next.report.since, &mut next.report.command)
+        {
             *age_ms = u64::try_from(now.saturating_duration_since(since).as_millis()).unwrap_or(u64::MAX);
         }
-        let command = encode_command(&next.report.command);
+        let command = encode_report(&next.report.command);
         Some(v1::AgentCommand { request_id: next.request_id.to_vec(), command })
     }
 
@@ -70,6 +71,7 @@ mod tests {
     use rekindle_protocol::image::RoleId;
     use rekindle_protocol::recovery::policy::FailureKind;
     use rekindle_session::Wanted;
+    use rekindle_statemachine::command::Command;
     use rekindle_statemachine::command::FailureCause;
     use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 
@@ -78,7 +80,7 @@ mod tests {
     fn failure(session: &str, since: Instant) -> Report {
         let session = SessionId(session.to_owned());
         let (generation, role, incarnation) = (Generation(7), RoleId(0), Incarnation(1));
-        let command = Command::ReportFailure {
+        let command = AgentReport::ReportFailure {
             session: session.clone(),
             generation,
             role,
@@ -95,7 +97,7 @@ mod tests {
 
     fn age(command: &v1::AgentCommand) -> u64 {
         match decode_command(&command.command) {
-            Ok(Command::ReportFailure { age_ms, .. }) => age_ms,
+            Ok(Command::Report(AgentReport::ReportFailure { age_ms, .. })) => age_ms,
             other => panic!("{other:?}"),
         }
     }

@@ -16,7 +16,7 @@ use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_session::store::{Change, KeptRole, Withheld};
 use rekindle_session::{Effect, Lacking, Launch, Report, Session, Source};
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::Incarnation;
 use rekindle_statemachine::saved::BlobName;
@@ -489,7 +489,7 @@ impl Actor {
                 tracing::error!(session = %self.surroundings.session, role = self.session.role_name(role), "{text}");
             }
             Effect::Report(mut report) => {
-                if let Command::ReportFailure { last_words, .. } = &mut report.command {
+                if let AgentReport::ReportFailure { last_words, .. } = &mut report.command {
                     let name = self.speaker(report.role, report.incarnation).name;
                     *last_words = self.surroundings.words.without_secrets(name, last_words);
                 }

@@ -15,7 +15,7 @@ use futures::future::join_all;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_session::{Report, Session, Wanted};
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::{Generation, RecoveryNumber, SessionId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -315,7 +315,7 @@ impl Sessions {
                     continue;
                 };
                 let (session, incarnation, history) = (session.clone(), known.incarnation, known.history());
-                let command = Command::ReportPosition {
+                let command = AgentReport::ReportPosition {
                     session: session.clone(),
                     generation,
                     role,

@@ -8,7 +8,7 @@ use rekindle_agent::{CrashAt, LocalEvent};
 use rekindle_keeper::family::Process;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::command::{Command, FailureCause, Hold, Warning};
+use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Warning};
 use rekindle_statemachine::spec::Secret;
 
 use crate::host::{
@@ -110,8 +110,8 @@ async fn who_did_all_its_events_is_done_and_how_it_exited_is_told() {
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[DONE_WITH_3, PONGER]);
     run(&leader, &["one"], &mut plan).await;
-    let finish = |command: &Command| match command {
-        Command::FinishRole { role, fault, .. } if *role == A => Some(fault.clone()),
+    let finish = |command: &AgentReport| match command {
+        AgentReport::FinishRole { role, fault, .. } if *role == A => Some(fault.clone()),
         _ => None,
     };
     assert_eq!(leader.command(finish).await.1, Some(FailureCause::Exited { status: 3 }));
@@ -182,7 +182,7 @@ exit 7
     let (cause, position, _, leader) = fails(script, strict).await;
     assert_eq!((cause, position), (FailureCause::Exited { status: 7 }, 1), "it was told, and did what came next");
     let warned = leader.untaken().into_iter().find_map(|command| match command {
-        Command::Warn { role: A, warning: Warning::NotStored { message }, .. } => Some(message),
+        AgentReport::Warn { role: A, warning: Warning::NotStored { message }, .. } => Some(message),
         _ => None,
     });
     let hint = "larger ones need a blob store: `agent start --blobs`";
@@ -233,8 +233,8 @@ async fn the_last_words_of_a_worker_go_with_its_failure() {
     let file = host.folder.path().join("token").to_str().unwrap().to_owned();
     plan.spec.roles[0].process.secrets = [("TOKEN".to_owned(), Secret::File(file))].into();
     run(&leader, &["one"], &mut plan).await;
-    let words = |command: &Command| match command {
-        Command::ReportFailure { role: A, last_words, .. } => Some(last_words.clone()),
+    let words = |command: &AgentReport| match command {
+        AgentReport::ReportFailure { role: A, last_words, .. } => Some(last_words.clone()),
         _ => None,
     };
     let (_, words) = leader.command(words).await;
@@ -255,8 +255,8 @@ async fn what_a_worker_prints_beside_the_protocol_is_told_without_secrets() {
     std::fs::write(format!("{}/token", plan.spec.folder), "hunter2\n").unwrap();
     plan.spec.roles[0].process.secrets = [("TOKEN".to_owned(), Secret::File("token".to_owned()))].into();
     run(&leader, &["one"], &mut plan).await;
-    let told = |command: &Command| match command {
-        Command::ReportFailure { role: A, cause, last_words, .. } => Some((cause.to_string(), last_words.clone())),
+    let told = |command: &AgentReport| match command {
+        AgentReport::ReportFailure { role: A, cause, last_words, .. } => Some((cause.to_string(), last_words.clone())),
         _ => None,
     };
     let (_, (cause, words)) = leader.command(told).await;
@@ -300,14 +300,15 @@ async fn a_program_that_is_not_there_is_named_with_the_places_looked_at() {
     // Once it is there, it is started, and nobody has to ask for that.
     write_script(host.folder.path(), "no-such-program", IDLER);
     host.pid("A", 1).await;
-    let released = |command: &Command| matches!(command, Command::ReportHold { role: A, hold: None, .. }).then_some(());
+    let released =
+        |command: &AgentReport| matches!(command, AgentReport::ReportHold { role: A, hold: None, .. }).then_some(());
     leader.command(released).await;
 }
 
 /// Why a role waits for its host.
 async fn cannot_start(leader: &Leader, wanted: RoleId) -> String {
-    let hold = |command: &Command| match command {
-        Command::ReportHold { role, hold: Some(Hold::CannotStart { message }), .. } if *role == wanted => {
+    let hold = |command: &AgentReport| match command {
+        AgentReport::ReportHold { role, hold: Some(Hold::CannotStart { message }), .. } if *role == wanted => {
             Some(message.clone())
         }
         _ => None,

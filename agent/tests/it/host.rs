@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use rekindle_agent::{Agent, AgentConfig, LocalEvent, RunningAgent};
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::command::{Command, FailureCause};
+use rekindle_statemachine::command::{AgentReport, FailureCause};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::AgentId;
 use tempfile::TempDir;
@@ -197,8 +197,10 @@ pub(crate) async fn order(leader: &Leader, agents: &[&str], order: &Order) {
 /// Waits until these roles have acknowledged recovery `number`.
 pub(crate) async fn acknowledged(leader: &Leader, number: u32, roles: &[RoleId]) {
     for wanted in roles {
-        let acknowledgement = |command: &Command| match command {
-            Command::AcknowledgeRestore { role, recovery, .. } if role == wanted && recovery.0 == number => Some(()),
+        let acknowledgement = |command: &AgentReport| match command {
+            AgentReport::AcknowledgeRestore { role, recovery, .. } if role == wanted && recovery.0 == number => {
+                Some(())
+            }
             _ => None,
         };
         leader.command(acknowledgement).await;
@@ -216,8 +218,8 @@ pub(crate) async fn run(leader: &Leader, agents: &[&str], plan: &mut Plan) {
 
 /// Waits for a role to finish; gives its number of events.
 pub(crate) async fn finished(leader: &Leader, wanted: RoleId) -> u64 {
-    let finish = |command: &Command| match command {
-        Command::FinishRole { role, history, .. } if *role == wanted => Some(history.position()),
+    let finish = |command: &AgentReport| match command {
+        AgentReport::FinishRole { role, history, .. } if *role == wanted => Some(history.position()),
         _ => None,
     };
     leader.command(finish).await.1
@@ -225,8 +227,8 @@ pub(crate) async fn finished(leader: &Leader, wanted: RoleId) -> u64 {
 
 /// Waits for a role's failure; gives the cause and its number of events.
 pub(crate) async fn failed(leader: &Leader, wanted: RoleId) -> (FailureCause, u64) {
-    let failure = |command: &Command| match command {
-        Command::ReportFailure { role, cause, history, .. } if *role == wanted => {
+    let failure = |command: &AgentReport| match command {
+        AgentReport::ReportFailure { role, cause, history, .. } if *role == wanted => {
             Some((cause.clone(), history.position()))
         }
         _ => None,
@@ -236,8 +238,8 @@ pub(crate) async fn failed(leader: &Leader, wanted: RoleId) -> (FailureCause, u6
 
 /// Waits for a frozen role's position.
 pub(crate) async fn position(leader: &Leader, wanted: RoleId) -> u64 {
-    let position = |command: &Command| match command {
-        Command::ReportPosition { role, history, .. } if *role == wanted => Some(history.position()),
+    let position = |command: &AgentReport| match command {
+        AgentReport::ReportPosition { role, history, .. } if *role == wanted => Some(history.position()),
         _ => None,
     };
     leader.command(position).await.1

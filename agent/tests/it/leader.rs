@@ -13,7 +13,7 @@ use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as Said;
 use rekindle_proto::v1::agents_server::{Agents, AgentsServer};
 use rekindle_proto::v1::node_message::Kind as Say;
-use rekindle_statemachine::command::{Command, Rejection, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Rejection, Reply};
 use rekindle_statemachine::effect::Order;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -46,7 +46,7 @@ struct State {
 #[derive(Default)]
 struct Heard {
     hellos: Vec<v1::Hello>,
-    commands: Vec<(Vec<u8>, Command)>,
+    commands: Vec<(Vec<u8>, AgentReport)>,
     /// What an agent that attaches is told to make true.
     standing: Vec<Order>,
     streams: HashMap<String, mpsc::Sender<Result<v1::NodeMessage, Status>>>,
@@ -142,7 +142,7 @@ impl Leader {
     }
 
     /// Takes the first command that `wanted` accepts, with its request id.
-    pub(crate) async fn command<T>(&self, wanted: impl Fn(&Command) -> Option<T>) -> (Vec<u8>, T) {
+    pub(crate) async fn command<T>(&self, wanted: impl Fn(&AgentReport) -> Option<T>) -> (Vec<u8>, T) {
         self.wait(|heard| {
             let (at, found) =
                 heard.commands.iter().enumerate().find_map(|(at, (_, command))| Some((at, wanted(command)?)))?;
@@ -152,7 +152,7 @@ impl Leader {
     }
 
     /// Commands that nobody has taken.
-    pub(crate) fn untaken(&self) -> Vec<Command> {
+    pub(crate) fn untaken(&self) -> Vec<AgentReport> {
         self.state.heard.lock().unwrap().commands.iter().map(|(_, command)| command.clone()).collect()
     }
 
@@ -243,7 +243,8 @@ impl State {
             }
             Said::Description(_) | Said::Logs(_) => vec![],
             Said::Command(command) => {
-                heard.commands.push((command.request_id.clone(), decode_command(&command.command).unwrap()));
+                let Ok(Command::Report(report)) = decode_command(&command.command) else { panic!("not a report") };
+                heard.commands.push((command.request_id.clone(), report));
                 let no = || Reply::Rejected(Rejection::Invalid("the test says so".to_owned()));
                 let rejects = self.rejects.load(Ordering::SeqCst);
                 let reply = encode_reply(&if rejects { no() } else { Reply::Done });

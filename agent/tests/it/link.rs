@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rekindle_agent::{Agent, AgentConfig, AgentError, LocalEvent, StartError};
 use rekindle_keeper::family::Process;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::Goal;
 use rekindle_statemachine::ids::AgentId;
 
@@ -137,7 +137,8 @@ async fn what_a_dead_leader_left_unanswered_goes_to_the_next_under_the_same_id()
     first.reply(false);
     let go = plan.next(Goal::Run);
     order(&first, &["one"], &go).await;
-    let finish = |command: &Command| matches!(command, Command::FinishRole { role, .. } if *role == B).then_some(());
+    let finish =
+        |command: &AgentReport| matches!(command, AgentReport::FinishRole { role, .. } if *role == B).then_some(());
     let (request, ()) = first.command(finish).await;
     let hello = first.hello("one", 0).await;
     second.stand(vec![go]);

@@ -7,7 +7,7 @@ use nix::unistd::Pid;
 use rekindle_agent::LocalEvent;
 use rekindle_keeper::family::Process;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::Goal;
 
 use crate::host::{A, B, Host, IDLER, PINGER, PONGER, acknowledged, failed, finished, gone, order, position, run};
@@ -108,7 +108,9 @@ read never
     let mut plan = host.plan(ping_pong(), Mode::Checkpoint, &[("one", &host), ("one", &host)], &[SAVER, IDLER]);
     run(&leader, &["one"], &mut plan).await;
     let stored = leader.command(|command| match command {
-        Command::StoreCheckpoint { role, after, steps, data, .. } => Some((*role, *after, steps.clone(), data.clone())),
+        AgentReport::StoreCheckpoint { role, after, steps, data, .. } => {
+            Some((*role, *after, steps.clone(), data.clone()))
+        }
         _ => None,
     });
     assert_eq!(stored.await.1, (A, 0, vec![0], br#"{"rounds":1}"#.to_vec().into()));

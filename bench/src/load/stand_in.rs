@@ -13,7 +13,7 @@ use rekindle_proto::v1::agents_client::AgentsClient;
 use rekindle_proto::v1::node_message::Kind as Heard;
 use rekindle_proto::{payload, v1};
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::{AgentReport, Command};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
@@ -90,7 +90,7 @@ impl StandIn {
 
     /// Stores the next checkpoint of role `A`, two events after the last.
     pub(super) async fn store(&self, session: &str, generation: Generation, count: u64, data: Vec<u8>) -> Result<()> {
-        let command = Command::StoreCheckpoint {
+        let command = Command::Report(AgentReport::StoreCheckpoint {
             session: SessionId(session.to_owned()),
             generation,
             role: RoleId(0),
@@ -99,7 +99,7 @@ impl StandIn {
             steps: vec![0, 0],
             raised: Some(Vec::new()),
             data: data.into(),
-        };
+        });
         report(&self.say, &command).await
     }
 }
@@ -164,14 +164,14 @@ async fn obey(name: &str, order: &Order, say: &mpsc::Sender<v1::AgentMessage>) -
     let Goal::Restore(restore) = &order.goal else { return Ok(()) };
     for ((role, place), ordered) in (0u16..).map(RoleId).zip(&order.places).zip(&restore.roles) {
         if place.agent.0 == name {
-            let command = Command::AcknowledgeRestore {
+            let command = Command::Report(AgentReport::AcknowledgeRestore {
                 session: order.session.clone(),
                 generation: order.generation,
                 role,
                 incarnation: ordered.incarnation,
                 recovery: restore.recovery,
                 revision: Some(order.revision),
-            };
+            });
             report(say, &command).await?;
         }
     }

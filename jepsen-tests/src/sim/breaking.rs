@@ -6,7 +6,7 @@ use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::FailureKind;
 use rekindle_session::Exit;
-use rekindle_statemachine::command::{Command, Duty, FailureCause, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Duty, FailureCause, Reply};
 use rekindle_statemachine::ids::Generation;
 
 use super::disk::Disk;
@@ -131,7 +131,7 @@ impl World {
     /// In the session before, the process of this number died before it had done anything.
     fn report_of_before(&mut self, role: RoleId) -> bool {
         let now = self.session();
-        let report = Command::ReportFailure {
+        let report = Command::Report(AgentReport::ReportFailure {
             session: session_id(),
             generation: Generation(now.generation.0 - 1),
             role,
@@ -141,7 +141,7 @@ impl World {
             history: History::default(),
             age_ms: 0,
             last_words: String::new(),
-        };
+        });
         self.apply(None, report);
         true
     }

@@ -6,7 +6,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_session::store::{Change, Kept, KeptRole};
 use rekindle_session::{Report, Wanted};
 use rekindle_statemachine::agents::{OnDisk, Reached};
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 
@@ -84,7 +84,7 @@ impl Disk {
             let known = self.synced.roles.get(role)?;
             let (session, generation, role, incarnation) =
                 (order.session.clone(), order.generation, *role, known.incarnation);
-            let command = Command::ReportPosition {
+            let command = AgentReport::ReportPosition {
                 session: session.clone(),
                 generation,
                 role,

@@ -2,7 +2,7 @@
 
 use rekindle_protocol::recovery::policy::Retention;
 use rekindle_session::{Limits, Session, Setup, Wanted};
-use rekindle_statemachine::command::{Command, Duty, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Duty, Reply};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::RequestId;
 
@@ -138,8 +138,9 @@ impl World {
         }
         let Some((request, report)) = link.pending.get(link.sent).cloned() else { return false };
         link.sent += 1;
-        let mut command = report.command;
-        if let (Command::ReportFailure { age_ms, .. }, Some(since)) = (&mut command, report.since) {
+        let mut command = Command::Report(report.command);
+        if let (Command::Report(AgentReport::ReportFailure { age_ms, .. }), Some(since)) = (&mut command, report.since)
+        {
             *age_ms = u64::try_from(self.now.saturating_sub(self.since_start(since)).as_millis()).unwrap_or_default();
         }
         self.reports.push_back((request, command.clone()));

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::{AgentReport, Command};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::saved::SavedState;
 
@@ -42,29 +42,29 @@ pub(super) fn command(command: &Command) -> String {
     match command {
         Command::RegisterProtocol { image } => format!("register protocol {}", image.name),
         Command::StartSession { session, .. } => format!("start session {session}"),
-        Command::ReportFailure { role, incarnation, kind, cause, history, .. } => {
+        Command::Report(AgentReport::ReportFailure { role, incarnation, kind, cause, history, .. }) => {
             format!(
                 "role {} process {incarnation} failed ({kind:?}) after {} events: it {cause}",
                 role.0,
                 history.position()
             )
         }
-        Command::ReportPosition { role, incarnation, recovery, history, .. } => {
+        Command::Report(AgentReport::ReportPosition { role, incarnation, recovery, history, .. }) => {
             let position = history.position();
             format!("role {} process {incarnation} stands at {position}, for recovery {recovery}", role.0)
         }
-        Command::AcknowledgeRestore { role, incarnation, recovery, revision, .. } => {
+        Command::Report(AgentReport::AcknowledgeRestore { role, incarnation, recovery, revision, .. }) => {
             format!("role {} process {incarnation} is restored, for recovery {recovery}, order {revision:?}", role.0)
         }
-        Command::FinishRole { role, incarnation, history, .. } => {
+        Command::Report(AgentReport::FinishRole { role, incarnation, history, .. }) => {
             format!("role {} process {incarnation} is done after {} events", role.0, history.position())
         }
-        Command::StoreCheckpoint { role, incarnation, after, steps, data, .. } => {
+        Command::Report(AgentReport::StoreCheckpoint { role, incarnation, after, steps, data, .. }) => {
             let position = after + steps.len() as u64;
             let blob = if matches!(data, SavedState::Blob(_)) { " (blob)" } else { "" };
             format!("role {} process {incarnation} has saved its state at {position}{blob}", role.0)
         }
-        Command::LeaveRole { role, incarnation, history, .. } => {
+        Command::Report(AgentReport::LeaveRole { role, incarnation, history, .. }) => {
             format!("role {} process {incarnation} leaves at {}", role.0, history.position())
         }
         other => format!("{other:?}"),

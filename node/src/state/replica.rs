@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 use std::time::Instant;
 
-use rekindle_statemachine::command::{Command, Entry, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{EntryTime, NodeId, RecoveryNumber, SessionId};
 use rekindle_statemachine::recovery::Stage;
@@ -215,9 +215,11 @@ impl Replica {
 
 /// The recovery that an entry may complete.
 fn open_recovery<'a>(state: &StateMachine, entry: &'a Entry) -> Option<(&'a SessionId, RecoveryNumber)> {
-    let (Command::AcknowledgeRestore { session, .. }
-    | Command::ReportPosition { session, .. }
-    | Command::FinishRole { session, .. }) = &entry.command
+    let Command::Report(
+        AgentReport::AcknowledgeRestore { session, .. }
+        | AgentReport::ReportPosition { session, .. }
+        | AgentReport::FinishRole { session, .. },
+    ) = &entry.command
     else {
         return None;
     };

@@ -15,7 +15,7 @@ use rekindle_proto::{payload, v1};
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::FailureKind;
-use rekindle_statemachine::command::{Command, FailureCause};
+use rekindle_statemachine::command::{AgentReport, Command, FailureCause};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::limits;
@@ -42,14 +42,14 @@ async fn acknowledge(agent: &mut Agent, order: &Order) {
     let Goal::Restore(restore) = &order.goal else { panic!("{order:?}") };
     assert_eq!(restore.roles.len(), 2);
     for (role, ordered) in (0u16..).zip(&restore.roles) {
-        let command = Command::AcknowledgeRestore {
+        let command = Command::Report(AgentReport::AcknowledgeRestore {
             session: order.session.clone(),
             generation: order.generation,
             role: RoleId(role),
             incarnation: ordered.incarnation,
             recovery: restore.recovery,
             revision: Some(order.revision),
-        };
+        });
         agent.report(u8::try_from(role).expect("small"), &command).await;
     }
 }
@@ -317,7 +317,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
     agent.say(Say::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
     while !matches!(agent.hear().await, Ok(Some(Heard::Granted(_)))) {}
     // Its messages cannot be had there, so its word is needed.
-    let failure = Command::ReportFailure {
+    let failure = Command::Report(AgentReport::ReportFailure {
         session: order.session,
         generation: order.generation,
         role: RoleId(0),
@@ -327,7 +327,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
         history: History::default(),
         age_ms: 0,
         last_words: String::new(),
-    };
+    });
     east.report(1, &failure).await;
     while !matches!(agent.hear().await.expect("no error"), Some(Heard::Dismissed(_))) {}
     // It has killed its workers when it comes again.
@@ -341,14 +341,14 @@ async fn a_report_without_a_generation_is_refused() {
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
     let launch = agent.order().await;
-    let finish = Command::FinishRole {
+    let finish = Command::Report(AgentReport::FinishRole {
         session: launch.session,
         generation: Generation::UNNAMED,
         role: RoleId(0),
         incarnation: Incarnation(1),
         history: History::default(),
         fault: None,
-    };
+    });
     agent.report(1, &finish).await;
     assert_eq!(agent.hear().await.expect_err("refused").message(), "a report names no generation");
 }
@@ -356,14 +356,14 @@ async fn a_report_without_a_generation_is_refused() {
 /// That the first role of a launch is done.
 fn finish(launch: &Order) -> Command {
     let Goal::Restore(restore) = &launch.goal else { panic!("{launch:?}") };
-    Command::FinishRole {
+    Command::Report(AgentReport::FinishRole {
         session: launch.session.clone(),
         generation: launch.generation,
         role: RoleId(0),
         incarnation: restore.roles[0].incarnation,
         history: History::default(),
         fault: None,
-    }
+    })
 }
 
 #[tokio::test]

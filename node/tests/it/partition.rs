@@ -9,7 +9,7 @@ use rekindle_proto::client::{Client, new_request_id};
 use rekindle_proto::{payload, v1};
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::{AgentReport, Command};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -141,14 +141,14 @@ async fn alone(cluster: &Cluster) -> Option<Duration> {
 #[tokio::test]
 async fn a_leader_that_is_alone_keeps_its_agents_for_another_lease() {
     let (cluster, cuts) = waiting_for_the_first();
-    let unknown = Command::FinishRole {
+    let unknown = Command::Report(AgentReport::FinishRole {
         session: SessionId("s".into()),
         generation: Generation(1),
         role: RoleId(0),
         incarnation: Incarnation(1),
         history: History::default(),
         fault: None,
-    };
+    });
     let command = payload::encode_command(&unknown);
     let kind = Some(v1::agent_message::Kind::Command(v1::AgentCommand { request_id: vec![5; 16], command }));
     // Again if a machine that stood still has ended its stream or its lease before the cut.

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::recovery::policy::FailureKind;
-use rekindle_statemachine::command::{Command, FailureCause, Hold, Rejection, Reply};
+use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Rejection, Reply};
 use rekindle_statemachine::effect::{Goal, Order, RestartOrder, Restore, RoleOrder};
 use rekindle_statemachine::ids::Incarnation;
 
@@ -155,7 +155,8 @@ impl Session {
             // The next agent waits for the end of this process, so it gets no grace period.
             self.processes.stop(&mut self.effects, id, false);
             let (agent, revision) = (self.config.setup.me.clone(), self.config.revision);
-            let command = |session, generation, role, _| Command::LetGo { session, generation, role, agent, revision };
+            let command =
+                |session, generation, role, _| AgentReport::LetGo { session, generation, role, agent, revision };
             self.effects.push(Effect::ReportOnceGone(self.effects.draft(
                 id,
                 order.incarnation,
@@ -329,7 +330,7 @@ impl Session {
         self.effects.warn(role, format!("comes from agent `{}`, and its messages cannot be had there", former.agent));
         let (kind, cause, last_words) = (FailureKind::Supervisor, FailureCause::SupervisorLost, String::new());
         self.effects.report(role, incarnation, Wanted::Never, |session, generation, role, incarnation| {
-            Command::ReportFailure {
+            AgentReport::ReportFailure {
                 session,
                 generation,
                 role,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::command::{Command, Version};
+use rekindle_statemachine::command::{AgentReport, Version};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::{Blob, BlobName};
 use rekindle_statemachine::spec::ProcessSpec;
@@ -148,7 +148,7 @@ pub struct Report {
     /// Which process of the role.
     pub incarnation: Incarnation,
     /// What is said.
-    pub command: Command,
+    pub command: AgentReport,
     /// When the failure was seen, for `ReportFailure`.
     pub since: Option<Instant>,
     /// What is done with the answer.
@@ -209,7 +209,7 @@ impl Effects {
         role: RoleId,
         incarnation: Incarnation,
         answer: Wanted,
-        command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> Command,
+        command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport,
     ) -> Box<Report> {
         let (session, generation) = (self.session.clone(), self.generation);
         let command = command(session.clone(), generation, role, incarnation);
@@ -221,7 +221,7 @@ impl Effects {
         role: RoleId,
         incarnation: Incarnation,
         answer: Wanted,
-        command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> Command,
+        command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport,
     ) {
         self.push(Effect::Report(self.draft(role, incarnation, answer, command)));
     }
@@ -258,12 +258,12 @@ impl Effects {
 }
 
 /// Whether a command reports a role's position, other than by a checkpoint. Checkpoints wait for their own outputs only.
-fn names_position(command: &Command) -> bool {
+fn names_position(command: &AgentReport) -> bool {
     matches!(
         command,
-        Command::ReportFailure { .. }
-            | Command::ReportPosition { .. }
-            | Command::FinishRole { .. }
-            | Command::LeaveRole { .. }
+        AgentReport::ReportFailure { .. }
+            | AgentReport::ReportPosition { .. }
+            | AgentReport::FinishRole { .. }
+            | AgentReport::LeaveRole { .. }
     )
 }

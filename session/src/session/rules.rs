@@ -15,7 +15,7 @@ pub(super) mod waits;
 use std::collections::BTreeMap;
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::command::{Command, FailureCause, Hold, Warning};
+use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Warning};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 
 use super::config::Config;
@@ -71,13 +71,13 @@ impl<'a> Scope<'a> {
     pub(super) fn report(
         &mut self,
         answer: Wanted,
-        command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> Command,
+        command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport,
     ) {
         self.effects.report(self.id, self.role.incarnation, answer, command);
     }
 
     pub(super) fn report_warning(&mut self, warning: Warning) {
-        self.report(Wanted::Never, |session, generation, role, incarnation| Command::Warn {
+        self.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::Warn {
             session,
             generation,
             role,
@@ -110,7 +110,7 @@ impl<'a> Scope<'a> {
     /// Reports the hold even if it has not changed.
     pub(super) fn set_hold(&mut self, hold: Option<Hold>) {
         self.role.hold.clone_from(&hold);
-        self.report(Wanted::Never, |session, generation, role, incarnation| Command::ReportHold {
+        self.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::ReportHold {
             session,
             generation,
             role,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::command::{Command, FailureCause, Hold, Rejection, Reply, Warning};
+use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Rejection, Reply, Warning};
 use rekindle_statemachine::effect::{Goal, Order, Place};
 use rekindle_statemachine::ids::{AgentId, Generation, Incarnation};
 
@@ -60,7 +60,7 @@ pub(super) fn write(session: &mut Session, role: RoleId, lines: &[&str], now: In
     session.lines(role, ONE, lines, now);
 }
 
-pub(super) fn reports(session: &mut Session) -> Vec<Command> {
+pub(super) fn reports(session: &mut Session) -> Vec<AgentReport> {
     let effects = session.take_effects().into_iter();
     effects
         .filter_map(|effect| match effect {
@@ -115,8 +115,9 @@ fn a_role_is_done_only_when_every_send_of_it_is_held() {
     let mut session = running(plan, Limits::default(), now);
     write(&mut session, A, &[r#"{"type":"send","to":"C","label":"m"}"#], now);
     session.exited(A, ONE, Exit::Status(0), "", now);
-    let finished =
-        |session: &mut Session| reports(session).iter().any(|command| matches!(command, Command::FinishRole { .. }));
+    let finished = |session: &mut Session| {
+        reports(session).iter().any(|command| matches!(command, AgentReport::FinishRole { .. }))
+    };
     assert!(!finished(&mut session), "the message may still be lost with this supervisor");
     session.acknowledged(&[held(1)], now);
     assert!(finished(&mut session));
@@ -160,7 +161,7 @@ fn a_checkpoint_waits_until_every_send_before_it_is_held() {
     session.acknowledged(&[held(1)], now);
     assert_eq!(reports(&mut session), []);
     session.acknowledged(&[held(2)], now);
-    let expected = Command::StoreCheckpoint {
+    let expected = AgentReport::StoreCheckpoint {
         session: session_id(),
         generation: GENERATION,
         role: A,
@@ -214,7 +215,7 @@ fn what_is_kept_is_limited_and_past_the_limit_senders_wait_for_the_stable_line()
         let rise = Order { stable: vec![done, 0, done], ..plan.next(Goal::Run) };
         session.obey(rise, now);
         assert!(received(&mut session) > 0, "it goes on");
-        assert!(reports(&mut session).iter().all(|report| !matches!(report, Command::ReportFailure { .. })));
+        assert!(reports(&mut session).iter().all(|report| !matches!(report, AgentReport::ReportFailure { .. })));
     }
 }
 
@@ -273,7 +274,7 @@ fn a_role_without_state_says_how_far_it_got_and_is_not_told_of_it() {
     let mut stored: Vec<(RoleId, u64, Vec<u16>)> = reports(&mut session)
         .into_iter()
         .filter_map(|command| match command {
-            Command::StoreCheckpoint { role, after, steps, .. } => Some((role, after, steps)),
+            AgentReport::StoreCheckpoint { role, after, steps, .. } => Some((role, after, steps)),
             _ => None,
         })
         .collect();
@@ -344,7 +345,7 @@ fn old_orders_are_ignored() {
     // Not below that of the last order.
     session.obey(Order { revision: freeze.revision + 1, ..freeze }, now);
     let frozen = reports(&mut session);
-    assert!(matches!(frozen.as_slice(), [Command::ReportPosition { .. }]), "{frozen:?}");
+    assert!(matches!(frozen.as_slice(), [AgentReport::ReportPosition { .. }]), "{frozen:?}");
 }
 
 /// What was said before the last order may never have come, or may be forgotten with the supervisor that heard it.
@@ -374,7 +375,7 @@ fn an_acknowledgement_names_the_order_that_was_carried_out_last() {
     let mut session = Session::new(setup, session_id(), GENERATION, &restore);
     let acknowledged = |session: &mut Session| -> Vec<u64> {
         let revision = |command| match command {
-            Command::AcknowledgeRestore { revision, .. } => revision,
+            AgentReport::AcknowledgeRestore { revision, .. } => revision,
             _ => None,
         };
         reports(session).into_iter().filter_map(revision).collect()
@@ -400,7 +401,7 @@ fn a_role_whose_report_is_refused_pauses_its_session_and_says_why() {
     assert_eq!(reports(&mut session), [], "that process is another one");
     session.refused(A, ONE, &rejection, now);
     match reports(&mut session).as_slice() {
-        [Command::ReportFailure { role: A, cause: FailureCause::CannotRun { message }, .. }] => {
+        [AgentReport::ReportFailure { role: A, cause: FailureCause::CannotRun { message }, .. }] => {
             assert!(message.contains("is another one in the log"), "{message}");
         }
         other => panic!("{other:?}"),
@@ -413,7 +414,7 @@ fn a_role_that_cannot_leave_stays_frozen_if_it_was_frozen_meanwhile() {
     let mut plan = Plan::launch(fan_in(), Mode::Stateless, Retention::Retained, &["here"; 3]);
     let mut session = running(plan.clone(), Limits::default(), now);
     session.drain(true, now);
-    assert!(reports(&mut session).iter().any(|report| matches!(report, Command::LeaveRole { role: A, .. })));
+    assert!(reports(&mut session).iter().any(|report| matches!(report, AgentReport::LeaveRole { role: A, .. })));
     plan.revision = 2;
     session.obey(plan.freeze(&[A]), now);
     let nowhere = Reply::Rejected(Rejection::NowhereElse { role: "A".to_owned() });
@@ -458,7 +459,7 @@ fn a_role_that_has_nowhere_to_go_to_any_more_goes_on_here() {
     let mut session = running(plan.clone(), Limits::default(), now);
     plan.revision += 1;
     session.obey(Order { leaving: vec![A], ..plan.next(Goal::Run) }, now);
-    assert!(reports(&mut session).iter().any(|report| matches!(report, Command::LeaveRole { role: A, .. })));
+    assert!(reports(&mut session).iter().any(|report| matches!(report, AgentReport::LeaveRole { role: A, .. })));
     write(&mut session, A, &[r#"{"type":"send","to":"C","label":"m"}"#], now);
     assert_eq!(session.describe(now)[0].position, 0, "it waits for its answer");
     session.may_leave(A, ONE, &Reply::Done, now);
@@ -488,7 +489,7 @@ fn what_grows_towards_a_limit_is_told_once_before_it_gets_there() {
     let mut warnings = |line: String| -> Vec<Warning> {
         write(&mut session, A, &[&line], now);
         let warning = |command| match command {
-            Command::Warn { warning, .. } => Some(warning),
+            AgentReport::Warn { warning, .. } => Some(warning),
             _ => None,
         };
         reports(&mut session).into_iter().filter_map(warning).collect()

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::command::{Command, FailureCause, Hold, Version, Warning};
+use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Version, Warning};
 use rekindle_statemachine::ids::Incarnation;
 use rekindle_statemachine::printable;
 use rekindle_statemachine::saved::{Blob, BlobName};
@@ -60,7 +60,7 @@ impl Session {
     /// The process of a role runs other code than the one before, or the first that is known.
     pub fn runs_version(&mut self, id: RoleId, incarnation: Incarnation, version: Version) {
         let Some(mut scope) = self.current(id, incarnation) else { return };
-        scope.report(Wanted::Never, |session, generation, role, incarnation| Command::ReportVersion {
+        scope.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::ReportVersion {
             session,
             generation,
             role,

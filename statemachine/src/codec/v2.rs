@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use crate::agents;
 use crate::clients::Clients;
-use crate::command::{self, FailureCause, Outcome};
+use crate::command::{self, AgentReport, FailureCause, Outcome};
 use crate::effect;
 use crate::events::SessionEvent;
 use crate::ids::{
@@ -150,19 +150,50 @@ impl From<Command> for command::Command {
             Command::ReportFailure { session, generation, role, incarnation, kind, cause, history, age_ms } => {
                 let history = history.into();
                 let last_words = String::new();
-                New::ReportFailure { session, generation, role, incarnation, kind, cause, history, age_ms, last_words }
+                New::Report(AgentReport::ReportFailure {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    kind,
+                    cause,
+                    history,
+                    age_ms,
+                    last_words,
+                })
             }
             Command::ReportPosition { session, generation, role, incarnation, recovery, history } => {
-                New::ReportPosition { session, generation, role, incarnation, recovery, history: history.into() }
+                New::Report(AgentReport::ReportPosition {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    recovery,
+                    history: history.into(),
+                })
             }
             Command::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision } => {
-                New::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision }
+                New::Report(AgentReport::AcknowledgeRestore {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    recovery,
+                    revision,
+                })
             }
             Command::FinishRole { session, generation, role, incarnation, history } => {
-                New::FinishRole { session, generation, role, incarnation, history: history.into(), fault: None }
+                New::Report(AgentReport::FinishRole {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    history: history.into(),
+                    fault: None,
+                })
             }
             Command::StoreCheckpoint { session, generation, role, incarnation, after, steps, data } => {
-                New::StoreCheckpoint {
+                New::Report(AgentReport::StoreCheckpoint {
                     session,
                     generation,
                     role,
@@ -171,7 +202,7 @@ impl From<Command> for command::Command {
                     steps,
                     raised: None,
                     data: data.into(),
-                }
+                })
             }
             Command::DeleteSession { session } => New::DeleteSession { session, generation: unnamed },
             Command::DeleteProtocol { protocol } => New::DeleteProtocol { protocol },

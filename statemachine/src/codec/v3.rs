@@ -13,7 +13,7 @@ use rekindle_protocol::recovery::table::RecoveryTable;
 use serde::Deserialize;
 
 use crate::clients::Clients;
-use crate::command::{self, FailureCause, Hold};
+use crate::command::{self, AgentReport, FailureCause, Hold};
 use crate::effect::Floor;
 use crate::events::SessionEvent;
 use crate::ids::{
@@ -161,25 +161,51 @@ impl From<Command> for command::Command {
             Command::ExpireAgent { agent, instance } => New::ExpireAgent { agent, instance },
             Command::ReportFailure { session, generation, role, incarnation, kind, cause, history, age_ms } => {
                 let last_words = String::new();
-                New::ReportFailure { session, generation, role, incarnation, kind, cause, history, age_ms, last_words }
+                New::Report(AgentReport::ReportFailure {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    kind,
+                    cause,
+                    history,
+                    age_ms,
+                    last_words,
+                })
             }
             Command::ReportPosition { session, generation, role, incarnation, recovery, history } => {
-                New::ReportPosition { session, generation, role, incarnation, recovery, history }
+                New::Report(AgentReport::ReportPosition { session, generation, role, incarnation, recovery, history })
             }
             Command::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision } => {
-                New::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision }
+                New::Report(AgentReport::AcknowledgeRestore {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    recovery,
+                    revision,
+                })
             }
             Command::FinishRole { session, generation, role, incarnation, history } => {
-                New::FinishRole { session, generation, role, incarnation, history, fault: None }
+                New::Report(AgentReport::FinishRole { session, generation, role, incarnation, history, fault: None })
             }
             Command::StoreCheckpoint { session, generation, role, incarnation, after, steps, raised, data } => {
                 let data = data.into();
-                New::StoreCheckpoint { session, generation, role, incarnation, after, steps, raised, data }
+                New::Report(AgentReport::StoreCheckpoint {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    after,
+                    steps,
+                    raised,
+                    data,
+                })
             }
             Command::DeleteSession { session, generation } => New::DeleteSession { session, generation },
             Command::DeleteProtocol { protocol } => New::DeleteProtocol { protocol },
             Command::ReportHold { session, generation, role, incarnation, hold } => {
-                New::ReportHold { session, generation, role, incarnation, hold }
+                New::Report(AgentReport::ReportHold { session, generation, role, incarnation, hold })
             }
             Command::CatchUp => New::CatchUp,
             Command::LoseAgent { agent } => New::LoseAgent { agent },

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use crate::agents;
 use crate::bytes::{self, DecodeError};
 use crate::clients::Clients;
-use crate::command::{self, Command, Duty, Hold, Outcome};
+use crate::command::{self, AgentReport, Command, Duty, Hold, Outcome};
 use crate::effect::Floor;
 use crate::events::SessionEvent;
 use crate::features::Level;
@@ -115,7 +115,16 @@ impl From<StoreCheckpoint> for Command {
     fn from(old: StoreCheckpoint) -> Self {
         let StoreCheckpoint { session, generation, role, incarnation, after, steps, raised, data } = old;
         let data = data.into();
-        Command::StoreCheckpoint { session, generation, role, incarnation, after, steps, raised, data }
+        Command::Report(AgentReport::StoreCheckpoint {
+            session,
+            generation,
+            role,
+            incarnation,
+            after,
+            steps,
+            raised,
+            data,
+        })
     }
 }
 

@@ -3,14 +3,14 @@
 use rekindle_protocol::image::RoleId;
 
 use super::costs::{World, session};
-use crate::command::{Command, Rejection, Reply};
+use crate::command::{AgentReport, Command, Rejection, Reply};
 use crate::ids::{Generation, Incarnation};
 use crate::limits::CHECKPOINT_TOTAL_BYTES;
 use crate::session::Role;
 
 /// A role of a session saves its state, so many events after `after`.
 fn save(number: u32, role: u16, after: u64, events: usize) -> Command {
-    Command::StoreCheckpoint {
+    Command::Report(AgentReport::StoreCheckpoint {
         session: session(number),
         generation: Generation::UNNAMED,
         role: RoleId(role),
@@ -19,7 +19,7 @@ fn save(number: u32, role: u16, after: u64, events: usize) -> Command {
         steps: vec![0; events],
         raised: Some(Vec::new()),
         data: vec![1].into(),
-    }
+    })
 }
 
 /// Or all stable lines would stand still, and no room would ever be made.

@@ -8,7 +8,7 @@ use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_protocol::recovery::table::{Policy, recovery_table};
 
 use super::StateMachine;
-use crate::command::{Command, Entry, FailureCause, Reply};
+use crate::command::{AgentReport, Command, Entry, FailureCause, Reply};
 use crate::cost;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, RequestId, SessionId, StoreId};
 use crate::protocols::protocol_id;
@@ -101,7 +101,14 @@ impl World {
             let (recovery, revision) = (open.opening.number, Some(known.revision));
             let (incarnation, generation) = (known.roles[role.index()].incarnation, known.generation);
             let session = session(number);
-            self.done(Command::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision });
+            self.done(Command::Report(AgentReport::AcknowledgeRestore {
+                session,
+                generation,
+                role,
+                incarnation,
+                recovery,
+                revision,
+            }));
         }
     }
 
@@ -172,7 +179,7 @@ fn one_session(size: u32) -> Vec<(&'static str, u64)> {
     let at = session(size / 2);
     let incarnation = Incarnation(1);
     let (after, steps, data) = (0, vec![0], vec![1].into());
-    let checkpoint = Command::StoreCheckpoint {
+    let checkpoint = Command::Report(AgentReport::StoreCheckpoint {
         session: at.clone(),
         generation,
         role,
@@ -181,12 +188,12 @@ fn one_session(size: u32) -> Vec<(&'static str, u64)> {
         steps,
         raised: Some(Vec::new()),
         data,
-    };
+    });
     cost("store a checkpoint", checkpoint);
     let (kind, cause) = (FailureKind::Worker, FailureCause::Exited { status: 1 });
     let history = History::of(vec![0, 0]);
     let session = at.clone();
-    let failure = Command::ReportFailure {
+    let failure = Command::Report(AgentReport::ReportFailure {
         session,
         generation,
         role,
@@ -196,7 +203,7 @@ fn one_session(size: u32) -> Vec<(&'static str, u64)> {
         history,
         age_ms: 0,
         last_words: String::new(),
-    };
+    });
     cost("report a failure", failure);
     cost("cancel a session", Command::CancelSession { session: at.clone(), generation });
     cost("delete a session", Command::DeleteSession { session: at, generation });

@@ -11,7 +11,7 @@ use crate::rules::scene::{Process, Scene, require_current};
 use crate::rules::{forgetting, orders};
 use crate::session::{Phase, Role, Session};
 
-/// Handles [`Command::AcknowledgeRestore`](crate::command::Command::AcknowledgeRestore).
+/// Handles [`AgentReport::AcknowledgeRestore`](crate::command::AgentReport::AcknowledgeRestore).
 ///
 /// Only the last order counts, because an earlier one may not have known where every role is. A role that acknowledged an
 /// earlier one is where it is to be all the same: the next recovery does not count it as failed.

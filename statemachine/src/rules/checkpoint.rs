@@ -35,7 +35,7 @@ pub(crate) struct Saved<'a> {
     pub(crate) outputs: Option<u64>,
 }
 
-/// Handles [`Command::StoreCheckpoint`](crate::command::Command::StoreCheckpoint).
+/// Handles [`AgentReport::StoreCheckpoint`](crate::command::AgentReport::StoreCheckpoint).
 pub(crate) fn store_checkpoint(
     scene: &Scene<'_>,
     session: &mut Session,

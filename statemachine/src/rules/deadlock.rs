@@ -27,7 +27,7 @@ use crate::waiting::{Awaits, Blocked, Limit, names};
 /// Roles that are named; those that wait for them may be many more.
 const NAMED: usize = 8;
 
-/// Handles [`Command::ReportBlocked`](crate::command::Command::ReportBlocked).
+/// Handles [`AgentReport::ReportBlocked`](crate::command::AgentReport::ReportBlocked).
 pub(crate) fn report_blocked(
     scene: &Scene<'_>,
     session: &mut Session,

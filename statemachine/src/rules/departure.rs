@@ -106,7 +106,7 @@ pub(crate) fn call_back(scene: &Scene<'_>, session: &mut Session, effects: &mut 
     }
 }
 
-/// Handles [`Command::LeaveRole`](crate::command::Command::LeaveRole). The agent that the role leaves keeps its messages for
+/// Handles [`AgentReport::LeaveRole`](crate::command::AgentReport::LeaveRole). The agent that the role leaves keeps its messages for
 /// the next one, until the session goes on.
 pub(crate) fn leave_role(
     scene: &Scene<'_>,

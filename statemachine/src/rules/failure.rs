@@ -22,7 +22,7 @@ pub(crate) struct Seen<'a> {
     pub(crate) last_words: &'a str,
 }
 
-/// Handles [`Command::ReportFailure`](crate::command::Command::ReportFailure).
+/// Handles [`AgentReport::ReportFailure`](crate::command::AgentReport::ReportFailure).
 pub(crate) fn report_failure(
     scene: &Scene<'_>,
     session: &mut Session,

@@ -7,7 +7,7 @@ use crate::rules::scene::{Report, Scene, being_replaced, reconcile, require_curr
 use crate::rules::{deadlock, ending, forgetting, position};
 use crate::session::{Phase, Session};
 
-/// Handles [`Command::FinishRole`](crate::command::Command::FinishRole).
+/// Handles [`AgentReport::FinishRole`](crate::command::AgentReport::FinishRole).
 pub(crate) fn finish(
     scene: &Scene<'_>,
     session: &mut Session,

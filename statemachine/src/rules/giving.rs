@@ -5,7 +5,7 @@ use crate::features::Feature;
 use crate::rules::scene::{Process, Scene, require_current};
 use crate::session::Session;
 
-/// Handles [`Command::GiveOut`](crate::command::Command::GiveOut).
+/// Handles [`AgentReport::GiveOut`](crate::command::AgentReport::GiveOut).
 pub(crate) fn give_out(
     scene: &Scene<'_>,
     session: &mut Session,

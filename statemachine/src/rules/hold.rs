@@ -13,7 +13,7 @@ use crate::rules::scene::{Process, Scene, require_current};
 use crate::rules::{forgetting, orders, trouble};
 use crate::session::{Phase, Session};
 
-/// Handles [`Command::Warn`](crate::command::Command::Warn).
+/// Handles [`AgentReport::Warn`](crate::command::AgentReport::Warn).
 pub(crate) fn warn(
     scene: &Scene<'_>,
     session: &mut Session,
@@ -26,7 +26,7 @@ pub(crate) fn warn(
     Ok(Reply::Done)
 }
 
-/// Handles [`Command::ReportHold`](crate::command::Command::ReportHold).
+/// Handles [`AgentReport::ReportHold`](crate::command::AgentReport::ReportHold).
 pub(crate) fn report_hold(
     scene: &Scene<'_>,
     session: &mut Session,

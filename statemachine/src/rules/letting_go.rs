@@ -16,7 +16,7 @@ use crate::rules::scene::{Scene, require_live, require_named};
 use crate::rules::trouble::note_unfit;
 use crate::session::Session;
 
-/// Handles [`Command::LetGo`](crate::command::Command::LetGo).
+/// Handles [`AgentReport::LetGo`](crate::command::AgentReport::LetGo).
 pub(crate) fn let_go(
     scene: &Scene<'_>,
     session: &mut Session,

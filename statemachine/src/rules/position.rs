@@ -11,7 +11,7 @@ use crate::rules::decision;
 use crate::rules::scene::{Report, Scene, reconcile, require_current};
 use crate::session::{Phase, Session};
 
-/// Handles [`Command::ReportPosition`](crate::command::Command::ReportPosition). A repeated answer, or one that came after
+/// Handles [`AgentReport::ReportPosition`](crate::command::AgentReport::ReportPosition). A repeated answer, or one that came after
 /// all were in, changes nothing.
 pub(crate) fn report_position(
     scene: &Scene<'_>,

@@ -45,7 +45,7 @@ pub(crate) fn save(
     Ok(Reply::Done)
 }
 
-/// Handles [`Command::RequestCheckpoints`](crate::command::Command::RequestCheckpoints).
+/// Handles [`AgentReport::RequestCheckpoints`](crate::command::AgentReport::RequestCheckpoints).
 pub(crate) fn request_checkpoints(
     scene: &Scene<'_>,
     session: &mut Session,

@@ -76,7 +76,7 @@ pub(crate) fn say(
     Ok(Reply::Done)
 }
 
-/// Handles [`Command::RecordQuestion`](crate::command::Command::RecordQuestion). The agent delivers the message only after this entry,
+/// Handles [`AgentReport::RecordQuestion`](crate::command::AgentReport::RecordQuestion). The agent delivers the message only after this entry,
 /// so the role never sees a new question together with the answer to an old one.
 pub(crate) fn record_question(
     scene: &Scene<'_>,

@@ -6,7 +6,7 @@ use crate::rules::scene::{Process, Scene, being_replaced, require_current, requi
 use crate::session::{Phase, Session};
 use crate::steps::Question;
 
-/// Handles [`Command::BeginStep`](crate::command::Command::BeginStep).
+/// Handles [`AgentReport::BeginStep`](crate::command::AgentReport::BeginStep).
 pub(crate) fn begin(
     scene: &Scene<'_>,
     session: &mut Session,
@@ -32,7 +32,7 @@ pub(crate) fn begin(
     Ok(Reply::Step(step))
 }
 
-/// Handles [`Command::EndStep`](crate::command::Command::EndStep). What a process has done counts also if it was replaced since,
+/// Handles [`AgentReport::EndStep`](crate::command::AgentReport::EndStep). What a process has done counts also if it was replaced since,
 /// unless the next one has asked already.
 pub(crate) fn end(
     session: &mut Session,

@@ -13,7 +13,7 @@ use crate::recovery::{FailedRole, Opening};
 use crate::rules::scene::{Process, Scene, require_current};
 use crate::session::Session;
 
-/// Handles [`Command::ReportVersion`](crate::command::Command::ReportVersion).
+/// Handles [`AgentReport::ReportVersion`](crate::command::AgentReport::ReportVersion).
 pub(crate) fn report(
     scene: &Scene<'_>,
     session: &mut Session,

@@ -11,7 +11,9 @@ use rekindle_protocol::recovery::table::{RecoveryTable, Row};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::access::{Access, Right, TokenDigest};
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
-use rekindle_statemachine::command::{Command, Duty, Entry, FailureCause, Hold, ResumeFrom, Saying, Version};
+use rekindle_statemachine::command::{
+    AgentReport, Command, Duty, Entry, FailureCause, Hold, ResumeFrom, Saying, Version,
+};
 use rekindle_statemachine::ids::{
     AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
     SessionId, SessionSecret, StoreId, TokenName,
@@ -177,28 +179,32 @@ fn command() -> impl Strategy<Value = Command> {
         },
     );
     let failure = (session(), role(), incarnation(), kind, cause, history(), any::<u64>()).prop_map(
-        |(session, role, incarnation, kind, cause, history, age_ms)| Command::ReportFailure {
-            session,
-            generation: Generation::UNNAMED,
-            role,
-            incarnation,
-            kind,
-            cause,
-            history,
-            age_ms,
-            last_words: "ä".repeat(3_000),
+        |(session, role, incarnation, kind, cause, history, age_ms)| {
+            Command::Report(AgentReport::ReportFailure {
+                session,
+                generation: Generation::UNNAMED,
+                role,
+                incarnation,
+                kind,
+                cause,
+                history,
+                age_ms,
+                last_words: "ä".repeat(3_000),
+            })
         },
     );
     let checkpoint = (session(), role(), incarnation(), number(), history(), 0..9usize).prop_map(
-        |(session, role, incarnation, after, history, size)| Command::StoreCheckpoint {
-            session,
-            generation: Generation::UNNAMED,
-            role,
-            incarnation,
-            after,
-            steps: history.steps,
-            raised: Some(history.raised),
-            data: vec![7; size].into(),
+        |(session, role, incarnation, after, history, size)| {
+            Command::Report(AgentReport::StoreCheckpoint {
+                session,
+                generation: Generation::UNNAMED,
+                role,
+                incarnation,
+                after,
+                steps: history.steps,
+                raised: Some(history.raised),
+                data: vec![7; size].into(),
+            })
         },
     );
     prop_oneof![
@@ -217,31 +223,31 @@ fn command() -> impl Strategy<Value = Command> {
         6 => failure,
         6 => (session(), role(), incarnation(), recovery(), history()).prop_map(
             |(session, role, incarnation, recovery, history)|
-                Command::ReportPosition { session, generation: Generation::UNNAMED, role, incarnation, recovery, history }),
+                Command::Report(AgentReport::ReportPosition { session, generation: Generation::UNNAMED, role, incarnation, recovery, history })),
         12 => (session(), role(), incarnation(), recovery(), prop::option::of(number())).prop_map(
             |(session, role, incarnation, recovery, revision)|
-                Command::AcknowledgeRestore {
+                Command::Report(AgentReport::AcknowledgeRestore {
                     session, generation: Generation::UNNAMED, role, incarnation, recovery, revision,
-                }),
+                })),
         4 => (session(), role(), incarnation(), history(), prop::option::of(Just(FailureCause::OutOfMemory))).prop_map(
             |(session, role, incarnation, history, fault)|
-                Command::FinishRole { session, generation: Generation::UNNAMED, role, incarnation, history, fault }),
+                Command::Report(AgentReport::FinishRole { session, generation: Generation::UNNAMED, role, incarnation, history, fault })),
         3 => (session(), role(), incarnation(), history()).prop_map(
             |(session, role, incarnation, history)|
-                Command::LeaveRole { session, generation: Generation::UNNAMED, role, incarnation, history }),
+                Command::Report(AgentReport::LeaveRole { session, generation: Generation::UNNAMED, role, incarnation, history })),
         3 => (session(), role(), incarnation(), prop::option::of(hold())).prop_map(|(session, role, incarnation, hold)|
-            Command::ReportHold { session, generation: Generation::UNNAMED, role, incarnation, hold }),
+            Command::Report(AgentReport::ReportHold { session, generation: Generation::UNNAMED, role, incarnation, hold })),
         6 => (session(), role(), incarnation(), blocked(), number()).prop_map(
             |(session, role, incarnation, blocked, revision)|
-                Command::ReportBlocked {
+                Command::Report(AgentReport::ReportBlocked {
                     session, generation: Generation::UNNAMED, role, incarnation, blocked, revision,
-                }),
+                })),
         3 => (session(), prop_oneof![Just(ResumeFrom::Line), Just(ResumeFrom::Stable), role().prop_map(ResumeFrom::StableOf)]).prop_map(|(session, from)|
             Command::ResumeSession { session, generation: Generation::UNNAMED, from }),
         2 => (session(), role(), incarnation(), 0..3u64, number()).prop_map(|(session, role, incarnation, digest, since)|
-            Command::ReportVersion {
+            Command::Report(AgentReport::ReportVersion {
                 session, generation: Generation::UNNAMED, role, incarnation, version: Version { digest, since },
-            }),
+            })),
         2 => (session(), role()).prop_map(|(session, role)|
             Command::RestartRole { session, generation: Generation::UNNAMED, role }),
         2 => (session(), generation(), number(), prop::option::of(role())).prop_map(|(session, generation, border, role)|
@@ -249,7 +255,7 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (session(), role(), prop::option::of(agent.clone())).prop_map(|(session, role, to)|
             Command::MoveRole { session, generation: Generation::UNNAMED, role, to }),
         3 => (session(), role(), agent.clone(), number()).prop_map(|(session, role, agent, revision)|
-            Command::LetGo { session, generation: Generation::UNNAMED, role, agent, revision }),
+            Command::Report(AgentReport::LetGo { session, generation: Generation::UNNAMED, role, agent, revision })),
         3 => (session(), agent.clone(), number()).prop_map(|(session, agent, revision)|
             Command::RelieveAgent { session, generation: Generation::UNNAMED, agent, revision }),
         1 => number().prop_map(|ttl_ms| Command::SetLease { ttl_ms }),
@@ -263,16 +269,16 @@ fn command() -> impl Strategy<Value = Command> {
             Command::KnowAgent { agent, instance: AgentInstance(instance), token: TokenDigest([7; 32]) }),
         3 => (session(), role(), incarnation(), number(), "[a-c]", number()).prop_map(
             |(session, role, incarnation, number, key, position)|
-                Command::BeginStep { session, generation: Generation::UNNAMED, role, incarnation, number, key, position }),
+                Command::Report(AgentReport::BeginStep { session, generation: Generation::UNNAMED, role, incarnation, number, key, position })),
         3 => (session(), role(), incarnation(), "[a-c]", number()).prop_map(
             |(session, role, incarnation, key, position)| {
                 let (generation, result) = (Generation::UNNAMED, b"7".to_vec());
-                Command::EndStep { session, generation, role, incarnation, key, result, position }
+                Command::Report(AgentReport::EndStep { session, generation, role, incarnation, key, result, position })
             }),
         4 => (session(), role(), incarnation(), number(), number()).prop_map(
             |(session, role, incarnation, number, stands_from)| {
                 let (generation, data) = (Generation::UNNAMED, b"7".to_vec());
-                Command::GiveOut { session, generation, role, incarnation, number, stands_from, data }
+                Command::Report(AgentReport::GiveOut { session, generation, role, incarnation, number, stands_from, data })
             }),
         2 => (session(), role(), role(), "[a-c]").prop_map(|(session, role, to, label)| {
             let saying = Saying { to, label, payload: b"7".to_vec() };

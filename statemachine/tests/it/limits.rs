@@ -4,7 +4,7 @@ use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_protocol::recovery::table::{Policy, recovery_table};
-use rekindle_statemachine::command::{Command, Entry, FailureCause, Rejection, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Entry, FailureCause, Rejection, Reply};
 use rekindle_statemachine::ids::{
     AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, RequestId, SessionId, StoreId,
 };
@@ -115,7 +115,7 @@ fn session(number: usize) -> SessionId {
 }
 
 fn failure(incarnation: u64, history: History) -> Command {
-    Command::ReportFailure {
+    Command::Report(AgentReport::ReportFailure {
         session: session(0),
         generation: Generation::UNNAMED,
         role: RoleId(0),
@@ -125,7 +125,7 @@ fn failure(incarnation: u64, history: History) -> Command {
         history,
         age_ms: 0,
         last_words: String::new(),
-    }
+    })
 }
 
 fn acknowledge_all(bare: &mut Bare) {
@@ -135,7 +135,14 @@ fn acknowledge_all(bare: &mut Bare) {
     for (role, state) in known.numbered_roles() {
         let incarnation = state.incarnation;
         let session = session(0);
-        bare.done(Command::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision });
+        bare.done(Command::Report(AgentReport::AcknowledgeRestore {
+            session,
+            generation,
+            role,
+            incarnation,
+            recovery,
+            revision,
+        }));
     }
 }
 
@@ -292,7 +299,7 @@ fn savers() -> Bare {
 }
 
 fn save(role: u16, position: u64) -> Command {
-    Command::StoreCheckpoint {
+    Command::Report(AgentReport::StoreCheckpoint {
         session: session(0),
         generation: Generation::UNNAMED,
         role: RoleId(role),
@@ -301,7 +308,7 @@ fn save(role: u16, position: u64) -> Command {
         steps: vec![0],
         raised: Some(Vec::new()),
         data: b"null".to_vec().into(),
-    }
+    })
 }
 
 fn saved(bare: &Bare, role: usize) -> Vec<u64> {

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use datadriven::TestCase;
 use rekindle_protocol::image::{Image, RoleId};
-use rekindle_statemachine::command::{Command, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Reply};
 use rekindle_statemachine::ids::{AgentId, AgentInstance, RequestId, SessionId, StoreId, TokenName};
 use rekindle_statemachine::session::{Phase, Role, Session};
 use rekindle_statemachine::tokens::Token;
@@ -248,7 +248,14 @@ impl Script {
                 continue;
             }
             let (session, incarnation) = (id.clone(), known.incarnation);
-            let command = Command::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision };
+            let command = Command::Report(AgentReport::AcknowledgeRestore {
+                session,
+                generation,
+                role,
+                incarnation,
+                recovery,
+                revision,
+            });
             last = self.apply(command, None);
         }
         last
@@ -298,32 +305,16 @@ impl Script {
             | Command::RevokeToken { .. }
             | Command::KnowAgent { .. }
             | Command::CatchUp => None,
+            Command::Report(report) => Some(report.session().0.clone()),
             Command::DeleteSession { session, .. }
             | Command::StartSession { session, .. }
             | Command::CancelSession { session, .. }
-            | Command::ReportFailure { session, .. }
-            | Command::ReportPosition { session, .. }
-            | Command::AcknowledgeRestore { session, .. }
-            | Command::FinishRole { session, .. }
-            | Command::StoreCheckpoint { session, .. }
-            | Command::ReportHold { session, .. }
-            | Command::ReportBlocked { session, .. }
-            | Command::Warn { session, .. }
-            | Command::LeaveRole { session, .. }
             | Command::ResumeSession { session, .. }
             | Command::RestartRole { session, .. }
-            | Command::ReportVersion { session, .. }
             | Command::SaveSession { session, .. }
-            | Command::LetGo { session, .. }
             | Command::RelieveAgent { session, .. }
             | Command::MoveRole { session, .. }
-            | Command::BeginStep { session, .. }
-            | Command::EndStep { session, .. }
-            | Command::GiveOut { session, .. }
             | Command::Answer { session, .. }
-            | Command::StoreCheckpointWithOutputs { session, .. }
-            | Command::RequestCheckpoints { session, .. }
-            | Command::RecordQuestion { session, .. }
             | Command::StartSessionWithSteps { session, .. }
             | Command::Say { session, .. } => Some(session.clone()),
         };

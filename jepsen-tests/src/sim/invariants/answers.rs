@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use rekindle_statemachine::Applied;
-use rekindle_statemachine::command::{Command, Rejection, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Rejection, Reply};
 use rekindle_statemachine::ids::RequestId;
 
 use super::broken;
@@ -28,7 +28,10 @@ impl Answers {
             }
         }
         // These are answered by what is known now, however often they come: see `steps` and `outputs`.
-        let outside = matches!(command, Command::BeginStep { .. } | Command::EndStep { .. } | Command::GiveOut { .. });
+        let outside = matches!(
+            command,
+            Command::Report(AgentReport::BeginStep { .. } | AgentReport::EndStep { .. } | AgentReport::GiveOut { .. })
+        );
         let Some(request) = request.filter(|_| !outside) else { return };
         match self.given.get(&request) {
             None => drop(self.given.insert(request, applied.reply.clone())),

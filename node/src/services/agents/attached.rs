@@ -13,7 +13,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1::agent_message::Kind as FromAgent;
 use rekindle_proto::v1::node_message::Kind as FromNode;
 use rekindle_proto::{payload, v1};
-use rekindle_statemachine::command::{Command, Rejection, Reply};
+use rekindle_statemachine::command::{AgentReport, Command, Rejection, Reply};
 use rekindle_statemachine::ids::{AgentId, AgentInstance, Generation, RequestId};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Streaming;
@@ -189,13 +189,14 @@ impl Attached {
         let id = request::request_id(&said.request_id)?;
         let command =
             payload::decode_command(&said.command).map_err(|error| RequestError::invalid(error.to_string()))?;
-        match generation(&command) {
-            None => return Err(RequestError::invalid("an agent may only report about its roles")),
-            // Only logs of earlier releases leave open which session of a name is meant.
-            Some(Generation::UNNAMED) => return Err(RequestError::invalid("a report names no generation")),
-            Some(_) => {}
+        let Command::Report(report) = &command else {
+            return Err(RequestError::invalid("an agent may only report about its roles"));
+        };
+        // Only logs of earlier releases leave open which session of a name is meant.
+        if report.session().1 == Generation::UNNAMED {
+            return Err(RequestError::invalid("a report names no generation"));
         }
-        if matches!(&command, Command::LetGo { agent, .. } if *agent != self.agent) {
+        if matches!(report, AgentReport::LetGo { agent, .. } if *agent != self.agent) {
             return Err(RequestError::invalid("an agent lets go of its own roles only"));
         }
         Ok(Report { request_id: said.request_id, id, command, bytes: said.command.len() })
@@ -207,7 +208,8 @@ impl Attached {
         let submitting = async move {
             let (mut asked, mut commands) = (Vec::with_capacity(reports.len()), Vec::with_capacity(reports.len()));
             for Report { request_id, id, command, .. } in reports {
-                let again = matches!(command, Command::GiveOut { .. }).then(|| (id, command.clone()));
+                let again =
+                    matches!(command, Command::Report(AgentReport::GiveOut { .. })).then(|| (id, command.clone()));
                 asked.push((request_id, again));
                 commands.push((Some(id), command));
             }
@@ -266,52 +268,5 @@ async fn in_turn(consensus: &Consensus, id: RequestId, report: Command) -> Resul
                 return Err(RequestError::OutcomeUnknown { message: "no majority of the nodes answers".to_owned() });
             }
         }
-    }
-}
-
-/// Which session of its name a report is about; `None` for what an agent may not say.
-fn generation(command: &Command) -> Option<Generation> {
-    match command {
-        Command::ReportFailure { generation, .. }
-        | Command::ReportPosition { generation, .. }
-        | Command::AcknowledgeRestore { generation, .. }
-        | Command::FinishRole { generation, .. }
-        | Command::StoreCheckpoint { generation, .. }
-        | Command::ReportHold { generation, .. }
-        | Command::ReportBlocked { generation, .. }
-        | Command::Warn { generation, .. }
-        | Command::ReportVersion { generation, .. }
-        | Command::LetGo { generation, .. }
-        | Command::BeginStep { generation, .. }
-        | Command::EndStep { generation, .. }
-        | Command::GiveOut { generation, .. }
-        | Command::StoreCheckpointWithOutputs { generation, .. }
-        | Command::RequestCheckpoints { generation, .. }
-        | Command::RecordQuestion { generation, .. }
-        | Command::LeaveRole { generation, .. } => Some(*generation),
-        Command::RegisterProtocol { .. }
-        | Command::DeleteProtocol { .. }
-        | Command::StartSession { .. }
-        | Command::StartSessionWithSteps { .. }
-        | Command::DeleteSession { .. }
-        | Command::CancelSession { .. }
-        | Command::RegisterAgent { .. }
-        | Command::ExpireAgent { .. }
-        | Command::CatchUp
-        | Command::LoseAgent { .. }
-        | Command::ResumeSession { .. }
-        | Command::RestartRole { .. }
-        | Command::MoveRole { .. }
-        | Command::SaveSession { .. }
-        | Command::Say { .. }
-        | Command::Answer { .. }
-        | Command::RelieveAgent { .. }
-        | Command::CordonAgent { .. }
-        | Command::SetLease { .. }
-        | Command::RaiseLevel { .. }
-        | Command::App(_)
-        | Command::CreateToken { .. }
-        | Command::RevokeToken { .. }
-        | Command::KnowAgent { .. } => None,
     }
 }

@@ -8,7 +8,7 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::{Base, History};
 use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
-use rekindle_statemachine::command::{Command, FailureCause, Rejection, Reply, Step, Version};
+use rekindle_statemachine::command::{AgentReport, Command, FailureCause, Rejection, Reply, Step, Version};
 use rekindle_statemachine::effect::{Floor, Given, Goal, Order, Place, RestartOrder, Restore, RoleOrder};
 use rekindle_statemachine::ids::{
     AgentId, Epoch, Generation, Incarnation, RecoveryNumber, SessionId, SessionSecret, StoreId,
@@ -47,7 +47,7 @@ fn blob() -> SavedState {
 fn commands() {
     let (generation, role, incarnation) = (Generation(41), RoleId(1), Incarnation(3));
     let got = "a message that nobody expects".to_owned();
-    let failure = Command::ReportFailure {
+    let failure = Command::Report(AgentReport::ReportFailure {
         session: session(),
         generation,
         role,
@@ -57,10 +57,10 @@ fn commands() {
         history: history(),
         age_ms: 12,
         last_words: "é".to_owned(),
-    };
+    });
     check("command_failure", COMMAND, &failure);
     let (raised, data) = (Some(vec![(5, 2)]), blob());
-    let checkpoint = Command::StoreCheckpoint {
+    let checkpoint = Command::Report(AgentReport::StoreCheckpoint {
         session: session(),
         generation,
         role,
@@ -69,11 +69,19 @@ fn commands() {
         steps: vec![0, 1],
         raised,
         data,
-    };
+    });
     check("command_checkpoint", COMMAND, &checkpoint);
     let (number, stands_from, data) = (7, 6, b"{}".to_vec());
     // The last one that agents say.
-    let output = Command::GiveOut { session: session(), generation, role, incarnation, number, stands_from, data };
+    let output = Command::Report(AgentReport::GiveOut {
+        session: session(),
+        generation,
+        role,
+        incarnation,
+        number,
+        stands_from,
+        data,
+    });
     check("command_output", COMMAND, &output);
 }
 

@@ -8,7 +8,7 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::History;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::command::{Command, Hold, Rejection, Reply, Warning};
+use rekindle_statemachine::command::{AgentReport, Hold, Rejection, Reply, Warning};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::saved::{Blob, BlobName};
 
@@ -150,7 +150,7 @@ fn store_next(scope: &mut Scope) -> Option<()> {
         scope.role.forget_before(position);
     }
     scope.report(Wanted::Stored(position), |session, generation, role, incarnation| match covered {
-        Some(outputs) => Command::StoreCheckpointWithOutputs {
+        Some(outputs) => AgentReport::StoreCheckpointWithOutputs {
             session,
             generation,
             role,
@@ -161,7 +161,7 @@ fn store_next(scope: &mut Scope) -> Option<()> {
             data,
             outputs,
         },
-        None => Command::StoreCheckpoint {
+        None => AgentReport::StoreCheckpoint {
             session,
             generation,
             role,

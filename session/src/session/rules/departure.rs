@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 
 use super::Scope;
 use crate::role::{Departure, Migration, Role, Stage, Wait};
@@ -64,7 +64,7 @@ pub(in crate::session) fn leaves(scope: &mut Scope, is_to_leave: bool, now: Inst
     }
     (role.departure, role.held) = (Departure::Asked, true);
     let history = role.monitor.history().clone();
-    scope.report(Wanted::ToLeave, |session, generation, role, incarnation| Command::LeaveRole {
+    scope.report(Wanted::ToLeave, |session, generation, role, incarnation| AgentReport::LeaveRole {
         session,
         generation,
         role,

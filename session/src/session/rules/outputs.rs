@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use rekindle_protocol::mutants::Mutant;
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::limits::OUTPUT_BYTES;
 use serde_json::value::RawValue;
 
@@ -32,7 +32,7 @@ pub(super) fn emit(scope: &mut Scope, data: Box<RawValue>) -> Result<(), Halt> {
     let (number, stands_from) = role.outputs.push(role.done(), bytes);
     role.outputs.release(role.monitor.history().base.position);
     let data = data.get().as_bytes().to_vec();
-    scope.report(Wanted::Output(number), |session, generation, role, incarnation| Command::GiveOut {
+    scope.report(Wanted::Output(number), |session, generation, role, incarnation| AgentReport::GiveOut {
         session,
         generation,
         role,

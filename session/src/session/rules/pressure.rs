@@ -9,7 +9,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::table::groups;
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::spec::Strategy;
 use rekindle_statemachine::waiting::{Awaits, Limit};
@@ -45,7 +45,7 @@ pub(in crate::session) fn relieve(scope: &mut Scope) {
     }
     role.pressure.requested = Some(every);
     let stable = base.position;
-    scope.report(Wanted::Never, |session, generation, role, incarnation| Command::RequestCheckpoints {
+    scope.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::RequestCheckpoints {
         session,
         generation,
         role,

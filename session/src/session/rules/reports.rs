@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use rekindle_protocol::recovery::policy::FailureKind;
-use rekindle_statemachine::command::{Command, FailureCause, Rejection};
+use rekindle_statemachine::command::{AgentReport, FailureCause, Rejection};
 use rekindle_statemachine::ids::RecoveryNumber;
 
 use super::Scope;
@@ -13,7 +13,7 @@ use crate::session::effects::{Effect, Wanted};
 pub(in crate::session) fn freeze(scope: &mut Scope, recovery: RecoveryNumber) {
     scope.role.held = true;
     let history = scope.role.monitor.history().clone();
-    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| Command::ReportPosition {
+    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| AgentReport::ReportPosition {
         session,
         generation,
         role,
@@ -26,7 +26,7 @@ pub(in crate::session) fn freeze(scope: &mut Scope, recovery: RecoveryNumber) {
 /// The role is where the last order wants it.
 pub(in crate::session) fn acknowledge(scope: &mut Scope) {
     let (recovery, revision) = (scope.config.recovery, Some(scope.config.revision));
-    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| Command::AcknowledgeRestore {
+    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| AgentReport::AcknowledgeRestore {
         session,
         generation,
         role,
@@ -38,7 +38,7 @@ pub(in crate::session) fn acknowledge(scope: &mut Scope) {
 
 pub(in crate::session) fn finish(scope: &mut Scope, fault: Option<FailureCause>) {
     let history = scope.role.monitor.history().clone();
-    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| Command::FinishRole {
+    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| AgentReport::FinishRole {
         session,
         generation,
         role,
@@ -65,7 +65,7 @@ pub(in crate::session) fn refused(scope: &mut Scope, rejection: &Rejection, now:
 
 fn failure(scope: &mut Scope, kind: FailureKind, cause: FailureCause, since: Option<Instant>, answer: Wanted) {
     let (last_words, history) = (std::mem::take(&mut scope.role.last_words), scope.role.monitor.history().clone());
-    let command = |session, generation, role, incarnation| Command::ReportFailure {
+    let command = |session, generation, role, incarnation| AgentReport::ReportFailure {
         session,
         generation,
         role,

@@ -3,7 +3,7 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
-use rekindle_statemachine::command::{Command, Reply, Step};
+use rekindle_statemachine::command::{AgentReport, Reply, Step};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::limits::{STEP_KEY_BYTES, STEP_RESULT_BYTES};
@@ -24,7 +24,7 @@ pub(super) fn begin(scope: &mut Scope, key: &str, idempotent: bool, thread: Opti
         );
     }
     let (position, number) = (scope.role.done(), scope.role.steps.questions + 1);
-    let command = |session, generation, role, incarnation| Command::BeginStep {
+    let command = |session, generation, role, incarnation| AgentReport::BeginStep {
         session,
         generation,
         role,
@@ -106,10 +106,10 @@ fn end_step(
     position: u64,
     key: &str,
     data: &RawValue,
-) -> impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> Command {
+) -> impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport {
     move |session, generation, role, incarnation| {
         let (key, result) = (key.to_owned(), data.get().as_bytes().to_vec());
-        Command::EndStep { session, generation, role, incarnation, key, result, position }
+        AgentReport::EndStep { session, generation, role, incarnation, key, result, position }
     }
 }
 
@@ -131,7 +131,7 @@ pub(super) fn record_question(scope: &mut Scope, sender: RoleId) -> Result<(), W
         _ => {}
     }
     let (position, sent) = (role.monitor.position(), role.sent().sum());
-    let command = |session, generation, role, incarnation| Command::RecordQuestion {
+    let command = |session, generation, role, incarnation| AgentReport::RecordQuestion {
         session,
         generation,
         role,
@@ -155,7 +155,7 @@ fn digest(sender: RoleId, message: &Message) -> [u8; 32] {
 /// The cluster's answer to the current line. The first call sends the question.
 fn consult(
     scope: &mut Scope,
-    command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> Command,
+    command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport,
 ) -> Result<Reply, Wait> {
     let steps = &mut scope.role.steps;
     match std::mem::replace(&mut steps.inquiry, Inquiry::Asked) {

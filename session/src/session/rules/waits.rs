@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::command::{Command, Hold};
+use rekindle_statemachine::command::{AgentReport, Hold};
 use rekindle_statemachine::waiting::{Awaits, Blocked};
 
 use super::{Scope, pressure};
@@ -77,7 +77,7 @@ pub(in crate::session) fn report(scope: &mut Scope) {
     // A message that has arrived and does not end the wait never will.
     let received = role.inboxes.iter().map(|(peer, inbox)| (*peer, inbox.held().max(inbox.received()))).collect();
     let (blocked, revision) = (Blocked { on, sent: role.sent(), received, full }, config.revision);
-    scope.report(Wanted::Never, |session, generation, role, incarnation| Command::ReportBlocked {
+    scope.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::ReportBlocked {
         session,
         generation,
         role,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::command::Command;
+use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order, Place};
 use rekindle_statemachine::waiting::Awaits;
 
@@ -30,7 +30,7 @@ fn what_a_worker_prints_after_its_last_event_undoes_nothing() {
     {
         let mut session = running(plan.clone(), Limits::default(), now);
         write(&mut session, A, &lines, now);
-        let failed = reports(&mut session).iter().any(|command| matches!(command, Command::ReportFailure { .. }));
+        let failed = reports(&mut session).iter().any(|command| matches!(command, AgentReport::ReportFailure { .. }));
         assert_eq!(failed, fails, "{lines:?}");
     }
 }
@@ -66,7 +66,7 @@ fn a_process_that_hangs_after_its_last_event_is_stopped_and_its_role_is_done() {
     assert!(session.take_effects().iter().any(|effect| matches!(effect, Effect::Stop { role: A, .. })));
     session.exited(A, ONE, Exit::Signal(9), "", later);
     let reports = reports(&mut session);
-    assert!(matches!(reports.as_slice(), [Command::FinishRole { .. }]), "{reports:?}");
+    assert!(matches!(reports.as_slice(), [AgentReport::FinishRole { .. }]), "{reports:?}");
 }
 
 /// Without a protocol to go by, who starts over sends again what others have heard, and may be done with.
@@ -93,7 +93,7 @@ fn what_is_sent_to_a_role_that_is_done_and_gone_counts_as_held() {
     session.exited(A, ONE, Exit::Status(0), "", now);
     session.pump(&mut Wires(0), now);
     let reports = reports(&mut session);
-    assert!(matches!(reports.as_slice(), [Command::FinishRole { .. }]), "{reports:?}");
+    assert!(matches!(reports.as_slice(), [AgentReport::FinishRole { .. }]), "{reports:?}");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_role_that_has_ended_and_is_not_done_says_for_whom_it_waits() {
     session.take_effects();
     session.on_time(now + Duration::from_secs(5));
     let on = Awaits::Room { to: B };
-    let told = |it: &Command| matches!(it, Command::ReportBlocked { role: A, blocked, .. } if blocked.on == on);
+    let told = |it: &AgentReport| matches!(it, AgentReport::ReportBlocked { role: A, blocked, .. } if blocked.on == on);
     let reports = reports(&mut session);
     assert!(reports.iter().any(told), "{reports:?}");
 }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::command::{Command, FailureCause};
+use rekindle_statemachine::command::{AgentReport, FailureCause};
 use rekindle_statemachine::ids::Incarnation;
 
 use super::{reports, running, write};
@@ -45,7 +45,7 @@ fn killed(session: &mut Session, now: Instant) -> Option<(RoleId, FailureCause)>
 
 fn failed(session: &mut Session) -> Option<(RoleId, FailureCause)> {
     reports(session).into_iter().find_map(|command| match command {
-        Command::ReportFailure { role, cause, .. } => Some((role, cause)),
+        AgentReport::ReportFailure { role, cause, .. } => Some((role, cause)),
         _ => None,
     })
 }
@@ -56,7 +56,7 @@ fn what_was_printed_beside_the_protocol_is_told_with_the_failure() {
     let mut session = both(now);
     write(&mut session, A, &["Loading model {\"token\":1}"], now);
     let words = reports(&mut session).into_iter().find_map(|command| match command {
-        Command::ReportFailure { role: A, last_words, .. } => Some(last_words),
+        AgentReport::ReportFailure { role: A, last_words, .. } => Some(last_words),
         _ => None,
     });
     assert_eq!(words.as_deref(), Some("on standard output: Loading model"));

@@ -7,7 +7,7 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::command::{Command, FailureCause, Hold, Rejection, Reply, Warning};
+use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Rejection, Reply, Warning};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::limits::history_of;
 
@@ -29,18 +29,18 @@ fn save_at_every_border(session: &mut Session, plan: &mut Plan, now: Instant) {
     session.obey(Order { save_every: Some(NonZeroU64::MIN), ..plan.next(Goal::Run) }, now);
 }
 
-fn held(commands: &[Command]) -> Vec<Option<Hold>> {
-    let hold = |command: &Command| match command {
-        Command::ReportHold { hold, .. } => Some(hold.clone()),
+fn held(commands: &[AgentReport]) -> Vec<Option<Hold>> {
+    let hold = |command: &AgentReport| match command {
+        AgentReport::ReportHold { hold, .. } => Some(hold.clone()),
         _ => None,
     };
     commands.iter().filter_map(hold).collect()
 }
 
-fn warned(commands: &[Command]) -> Vec<&Warning> {
+fn warned(commands: &[AgentReport]) -> Vec<&Warning> {
     let mut warnings = Vec::new();
     for command in commands {
-        if let Command::Warn { warning, .. } = command {
+        if let AgentReport::Warn { warning, .. } = command {
             warnings.push(warning);
         }
     }
@@ -64,7 +64,7 @@ fn a_worker_that_crashes_at_the_limit_of_events_is_reported_with_as_many_as_ther
     assert_eq!(held(&told), [Some(Hold::Events)], "the others wait for the stable line");
     session.exited(A, ONE, Exit::Status(1), "", now);
     match reports(&mut session).as_slice() {
-        [Command::ReportFailure { role: A, history, .. }] => assert_eq!(history.steps.len(), most),
+        [AgentReport::ReportFailure { role: A, history, .. }] => assert_eq!(history.steps.len(), most),
         other => panic!("{other:?}"),
     }
 }
@@ -75,9 +75,9 @@ fn what_the_cluster_has_no_room_for_is_asked_for_again_and_the_worker_waits_and_
     let plan = Plan::launch(stream(), Mode::Checkpoint, Retention::Retained, &["here"; 2]);
     let limits = Limits { pending_checkpoints: 3, ..Limits::default() };
     let mut session = running(plan, limits, now);
-    let stored = |commands: &[Command]| -> Vec<u64> {
-        let position = |command: &Command| match command {
-            Command::StoreCheckpoint { after, steps, .. } => Some(after + steps.len() as u64),
+    let stored = |commands: &[AgentReport]| -> Vec<u64> {
+        let position = |command: &AgentReport| match command {
+            AgentReport::StoreCheckpoint { after, steps, .. } => Some(after + steps.len() as u64),
             _ => None,
         };
         commands.iter().filter_map(position).collect()
@@ -127,7 +127,7 @@ fn a_state_that_is_too_large_is_refused_and_its_worker_goes_on() {
     let failed = |effect: &Effect| matches!(effect, Effect::Stop { .. });
     assert!(!effects.iter().any(failed));
     let commands = effects.extract_if(.., |effect| matches!(effect, Effect::Report(_)));
-    let commands: Vec<Command> = commands
+    let commands: Vec<AgentReport> = commands
         .map(|effect| match effect {
             Effect::Report(report) => report.command,
             other => panic!("{other:?}"),
@@ -156,7 +156,7 @@ fn a_line_that_is_too_long_is_nothing_to_try_again() {
     let mut session = running(plan, Limits::default(), now);
     session.lines(A, ONE, vec![(crate::worker_api::WorkerLine::TooLong { longest: 100 }, 101)], now);
     match reports(&mut session).as_slice() {
-        [.., Command::ReportFailure { role: A, cause: FailureCause::CannotRun { message }, .. }] => {
+        [.., AgentReport::ReportFailure { role: A, cause: FailureCause::CannotRun { message }, .. }] => {
             assert!(message.contains("`max_line`"), "{message}");
         }
         other => panic!("{other:?}"),

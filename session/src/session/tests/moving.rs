@@ -9,7 +9,7 @@ const ASK: &str = r#"{"type":"send","to":"B","label":"ask"}"#;
 const ANSWER: &str = r#"{"type":"send","to":"A","label":"answer"}"#;
 
 fn leaves(session: &mut Session) -> bool {
-    reports(session).iter().any(|command| matches!(command, Command::LeaveRole { role: A, .. }))
+    reports(session).iter().any(|command| matches!(command, AgentReport::LeaveRole { role: A, .. }))
 }
 
 fn move_a(plan: &mut Plan, session: &mut Session, now: Instant) {
@@ -49,7 +49,7 @@ fn a_role_without_state_leaves_after_the_work_that_follows_its_last_receive() {
     move_a(&mut plan, &mut session, now);
     assert!(!leaves(&mut session));
     write(&mut session, A, &[r#"{"type":"output","data":1}"#, ASK], now);
-    assert!(matches!(reports(&mut session)[..], [Command::GiveOut { .. }]));
+    assert!(matches!(reports(&mut session)[..], [AgentReport::GiveOut { .. }]));
     session.output_answered(A, ONE, 1, &Reply::Done, now);
     assert!(leaves(&mut session));
 }

@@ -17,7 +17,7 @@ fn output(number: usize) -> String {
 /// What the cluster is given: number, from where it stands, data.
 fn given(session: &mut Session) -> Vec<(u64, u64, String)> {
     let output = |command| match command {
-        Command::GiveOut { number, stands_from, data, .. } => {
+        AgentReport::GiveOut { number, stands_from, data, .. } => {
             Some((number, stands_from, String::from_utf8_lossy(&data).into_owned()))
         }
         _ => None,
@@ -37,17 +37,17 @@ fn an_output_stands_from_where_no_process_gives_it_out_again() {
     write(&mut session, A, &lines, now);
     let reports = reports(&mut session);
     let stands = reports.iter().filter_map(|command| match command {
-        Command::GiveOut { stands_from, .. } => Some(*stands_from),
+        AgentReport::GiveOut { stands_from, .. } => Some(*stands_from),
         _ => None,
     });
     assert_eq!(stands.collect::<Vec<_>>(), [1, 1, 2, 2]);
     assert_eq!(reports.len(), 4, "no checkpoint is sent before the outputs that precede it are committed");
 
     session.output_answered(A, ONE, 2, &Reply::Done, now);
-    assert!(matches!(super::reports(&mut session)[..], [Command::StoreCheckpoint { .. }]));
+    assert!(matches!(super::reports(&mut session)[..], [AgentReport::StoreCheckpoint { .. }]));
     session.output_answered(A, ONE, 3, &Reply::Done, now);
     let second = super::reports(&mut session);
-    assert!(matches!(second[..], [Command::StoreCheckpointWithOutputs { outputs: 3, .. }]), "{second:?}");
+    assert!(matches!(second[..], [AgentReport::StoreCheckpointWithOutputs { outputs: 3, .. }]), "{second:?}");
     for _ in 0..2 {
         session.answered(A, ONE, 1, &Reply::Done, now);
     }
@@ -87,9 +87,9 @@ fn the_last_output_of_a_frozen_worker_that_crashes_precedes_its_failure() {
     session.take_effects();
     write(&mut session, A, &[&output(1), SEND, &output(2)], now);
     session.exited(A, ONE, Exit::Signal(9), "", now);
-    assert!(matches!(reports(&mut session)[..], [Command::GiveOut { number: 1, .. }]));
+    assert!(matches!(reports(&mut session)[..], [AgentReport::GiveOut { number: 1, .. }]));
     session.output_answered(A, ONE, 1, &Reply::Done, now);
-    assert!(matches!(reports(&mut session)[..], [Command::ReportFailure { .. }]));
+    assert!(matches!(reports(&mut session)[..], [AgentReport::ReportFailure { .. }]));
 }
 
 /// Positions that a role reports while the given time passes.
@@ -97,7 +97,7 @@ fn progress_within(session: &mut Session, role: RoleId, until: Instant) -> Vec<u
     session.take_effects();
     session.on_time(until);
     let position = |command| match command {
-        Command::StoreCheckpoint { role: who, after, steps, .. } if who == role => Some(after + steps.len() as u64),
+        AgentReport::StoreCheckpoint { role: who, after, steps, .. } if who == role => Some(after + steps.len() as u64),
         _ => None,
     };
     reports(session).into_iter().filter_map(position).collect()
@@ -122,7 +122,7 @@ fn an_idle_role_without_state_reports_the_last_border_that_it_is_done_with() {
         write(&mut session, A, &[ASK, RECEIVE], now);
         write(&mut session, B, &[RECEIVE, ANSWER], now);
         if external {
-            assert!(matches!(reports(&mut session)[..], [Command::RecordQuestion { position: 1, sent: 1, .. }]));
+            assert!(matches!(reports(&mut session)[..], [AgentReport::RecordQuestion { position: 1, sent: 1, .. }]));
             assert_eq!(session.describe(now)[0].position, 1, "the question is delivered once it is recorded");
             session.stepped(A, ONE, Reply::Done, now);
         }

@@ -29,7 +29,7 @@ fn play(session: &mut Session, rounds: usize, now: Instant) {
 
 fn requested(session: &mut Session, role: RoleId) -> Vec<u64> {
     let every = |command| match command {
-        Command::RequestCheckpoints { role: who, every, .. } if who == role => Some(every),
+        AgentReport::RequestCheckpoints { role: who, every, .. } if who == role => Some(every),
         _ => None,
     };
     reports(session).into_iter().filter_map(every).collect()
@@ -38,7 +38,7 @@ fn requested(session: &mut Session, role: RoleId) -> Vec<u64> {
 fn blocked(session: &mut Session, now: Instant) -> Vec<Awaits> {
     session.on_time(now + Duration::from_secs(5));
     let on = |command| match command {
-        Command::ReportBlocked { blocked, .. } => Some(blocked.on),
+        AgentReport::ReportBlocked { blocked, .. } => Some(blocked.on),
         _ => None,
     };
     reports(session).into_iter().filter_map(on).collect()

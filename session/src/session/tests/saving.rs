@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::command::{Command, Reply, Warning};
+use rekindle_statemachine::command::{AgentReport, Reply, Warning};
 use rekindle_statemachine::effect::{Goal, Order};
 
 use super::{A, B, ONE, messages, reports, rounds, running, write};
@@ -87,7 +87,7 @@ fn a_state_of_a_rest_is_not_waited_for_where_all_save() {
     round(&mut session, now);
     write(&mut session, B, &[SAVE], now);
     let reports = reports(&mut session);
-    let stored = reports.iter().any(|it| matches!(it, Command::StoreCheckpoint { role: B, .. }));
+    let stored = reports.iter().any(|it| matches!(it, AgentReport::StoreCheckpoint { role: B, .. }));
     assert!(stored, "A has no state at the first border, and never will have: {reports:?}");
 }
 
@@ -100,7 +100,7 @@ fn ahead(now: Instant) -> (Session, Plan) {
     for position in [2, 4] {
         round(&mut session, now);
         write(&mut session, A, &[SAVE], now);
-        let stored = reports(&mut session).iter().any(|it| matches!(it, Command::StoreCheckpoint { role: A, .. }));
+        let stored = reports(&mut session).iter().any(|it| matches!(it, AgentReport::StoreCheckpoint { role: A, .. }));
         assert_eq!(stored, position == 2, "a failure would take two saved states from it");
         session.answered(A, ONE, position, &Reply::Done, now);
     }
@@ -114,7 +114,7 @@ fn whoever_is_far_ahead_waits_for_the_stable_line() {
     let rise = Order { stable: vec![2, 2], ..plan.next(Goal::Run) };
     session.obey(rise, now);
     let reports = reports(&mut session);
-    assert!(reports.iter().any(|it| matches!(it, Command::StoreCheckpoint { role: A, .. })), "{reports:?}");
+    assert!(reports.iter().any(|it| matches!(it, AgentReport::StoreCheckpoint { role: A, .. })), "{reports:?}");
 }
 
 #[test]
@@ -122,12 +122,13 @@ fn nobody_waits_for_ever_for_others_to_save_their_states() {
     let now = Instant::now();
     let (mut session, _) = ahead(now);
     session.on_time(now + Duration::from_secs(9));
-    assert!(reports(&mut session).iter().all(|it| !matches!(it, Command::Warn { .. })));
+    assert!(reports(&mut session).iter().all(|it| !matches!(it, AgentReport::Warn { .. })));
     session.on_time(now + Duration::from_secs(10));
     let reports = reports(&mut session);
-    let warned = |it: &Command| matches!(it, Command::Warn { role: A, warning: Warning::FarAhead { most: 1 }, .. });
+    let warned =
+        |it: &AgentReport| matches!(it, AgentReport::Warn { role: A, warning: Warning::FarAhead { most: 1 }, .. });
     assert!(reports.iter().any(warned), "{reports:?}");
-    assert!(reports.iter().any(|it| matches!(it, Command::StoreCheckpoint { role: A, .. })), "{reports:?}");
+    assert!(reports.iter().any(|it| matches!(it, AgentReport::StoreCheckpoint { role: A, .. })), "{reports:?}");
 }
 
 #[test]

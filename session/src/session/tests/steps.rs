@@ -18,8 +18,8 @@ fn fan_in_here(mode: Mode, now: Instant) -> (Plan, Session) {
 /// What a session has asked the cluster of a step: by key, or key and result.
 fn asked(session: &mut Session) -> Vec<String> {
     let said = |command| match command {
-        Command::BeginStep { key, number, .. } => Some(format!("{number}: {key}")),
-        Command::EndStep { key, result, .. } => Some(format!("{key} = {}", String::from_utf8_lossy(&result))),
+        AgentReport::BeginStep { key, number, .. } => Some(format!("{number}: {key}")),
+        AgentReport::EndStep { key, result, .. } => Some(format!("{key} = {}", String::from_utf8_lossy(&result))),
         _ => None,
     };
     reports(session).into_iter().filter_map(said).collect()
@@ -35,8 +35,7 @@ fn what_follows_a_result_waits_until_the_cluster_has_it() {
     let effects = session.take_effects();
     let told =
         effects.iter().any(|effect| matches!(effect, Effect::Write { line, .. } if line.ends_with(b"\"new\"}\n")));
-    let told_the_cluster =
-        |effect: &Effect| matches!(effect, Effect::Report(report) if matches!(report.command, Command::EndStep { .. }));
+    let told_the_cluster = |effect: &Effect| matches!(effect, Effect::Report(report) if matches!(report.command, AgentReport::EndStep { .. }));
     assert!(told && effects.iter().any(told_the_cluster), "{effects:?}");
     assert_eq!(session.describe(now)[0].position, 0, "nobody hears of it yet");
     assert_eq!(session.describe(now)[0].waits_for, "waits for the cluster to take note of a step");
@@ -86,9 +85,9 @@ fn what_a_worker_said_of_a_step_before_it_died_counts() {
     write(&mut session, A, &[RESULT], now);
     session.exited(A, ONE, Exit::Signal(9), "", now);
     let told = reports(&mut session);
-    assert!(matches!(told.as_slice(), [Command::BeginStep { .. }, Command::EndStep { .. }]), "{told:?}");
+    assert!(matches!(told.as_slice(), [AgentReport::BeginStep { .. }, AgentReport::EndStep { .. }]), "{told:?}");
     session.stepped(A, ONE, Reply::Done, now);
-    assert!(matches!(reports(&mut session).as_slice(), [Command::ReportFailure { .. }]));
+    assert!(matches!(reports(&mut session).as_slice(), [AgentReport::ReportFailure { .. }]));
 }
 
 #[test]
@@ -103,7 +102,10 @@ fn where_no_more_steps_can_be_remembered_the_worker_waits_for_the_stable_line() 
     assert!(
         matches!(
             held.as_slice(),
-            [Command::RequestCheckpoints { every: 1, .. }, Command::ReportHold { hold: Some(Hold::Outside), .. }]
+            [
+                AgentReport::RequestCheckpoints { every: 1, .. },
+                AgentReport::ReportHold { hold: Some(Hold::Outside), .. }
+            ]
         ),
         "{held:?}"
     );
@@ -129,7 +131,7 @@ fn a_result_of_nothing_and_one_that_is_too_large_are_violations() {
         }
         write(&mut session, A, &[line], now);
         match reports(&mut session).as_slice() {
-            [Command::ReportFailure { cause: FailureCause::Violation { got, .. }, .. }] => {
+            [AgentReport::ReportFailure { cause: FailureCause::Violation { got, .. }, .. }] => {
                 assert!(got.contains(said), "{got}");
             }
             other => panic!("{other:?}"),
@@ -145,7 +147,7 @@ fn a_role_does_not_leave_in_the_middle_of_a_step() {
     session.stepped(A, ONE, Reply::Step(Step::New), now);
     session.take_effects();
     let leaves = |session: &mut Session| {
-        reports(session).iter().any(|command| matches!(command, Command::LeaveRole { role: A, .. }))
+        reports(session).iter().any(|command| matches!(command, AgentReport::LeaveRole { role: A, .. }))
     };
     session.drain(true, now);
     assert!(!leaves(&mut session));
@@ -161,7 +163,7 @@ fn done_about_it(session: &mut Session) -> Vec<&'static str> {
         Effect::Stop { role: A, .. } => Some("stop"),
         Effect::Start(launch) if launch.role == A => Some("start"),
         Effect::Write { role: A, .. } => Some("answer"),
-        Effect::Report(report) if matches!(report.command, Command::EndStep { .. }) => Some("result"),
+        Effect::Report(report) if matches!(report.command, AgentReport::EndStep { .. }) => Some("result"),
         _ => None,
     };
     session.take_effects().into_iter().filter_map(word).collect()

@@ -11,8 +11,8 @@ const RECEIVE: &str = r#"{"type":"receive"}"#;
 /// What the cluster is told of waits: how far the role has got, or that it goes on.
 fn told(session: &mut Session) -> Vec<(RoleId, Option<Blocked>)> {
     let told = |command| match command {
-        Command::ReportBlocked { role, blocked, .. } => Some((role, Some(blocked))),
-        Command::ReportHold { role, hold: None, .. } => Some((role, None)),
+        AgentReport::ReportBlocked { role, blocked, .. } => Some((role, Some(blocked))),
+        AgentReport::ReportHold { role, hold: None, .. } => Some((role, None)),
         _ => None,
     };
     reports(session).into_iter().filter_map(told).collect()

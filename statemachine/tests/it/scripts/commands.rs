@@ -5,7 +5,9 @@ use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::FailureKind;
 use rekindle_protocol::recovery::table::{Policy, RecoveryTable, recovery_table};
 use rekindle_statemachine::access::{Access, Right, TokenDigest};
-use rekindle_statemachine::command::{Command, Duty, FailureCause, Hold, ResumeFrom, Saying, Version, Warning};
+use rekindle_statemachine::command::{
+    AgentReport, Command, Duty, FailureCause, Hold, ResumeFrom, Saying, Version, Warning,
+};
 use rekindle_statemachine::ids::{
     AgentId, Generation, Incarnation, ProtocolId, RequestId, SessionSecret, StoreId, TokenName,
 };
@@ -134,7 +136,7 @@ impl Script {
         let generation = arguments.number("generation").map_or(current.0, Generation);
         let revision = arguments.number("revision").unwrap_or(current.1);
         match directive {
-            "report-failure" => Command::ReportFailure {
+            "report-failure" => Command::Report(AgentReport::ReportFailure {
                 session,
                 generation,
                 role,
@@ -148,39 +150,52 @@ impl Script {
                 history: history(arguments.position()),
                 age_ms: arguments.number("age").unwrap_or(0),
                 last_words: arguments.word("words").unwrap_or_default(),
-            },
-            "report-position" => Command::ReportPosition {
+            }),
+            "report-position" => Command::Report(AgentReport::ReportPosition {
                 session,
                 generation,
                 role,
                 incarnation,
                 recovery: arguments.recovery(),
                 history: history(arguments.position()),
-            },
+            }),
             "acknowledge" => {
                 let (recovery, revision) = (arguments.recovery(), Some(revision));
-                Command::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision }
+                Command::Report(AgentReport::AcknowledgeRestore {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    recovery,
+                    revision,
+                })
             }
             "finish" => {
                 let fault = arguments.flag("badly").then_some(FailureCause::Signalled { signal: 11 });
                 let history = history(arguments.position());
-                Command::FinishRole { session, generation, role, incarnation, history, fault }
+                Command::Report(AgentReport::FinishRole { session, generation, role, incarnation, history, fault })
             }
-            "let-go" => Command::LetGo { session, generation, role, agent: arguments.agent(), revision },
-            "leave" => {
-                Command::LeaveRole { session, generation, role, incarnation, history: history(arguments.position()) }
+            "let-go" => {
+                Command::Report(AgentReport::LetGo { session, generation, role, agent: arguments.agent(), revision })
             }
+            "leave" => Command::Report(AgentReport::LeaveRole {
+                session,
+                generation,
+                role,
+                incarnation,
+                history: history(arguments.position()),
+            }),
             "warn" => {
                 let (bytes, limit) = (arguments.number("bytes").expect("bytes="), 100);
                 let warning = Warning::LargeCheckpoint { bytes, limit };
-                Command::Warn { session, generation, role, incarnation, warning }
+                Command::Report(AgentReport::Warn { session, generation, role, incarnation, warning })
             }
             "version" => {
                 let digest = arguments.number("digest").expect("digest=");
                 let version = Version { digest, since: arguments.number("since").expect("since=") };
-                Command::ReportVersion { session, generation, role, incarnation, version }
+                Command::Report(AgentReport::ReportVersion { session, generation, role, incarnation, version })
             }
-            "begin-step" => Command::BeginStep {
+            "begin-step" => Command::Report(AgentReport::BeginStep {
                 session,
                 generation,
                 role,
@@ -188,8 +203,8 @@ impl Script {
                 number: arguments.number("number").expect("number="),
                 key: arguments.word("key").expect("key="),
                 position: arguments.position() as u64,
-            },
-            "end-step" => Command::EndStep {
+            }),
+            "end-step" => Command::Report(AgentReport::EndStep {
                 session,
                 generation,
                 role,
@@ -197,8 +212,8 @@ impl Script {
                 key: arguments.word("key").expect("key="),
                 result: arguments.word("result").expect("result=").into_bytes(),
                 position: arguments.position() as u64,
-            },
-            "give-out" => Command::GiveOut {
+            }),
+            "give-out" => Command::Report(AgentReport::GiveOut {
                 session,
                 generation,
                 role,
@@ -206,11 +221,11 @@ impl Script {
                 number: arguments.number("number").expect("number="),
                 stands_from: arguments.number("from").expect("from="),
                 data: arguments.word("data").expect("data=").into_bytes(),
-            },
+            }),
             "cannot-start" => {
                 let hold =
                     arguments.word("because").map(|words| Hold::CannotStart { message: words.replace('_', " ") });
-                Command::ReportHold { session, generation, role, incarnation, hold }
+                Command::Report(AgentReport::ReportHold { session, generation, role, incarnation, hold })
             }
             "wait" => {
                 let counts = |words: Vec<String>| -> Counts {
@@ -231,19 +246,41 @@ impl Script {
                     None => Awaits::Message { from: roles(arguments.words("from")) },
                 };
                 let blocked = Blocked { on, sent, received, full: roles(arguments.words("full")) };
-                Command::ReportBlocked { session, generation, role, incarnation, blocked, revision }
+                Command::Report(AgentReport::ReportBlocked {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    blocked,
+                    revision,
+                })
             }
             "request-checkpoints" => {
                 let (stable, every) =
                     (arguments.number("stable").unwrap_or(0), arguments.number("every").expect("every="));
-                Command::RequestCheckpoints { session, generation, role, incarnation, stable, every }
+                Command::Report(AgentReport::RequestCheckpoints {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    stable,
+                    every,
+                })
             }
             "question" => {
                 let digest = [u8::try_from(arguments.number("digest").expect("digest=")).expect("a byte"); 32];
                 let (position, sent) = (arguments.position() as u64, arguments.number("sent").unwrap_or(0));
-                Command::RecordQuestion { session, generation, role, incarnation, position, sent, digest }
+                Command::Report(AgentReport::RecordQuestion {
+                    session,
+                    generation,
+                    role,
+                    incarnation,
+                    position,
+                    sent,
+                    digest,
+                })
             }
-            "checkpoint-with-outputs" => Command::StoreCheckpointWithOutputs {
+            "checkpoint-with-outputs" => Command::Report(AgentReport::StoreCheckpointWithOutputs {
                 session,
                 generation,
                 role,
@@ -253,8 +290,10 @@ impl Script {
                 raised: Vec::new(),
                 data: vec![0].into(),
                 outputs: arguments.number("outputs").expect("outputs="),
-            },
-            "goes-on" => Command::ReportHold { session, generation, role, incarnation, hold: None },
+            }),
+            "goes-on" => {
+                Command::Report(AgentReport::ReportHold { session, generation, role, incarnation, hold: None })
+            }
             "checkpoint" => {
                 let after = arguments.number("after").expect("after=");
                 let steps = arguments.position() - usize::try_from(after).expect("a small position");
@@ -269,7 +308,7 @@ impl Script {
                     }),
                     None => vec![0; usize::try_from(bytes).expect("a small size")].into(),
                 };
-                Command::StoreCheckpoint {
+                Command::Report(AgentReport::StoreCheckpoint {
                     session,
                     generation,
                     role,
@@ -278,7 +317,7 @@ impl Script {
                     steps: vec![0; steps],
                     raised: Some(Vec::new()),
                     data,
-                }
+                })
             }
             other => panic!("no directive `{other}`"),
         }

@@ -1,0 +1,86 @@
+//! Reads the state as of the last applied entry.
+
+use rekindle_protocol::image::Image;
+
+use super::StateMachine;
+use crate::agents::Agent;
+use crate::features::Level;
+use crate::ids::{AgentId, EntryTime, ProtocolId, SessionId, TokenName};
+use crate::session::Session;
+use crate::shared::SharedMap;
+use crate::tokens::Token;
+use crate::view::{Outstanding, View};
+
+impl StateMachine {
+    /// The state as of now, to be read while entries are applied.
+    pub fn view(&self) -> View {
+        View { state: self.state.clone(), loads: self.index.loads.clone() }
+    }
+
+    /// The feature level in force.
+    pub fn level(&self) -> Level {
+        self.state.level
+    }
+
+    /// The greatest entry time so far.
+    pub fn time(&self) -> EntryTime {
+        self.state.time
+    }
+
+    /// Every registered protocol, by id.
+    pub fn protocols(&self) -> impl Iterator<Item = (&ProtocolId, &Image)> {
+        self.state.protocols.iter().map(|(id, image)| (id, &**image))
+    }
+
+    /// One registered protocol.
+    pub fn protocol(&self, id: &ProtocolId) -> Option<&Image> {
+        self.state.protocols.get(id).map(|image| &**image)
+    }
+
+    /// Every session that is remembered, by id, ended ones too.
+    pub fn sessions(&self) -> impl Iterator<Item = &Session> {
+        self.state.sessions.values().map(|session| &**session)
+    }
+
+    /// One session.
+    pub fn session(&self, id: &SessionId) -> Option<&Session> {
+        self.state.sessions.get(id).map(|session| &**session)
+    }
+
+    /// Every agent that holds a lease, by id.
+    pub fn agents(&self) -> impl Iterator<Item = &Agent> {
+        self.state.agents.values().filter(|agent| agent.holds_lease())
+    }
+
+    /// One agent, if it holds a lease.
+    pub fn agent(&self, id: &AgentId) -> Option<&Agent> {
+        self.state.agents.get(id).filter(|agent| agent.holds_lease())
+    }
+
+    /// One token.
+    pub fn token(&self, name: &TokenName) -> Option<&Token> {
+        self.state.tokens.get(name)
+    }
+
+    /// How many roles of live sessions this agent runs.
+    pub fn load(&self, agent: &AgentId) -> u64 {
+        self.index.load(agent)
+    }
+
+    /// Everything that an agent is to make true: exactly one order for each session that it takes part in, by session.
+    ///
+    /// An ended session is in the list, with the goal [`Goal::End`](crate::effect::Goal::End), as long as it is remembered
+    /// and the agent keeps its lease. The list is complete: what an agent still has of any other session is over and may
+    /// be forgotten.
+    ///
+    /// Costs the same however many there are: each order is made when it is asked for, as it stands now.
+    pub fn outstanding(&self, agent: &AgentId) -> Outstanding {
+        Outstanding { state: self.state.clone(), agent: agent.clone(), sessions: self.index.sessions_of(agent) }
+    }
+
+    /// The order that an agent stands under in one session, if any. Costs as little as the whole list.
+    pub fn order(&self, agent: &AgentId, session: &SessionId) -> Outstanding {
+        let sessions = SharedMap::from_iter([(session.clone(), ())]);
+        Outstanding { state: self.state.clone(), agent: agent.clone(), sessions }
+    }
+}

@@ -1,0 +1,107 @@
+//! Registers and deletes protocols, and starts and deletes sessions.
+
+use rekindle_protocol::image::Image;
+
+use super::StateMachine;
+use crate::command::{Rejection, Reply};
+use crate::effect::Effect;
+use crate::ids::{Generation, ProtocolId, SessionId};
+use crate::rules::scene::{Moment, require_named};
+use crate::rules::start::Launch;
+use crate::rules::{placement, start};
+use crate::shared::Shared;
+use crate::tables::table_id;
+use crate::{limits, protocols};
+
+impl StateMachine {
+    pub(super) fn register_protocol(&mut self, image: &Image) -> Result<Reply, Rejection> {
+        let id = protocols::check(image)?;
+        if let Some(known) = self.state.protocols.get(&id) {
+            return if **known == *image {
+                Ok(Reply::Protocol(id))
+            } else {
+                Err(Rejection::Invalid(format!("another protocol is known as `{id}`")))
+            };
+        }
+        if self.state.protocols.len() >= limits::PROTOCOLS {
+            return Err(Rejection::limit("protocols", limits::PROTOCOLS));
+        }
+        self.state.protocols.insert(id.clone(), Shared::new(image.clone()));
+        Ok(Reply::Protocol(id))
+    }
+
+    pub(super) fn delete_protocol(&mut self, id: &ProtocolId) -> Result<Reply, Rejection> {
+        if !self.state.protocols.contains_key(id) {
+            return Err(Rejection::UnknownProtocol(id.clone()));
+        }
+        if let Some(user) = self.index.user_of(id) {
+            return Err(Rejection::ProtocolInUse { protocol: id.clone(), session: user.clone() });
+        }
+        self.state.protocols.remove(id);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn start_session(
+        &mut self,
+        moment: Moment,
+        generation: Generation,
+        launch: &Launch<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Reply, Rejection> {
+        self.check_id_is_free(launch.session)?;
+        let existing = self.state.sessions.get(launch.session);
+        if let Some(existing) = existing.filter(|existing| !start::is_mended(existing, launch)) {
+            return start::name_is_taken(existing, launch);
+        }
+        let image = self
+            .state
+            .protocols
+            .get(launch.protocol)
+            .ok_or_else(|| Rejection::UnknownProtocol(launch.protocol.clone()))?;
+        start::check(launch, image)?;
+        if existing.is_some() {
+            return self.on(moment, launch.session, |_, session| Ok(start::mend(session, launch, effects)));
+        }
+        if self.state.sessions.len() - self.state.ended.len() >= limits::SESSIONS {
+            return Err(Rejection::limit("live sessions", limits::SESSIONS));
+        }
+        // Format 1 had no such limit, and its log is to lead to the same state.
+        let limited = launch.generation != Some(Generation::BEFORE);
+        if limited
+            && self.index.waiting.len() >= limits::WAITING_SESSIONS
+            && placement::would_wait(&self.index, launch.session.namespace(), launch.spec)
+        {
+            let what = "sessions that wait for a local supervisor";
+            return Err(Rejection::limit(what, limits::WAITING_SESSIONS));
+        }
+        let table = table_id(launch.table);
+        let session = start::new_session(moment, generation, launch, image, table);
+        if self.index.checkpoint_bytes + session.checkpoint_bytes() > limits::CHECKPOINT_TOTAL_BYTES {
+            let what = "bytes of all checkpoints".to_owned();
+            return Err(Rejection::Limit { what, limit: limits::CHECKPOINT_TOTAL_BYTES });
+        }
+        self.index.add(&session);
+        self.state.sessions.insert(launch.session.clone(), Shared::new(session));
+        if !self.state.tables.contains_key(&table) {
+            self.state.tables.insert(table, Shared::new(launch.table.clone()));
+        }
+        self.on(moment, launch.session, |scene, session| {
+            start::launch(scene, session, effects);
+            Ok(Reply::Done)
+        })
+    }
+
+    pub(super) fn delete_session(&mut self, id: &SessionId, named: Generation) -> Result<Reply, Rejection> {
+        if self.delete_archived(id, named) {
+            return Ok(Reply::Done);
+        }
+        let session = self.state.sessions.get(id).ok_or_else(|| Rejection::UnknownSession(id.clone()))?;
+        require_named(session, named)?;
+        if !session.has_ended() {
+            return Err(Rejection::SessionLives(id.clone()));
+        }
+        self.state.ended.to_mut().retain(|ended| ended != id);
+        self.forget(id);
+        Ok(Reply::Done)
+    }
+}
