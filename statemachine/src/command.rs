@@ -78,6 +78,8 @@ tagged::tagged! {
         DeleteProtocol { protocol: ProtocolId } = 11,
         /// An operator says that an agent does not come back, and that its disk is lost.
         LoseAgent { agent: AgentId } = 14,
+        /// An operator holds every role of a session until `ResumeSession`.
+        PauseSession { session: SessionId, reason: String } = 41,
         /// An operator lets a paused session go on.
         ResumeSession {
             session: SessionId,
@@ -215,6 +217,7 @@ impl Command {
     pub fn needs(&self) -> Option<Feature> {
         match self {
             Command::Report(report) => report.needs(),
+            Command::PauseSession { .. } => Some(Feature::OperatorPause),
             Command::App(_) => Some(Feature::Applications),
             Command::RegisterAgent { traits, .. } if traits.is_reserved() => Some(Feature::Namespaces),
             Command::StartSession { from, .. } if from.iter().any(|role| role.blob().is_some()) => {

@@ -47,6 +47,8 @@ pub enum Feature {
     Questions,
     /// Steps without a result are garbage-collected.
     OpenStepsExpire,
+    /// An operator can pause a session of a deployment file.
+    OperatorPause,
     /// A session that starts from a snapshot inherits the snapshot's steps.
     InheritedSteps,
     /// Applications, and the history of finished sessions.
@@ -66,6 +68,7 @@ impl Feature {
             | Feature::CheckpointsCoverOutputs
             | Feature::LimitRelief
             | Feature::Questions
+            | Feature::OperatorPause
             | Feature::OpenStepsExpire
             | Feature::Applications
             | Feature::ExhaustedAgents

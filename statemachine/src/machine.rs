@@ -135,6 +135,9 @@ impl StateMachine {
             Command::LoseAgent { agent } => self.declare_lost(moment, agent, effects),
             Command::CordonAgent { agent, duty } => self.cordon(moment, agent, *duty, effects),
             Command::SetLease { ttl_ms } => self.set_lease(*ttl_ms),
+            Command::PauseSession { session, reason } => {
+                self.on(moment, session, |scene, session| pause::by_operator(scene, session, reason, effects))
+            }
             Command::ResumeSession { session, generation, from } => {
                 self.on(moment, session, |scene, session| pause::resume(scene, session, *generation, *from, effects))
             }

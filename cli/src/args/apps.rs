@@ -119,7 +119,7 @@ pub(crate) enum AppSession {
         #[arg(long, value_name = "CURSOR", default_value_t = 0)]
         after: u64,
     },
-    /// Pause an app session until `session resume`
+    /// Pause a session until `session resume`
     Pause(Stop),
     /// Stop an app session at once, without cleanup or compensations
     Terminate(Stop),

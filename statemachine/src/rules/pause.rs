@@ -8,11 +8,14 @@ use crate::command::{FailureCause, Rejection, Reply, ResumeFrom};
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::ids::Generation;
+use crate::printable::excerpt;
 use crate::recovery::{FailedRole, Scope};
 use crate::rules::opening::Failure;
 use crate::rules::scene::{Scene, require_live, require_named};
 use crate::rules::{opening, orders};
 use crate::session::{Pause, Phase, Session};
+
+const REASON_CHARACTERS: usize = 1_000;
 
 /// Whatever is decided from now on waits for an operator.
 pub(super) fn pause(scene: &Scene<'_>, session: &mut Session, reason: String) {
@@ -20,6 +23,30 @@ pub(super) fn pause(scene: &Scene<'_>, session: &mut Session, reason: String) {
         session.tell(scene.moment.time, SessionEventKind::Paused { reason: reason.clone() });
         session.paused = Some(Pause { reason, since: scene.moment.time });
     }
+}
+
+/// Handles [`Command::PauseSession`](crate::command::Command::PauseSession). The workers keep running but do no event, so resuming
+/// repeats nothing.
+pub(crate) fn by_operator(
+    scene: &Scene<'_>,
+    session: &mut Session,
+    reason: &str,
+    effects: &mut Vec<Effect>,
+) -> Result<Reply, Rejection> {
+    require_live(session)?;
+    if session.paused.is_some() {
+        return Ok(Reply::Done);
+    }
+    let reason =
+        if reason.is_empty() { "paused by an operator".to_owned() } else { excerpt(reason, REASON_CHARACTERS) };
+    pause(scene, session, reason);
+    match session.phase {
+        Phase::Running => opening::open(scene, session, Vec::new(), Scope::Minimal, scene.moment.time, effects),
+        Phase::Restoring(_) => orders::order_everyone(session, effects),
+        // The order that follows the decision carries the pause.
+        Phase::Gathering(_) | Phase::Ended { .. } => {}
+    }
+    Ok(Reply::Done)
 }
 
 /// Handles [`Command::ResumeSession`](crate::command::Command::ResumeSession).

@@ -108,6 +108,7 @@ scripts! {
     question_changed
     limit_relief
     paused
+    paused_by_operator
     placement
     refused
     relieved
@@ -309,6 +310,7 @@ impl Script {
             Command::DeleteSession { session, .. }
             | Command::StartSession { session, .. }
             | Command::CancelSession { session, .. }
+            | Command::PauseSession { session, .. }
             | Command::ResumeSession { session, .. }
             | Command::RestartRole { session, .. }
             | Command::SaveSession { session, .. }

@@ -39,6 +39,21 @@ pub(crate) struct AppsService {
 type Answer<T> = Result<Response<T>, Status>;
 
 impl AppsService {
+    /// Pauses a session of a deployment file. Returns false if the id is not that of such a session.
+    async fn pause_deployment(
+        &self,
+        caller: &Caller,
+        id: RequestId,
+        request: &v1::AppControlRequest,
+    ) -> Result<bool, RequestError> {
+        let (session, reason) = (SessionId(request.id.clone()), request.reason.clone());
+        self.cluster.before_reading(false).await?;
+        if self.cluster.replica.view().session_with_protocol(&session).is_err() {
+            return Ok(false);
+        }
+        self.cluster.change(caller, Ok((id, Command::PauseSession { session, reason }))).await.and(Ok(true))
+    }
+
     async fn commit(
         &self,
         caller: &Caller,
@@ -154,6 +169,9 @@ impl v1::applications_server::Applications for AppsService {
     async fn control(&self, request: Request<v1::AppControlRequest>) -> Answer<v1::AppControlReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let (request_id, action) = (request::request_id(&request.request_id)?, request.action());
+        if action == v1::AppAction::Pause && self.pause_deployment(&caller, request_id, &request).await? {
+            return Ok(Response::new(v1::AppControlReply {}));
+        }
         let (id, upgrades) = (SessionId(request.id), action == v1::AppAction::Upgrade);
         let command = if upgrades || (action == v1::AppAction::Resize && !request.sizes.is_empty()) {
             sizes::reshape(&self.cluster, id, &request.sizes, upgrades).await?

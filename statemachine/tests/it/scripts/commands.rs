@@ -22,6 +22,7 @@ use super::events;
 use crate::images::{history, image};
 
 impl Script {
+    #[expect(clippy::too_many_lines, reason = "one flat match")]
     pub(super) fn entry(&mut self, directive: &str, input: &str, arguments: &mut Arguments<'_>) -> String {
         self.fixture.time = arguments.number("time").unwrap_or(self.fixture.time + 10);
         let request = arguments.number("request");
@@ -53,6 +54,10 @@ impl Script {
             "uncordon" => Command::CordonAgent { agent: arguments.agent(), duty: Duty::Open },
             "drain" => Command::CordonAgent { agent: arguments.agent(), duty: Duty::Draining },
             "lease" => Command::SetLease { ttl_ms: arguments.number("ttl").expect("ttl=") },
+            "pause" => Command::PauseSession {
+                session: arguments.session(),
+                reason: arguments.word("reason").unwrap_or_default(),
+            },
             "resume" => {
                 let (session, generation) = (arguments.session(), arguments.generation());
                 let from = match arguments.word("role").map(|role| self.role(&session, &role)) {
