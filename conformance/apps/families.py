@@ -36,6 +36,8 @@ async def member(ctx: Context, job: Job) -> None:
     question = (await ctx.receive("main")).payload
     if ctx.index == 2:
         job.crash_point("member")
+    if ctx.recovery is not None:
+        job.first_time(f"recovered-{ctx.recovery.reason}")
     await ctx.send("main", "answer", [question * ctx.index, ctx.size()])
     while (message := await ctx.receive("main")).label == "item":
         row = await ctx.step("effect", job.record, message.payload)

@@ -27,6 +27,7 @@ async function main(ctx: Context, job: Job): Promise<unknown> {
 async function member(ctx: Context, job: Job): Promise<void> {
   const question = (await ctx.receive<number>("main")).payload;
   if (ctx.index === 2) job.crashPoint("member");
+  if (ctx.recovery !== undefined) job.firstTime(`recovered-${ctx.recovery.reason}`);
   await ctx.send("main", "answer", [question * ctx.index, ctx.size()]);
   for (;;) {
     const { label, payload } = await ctx.receive<string>("main");

@@ -136,3 +136,12 @@ def test_tsc_rejects_programs_that_break_the_protocol(cluster, project):
     errors = run(cluster, "tsc", cwd=project, status=2).stdout
     assert {line.partition(".ts(")[0] for line in errors.splitlines() if ".ts(" in line} == set(mistakes)
     assert result(cluster.client.start(cluster.deploy(str(project / "app.ts")), {"cents": 5})) == 6
+
+
+def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
+    run(cluster, BINARY, "init", tmp_path, "--template", "typescript")
+    assert json.loads(run(cluster, BINARY, "run", "app.ts", cwd=tmp_path).stdout) == "book: paid 42"
+    codegen = json.loads((tmp_path / "package.json").read_text())["scripts"]["codegen"].split()[1:]
+    states = (tmp_path / "protocol.states.ts").read_text()
+    run(cluster, BINARY, *codegen, cwd=tmp_path)
+    assert (tmp_path / "protocol.states.ts").read_text() == states

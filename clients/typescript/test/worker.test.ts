@@ -214,6 +214,21 @@ test("dispatch resumes from its own checkpoint with the next item", async () => 
   assert.deepEqual([to, decode(payload)], ["w[2]", "c"]);
 });
 
+test("collect allows a checkpoint only where no message waits and another will come", async () => {
+  const agent = new Agent(
+    appOf(
+      async (ctx) => {
+        for await (const { payload } of ctx.collect("w")) await ctx.checkpoint(payload);
+      },
+      { checkpointEvery: 1 },
+    ),
+  );
+  await agent.start({ families: { w: { size: 2 } } });
+  const frames = await agent.send(message(1, "w[1]", 1, { more: true }), message(1, "w[2]", 2));
+  assert.deepEqual(types(frames), ["checkpoint", "receive"]);
+  assert.deepEqual(types(await agent.send(message(2, "w[1]", 3, { last: true }))), ["done"]);
+});
+
 test("an app rejects mistakes where it is declared", () => {
   assert.throws(() => new App("a b"), /not an app name/);
   assert.throws(() => new App("a", { max_restarts: 1 } as never), /no option `max_restarts`/);

@@ -131,8 +131,16 @@ export class RoleContext implements Context {
         if (waiting === undefined) instance.mailbox.keep(await instance.receiveBatch(name, "available"));
         return waiting;
       });
-      if (delivery !== undefined) yield decodeMessage(delivery, parse);
-      if (delivery?.last) return;
+      if (delivery === undefined) continue;
+      // A role that resumed from a checkpoint after the last message would come back here and wait for another.
+      const hold = delivery.last ? 1 : 0;
+      this.#instance.checkpointHolds += hold;
+      try {
+        yield decodeMessage(delivery, parse);
+      } finally {
+        this.#instance.checkpointHolds -= hold;
+      }
+      if (delivery.last) return;
     }
   }
 

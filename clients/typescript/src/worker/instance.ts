@@ -35,6 +35,8 @@ export class Instance {
   compensations: Compensation[] = [];
   nowMs: number;
   checkpointDue = false;
+  /** While positive, the role is at a place to which it could not return from a checkpoint. */
+  checkpointHolds = 0;
   /** The role continues in another process after its next checkpoint. */
   stopsAtCheckpoint = false;
   /** Set by `cancel`. */
@@ -121,7 +123,7 @@ export class Instance {
   /** Whether nothing is pending except abandoned timers, which a checkpoint drops. */
   get canCheckpoint(): boolean {
     const isQuiet = this.steps.size === 0 && this.mailbox.isEmpty && this.#answers().length === 0;
-    return isQuiet && this.cancellation === undefined;
+    return isQuiet && this.cancellation === undefined && this.checkpointHolds === 0;
   }
 
   /** Tells the agent if the instance can do nothing until a request is answered. */
