@@ -10,15 +10,13 @@ trap 'rm -rf "$emitted"' EXIT
 export NODE_PATH="${NODE_PATH:+$NODE_PATH:}/usr/share/nodejs"
 status=0
 
-if [ -f tsconfig.json ]; then
-    tsc -p tsconfig.json --noEmit false --outDir "$emitted/typescript" --rootDir . --removeComments || status=1
-    (cd "$emitted" && eslint --format unix --no-eslintrc --config "$OLDPWD/.eslintrc.json" --rule "no-var: off" .) || status=1
-fi
+tsc -p tsconfig.json --noEmit false --outDir "$emitted/typescript" --rootDir . --removeComments || status=1
+(cd "$emitted" && eslint --format unix --no-eslintrc --config "$OLDPWD/.eslintrc.json" --rule "no-var: off" .) || status=1
 
 # tsc also reports on the exempt files, which the others import.
 grep '^[^#].*\.js$' .eslintignore | sed 's/$/(/' > "$emitted/exempt"
 tsc -p web/tsconfig.json --pretty false | grep -v '^ ' | grep -vFf "$emitted/exempt" && status=1
 
-find . \( -name target -o -name dist -o -name node_modules -o -name '.?*' \) -prune -o \
+find . \( -name target -o -name dist -o -name build -o -name node_modules -o -name '.?*' \) -prune -o \
     \( -name '*.js' -o -name '*.[cm]js' \) -exec eslint --format unix --quiet {} + || status=1
 exit $status

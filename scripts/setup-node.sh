@@ -10,9 +10,12 @@ command -v eslint >/dev/null 2>&1 || missing="$missing eslint"
 # shellcheck disable=SC2086
 [ -z "$missing" ] || scripts/install-packages.sh $missing
 
+# The SDK's scripts use the compiler's API, so checking them needs its definitions.
+mkdir -p node_modules/@types
+[ -e node_modules/typescript ] || ln -sfn "$(dirname "$(dirname "$(realpath "$(command -v tsc)")")")" node_modules/typescript
+
 types=node_modules/@types/node
 [ ! -f "$types/index.d.ts" ] || exit 0
-mkdir -p node_modules/@types
 rm -rf "$types"
 if [ -f /usr/share/nodejs/@types/node/index.d.ts ]; then
     cp -RL /usr/share/nodejs/@types/node "$types"
