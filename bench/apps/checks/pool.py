@@ -87,9 +87,10 @@ async def main(options: argparse.Namespace) -> bool:
     print(f"kills: {dict(kills)}; {rate(job):,.0f} items per second")
     if len(kills) < 3 or len(memory) < 8:
         print("the run was too short for every kind of kill: raise --items")
-        return False
-    # The Raft log grows until its next compaction.
-    passed &= is_flat("memory", memory, 32 << 20) & is_flat("disk", disk, 256 << 20)
+        passed = False
+    else:
+        # The Raft log grows until its next compaction.
+        passed &= is_flat("memory", memory, 32 << 20) & is_flat("disk", disk, 256 << 20)
 
     seconds = options.item_ms / 1000
     ideal = (options.workers - 1 + 1 / pool.SLOWDOWN) / seconds

@@ -27,9 +27,7 @@ async def run_race(progress: str, client: rekindle.AsyncClient, number: int) -> 
     handle = await client.start(app, race.Race(number, seconds, progress), id=f"race-{number}")
     if app == "race-external":
         await asyncio.sleep(seconds)
-        # The protocol has it send this label twice, once to each role.
-        with contextlib.suppress(rekindle.SessionEnded):
-            await handle.signal("runner", "arrived")
+        with contextlib.suppress(rekindle.SessionEnded, rekindle.StaleQuestion):
             await handle.signal("runner", "arrived")
     try:
         return list(await handle.result(timeout=120, or_paused=True))

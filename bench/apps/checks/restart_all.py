@@ -22,7 +22,7 @@ GOAL = 0.7
 
 async def main(options: argparse.Namespace) -> bool:
     expected = training.reference(jobs.create(options))
-    cluster = Cluster(options)
+    cluster = Cluster(options, blobs=True)
     await cluster.start()
     await cluster.deploy("training.py")
     client = rekindle.AsyncClient(await cluster.endpoints())

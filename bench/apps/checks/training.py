@@ -16,7 +16,7 @@ from programs import training, work
 async def main(options: argparse.Namespace) -> bool:
     expected = training.reference(jobs.create(options))
     print(f"weights of a plain loop: {expected}")
-    cluster = Cluster(options)
+    cluster = Cluster(options, blobs=True)
     await cluster.start()
     await cluster.deploy("training.py")
     client = rekindle.AsyncClient(await cluster.endpoints())

@@ -3,6 +3,7 @@
 import argparse
 import asyncio
 import json
+import os
 import subprocess
 import sys
 import time
@@ -24,8 +25,9 @@ def endpoint(node: int) -> str:
 
 
 class Cluster:
-    def __init__(self, options: argparse.Namespace) -> None:
+    def __init__(self, options: argparse.Namespace, blobs: bool = False) -> None:
         self.options = options
+        self.blobs = blobs
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         self.agents: dict[int, subprocess.Popen[bytes]] = {}
 
@@ -49,6 +51,8 @@ class Cluster:
     def start_agent(self, agent: int) -> None:
         name = f"agent-{agent}"
         flags = f"--name {name} --listen 127.0.0.1:{7200 + agent} --data-dir {name}".split()
+        if self.blobs:
+            flags += ["--blobs", f"file://{os.path.abspath('blobs')}"]
         self.agents[agent] = processes.spawn("agents", name, self.options.rekindle, "agent", "start", *flags)
 
     def kill_node(self, node: int) -> None:

@@ -23,29 +23,24 @@ class Race:
     progress: str
 
 
-async def act(ctx: rekindle.Context, race: Race) -> str:
-    """Receives the branch and has a side effect on it, which stays visible even if a crash undid the branch."""
-    label = (await ctx.receive("runner")).label
-    await ctx.step("act", work.mark, race.progress, race.number, BRANCHES.index(label), idempotent=True)
-    return label
-
-
 @app.role()
 async def judge(ctx: rekindle.Context, race: Race) -> list[str]:
     await ctx.send("runner", "go")
-    return [await act(ctx, race), (await ctx.receive("witness", str)).payload]
+    return [message.payload for message in await ctx.gather("witness", str)]
 
 
-@app.role()
+@app.role(count=2)
 async def witness(ctx: rekindle.Context, race: Race) -> None:
-    await ctx.send("judge", "saw", await act(ctx, race))
+    label = (await ctx.receive("runner")).label
+    # This side effect would stay visible if a crash undid the branch.
+    await ctx.step("act", work.mark, race.progress, race.number, BRANCHES.index(label), idempotent=True)
+    await ctx.send("judge", "saw", label)
 
 
 async def runner(ctx: rekindle.Context, race: Race) -> None:
     await ctx.receive("judge")
     await asyncio.sleep(race.seconds)
-    await ctx.send("judge", "arrived")
-    await ctx.send("witness", "arrived")
+    await ctx.send("witness[*]", "arrived")
 
 
 if IS_EXTERNAL:
