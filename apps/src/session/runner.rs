@@ -135,6 +135,11 @@ impl Runner<'_> {
                 }
                 let event = Event::Sent { to, edge, digest };
                 self.context.reporter.push(Record::Event { role, event: event.clone() });
+                // If this send were lost, the runtime could take another branch in its place.
+                let machine = self.track.machine(network);
+                if machine.may_crash || !self.track.progress.cursor.fallbacks(machine).is_empty() {
+                    self.context.reporter.mark_choice();
+                }
                 self.context.send(self.track, network, transition, payload, copies);
                 self.track.pass(Some(event));
             }
