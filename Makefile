@@ -47,6 +47,7 @@ test-typescript: setup-node
 
 # The same scenarios for every SDK; see conformance/README.md.
 test-conformance: build venv setup-node
+	$(CARGO) build --locked --workspace --examples
 	$(IN_VENV) python -m pytest conformance/tests
 
 # Checks the links of all Markdown pages, and runs the tutorials as printed.

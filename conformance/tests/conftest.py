@@ -20,6 +20,7 @@ BINARY = Path(os.environ.get("REKINDLE") or shutil.which("rekindle") or "rekindl
 LANGUAGES = {
     "python": str(APPS / "{}.py"),
     "typescript": str(APPS / "{}.ts"),
+    "rust": str(BINARY.parent / "examples" / "{}"),
 }
 
 

@@ -6,7 +6,7 @@ from conftest import LANGUAGES, Session, result
 ITEMS = ["poison", "p", "q", "r", "s", "t"]
 
 
-@pytest.mark.parametrize("language", ["python", "typescript"])
+@pytest.mark.parametrize("language", LANGUAGES)
 def test_a_pool_with_a_dead_letter_a_deadline_and_children(cluster, language, crash, tmp_path):
     cluster.deploy(LANGUAGES["python"].format("scenarios"))
     session = Session(cluster, LANGUAGES[language].format("families"), tmp_path)

@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// What each crate may use of the workspace, in the built product.
-const ALLOWED: [(&str, &[&str]); 20] = [
+const ALLOWED: &[(&str, &[&str])] = &[
     ("rekindle-files", &[]),
     ("rekindle-os", &[]),
     ("rekindle-keeper", &["rekindle-os"]),
@@ -101,6 +101,7 @@ const ALLOWED: [(&str, &[&str]); 20] = [
         ],
     ),
     ("rekindle-worker", &[]),
+    ("rekindle-sdk", &[]),
     ("rekindle-examples", &["rekindle-worker"]),
     (
         "rekindle-jepsen",
@@ -150,7 +151,7 @@ fn crates_use_only_what_the_architecture_allows() {
     let known: BTreeSet<&str> = ALLOWED.iter().map(|(name, _)| *name).collect();
     let present: BTreeSet<&str> = dependencies.keys().map(String::as_str).collect();
     assert_eq!(known, present, "a crate is missing in the list of allowed arrows, or gone");
-    for (name, allowed) in ALLOWED {
+    for &(name, allowed) in ALLOWED {
         for used in dependencies[name].iter().filter(|used| present.contains(used.as_str())) {
             assert!(allowed.contains(&used.as_str()), "{name} must not use {used}");
         }

@@ -1,0 +1,12 @@
+//! Generates the client of the `Applications` service. No `protoc` is needed.
+
+use std::error::Error;
+
+const PROTO_DIRECTORY: &str = "../../proto/proto";
+const FILE: &str = "rekindle/v1/apps.proto";
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed={PROTO_DIRECTORY}/{FILE}");
+    let builder = tonic_prost_build::configure().build_server(false).bytes(".rekindle.v1.Payload");
+    Ok(builder.compile_fds(protox::compile([FILE], [PROTO_DIRECTORY])?)?)
+}

@@ -1,0 +1,244 @@
+//! The declaration of an app, and the commands of its executable.
+
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::instance::compensations::{Registry, Undo};
+use crate::payload::{Decode, milliseconds};
+use crate::role::{Role, RoleFn, RoleSettings};
+use crate::schedule::Schedule;
+use crate::{host, panics};
+
+/// A protocol and the code of its roles.
+///
+/// The cluster validates the settings when the app is deployed.
+#[must_use]
+pub struct App {
+    name: String,
+    protocol: PathBuf,
+    /// Keys of the manifest.
+    settings: Map<String, Value>,
+    environment: Map<String, Value>,
+    role_settings: Map<String, Value>,
+    schedules: Vec<Value>,
+    roles: HashMap<String, Arc<Role>>,
+    compensations: Registry,
+    /// The first mistake in the declaration.
+    mistake: Option<String>,
+}
+
+impl App {
+    /// Declares an app. `name` has 1 to 64 letters, digits, `-`, `_` or `.`.
+    ///
+    /// `protocol` is the Scribble file, which is read at deployment. A relative path is looked up in the directory of the
+    /// executable and then in those above it, so a file beside `Cargo.toml` is found from `target/debug`. Workers run in
+    /// the protocol's directory.
+    pub fn new(name: &str, protocol: impl Into<PathBuf>) -> Self {
+        App {
+            name: name.to_owned(),
+            protocol: protocol.into(),
+            settings: Map::new(),
+            environment: Map::new(),
+            role_settings: Map::new(),
+            schedules: Vec::new(),
+            roles: HashMap::new(),
+            compensations: Registry::default(),
+            mistake: None,
+        }
+    }
+
+    /// Declares the code of a role or a family. The first declared role returns the session's result.
+    pub fn role<Arguments>(self, name: &str, function: impl RoleFn<Arguments>) -> Self {
+        self.role_with(name, function, RoleSettings::default())
+    }
+
+    /// Declares the code of a role, with settings.
+    pub fn role_with<Arguments>(
+        mut self,
+        name: &str,
+        function: impl RoleFn<Arguments>,
+        settings: RoleSettings,
+    ) -> Self {
+        self.settings.entry("result_role").or_insert_with(|| name.into());
+        let role = Role {
+            function: Box::new(move |context, input| function.call(context, input)),
+            checkpoint_every: settings.checkpoint_every,
+            returns_result: self.roles.is_empty(),
+        };
+        self.roles.insert(name.to_owned(), role.into());
+        self.declare(name, settings.keys.into())
+    }
+
+    /// Declares a role without code. Clients send its messages with [`Handle::signal`](crate::client::Handle::signal).
+    pub fn external(self, name: &str) -> Self {
+        self.declare(name, json!({"external": true}))
+    }
+
+    /// Declares a family of external roles.
+    pub fn external_family(self, name: &str, members: u32) -> Self {
+        self.declare(name, json!({"external": true, "count": members}))
+    }
+
+    /// Names a function that is passed to [`Step::compensate`](crate::Step::compensate), so that a checkpoint can refer
+    /// to it. Only roles that take checkpoints need this.
+    pub fn compensation<T, F, Fut>(mut self, name: &str, function: F) -> Self
+    where
+        T: Decode,
+        F: Fn(T) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result> + Send + 'static,
+    {
+        self.mistake = self.mistake.or(self.compensations.insert(name, Undo::new(function)).err());
+        self
+    }
+
+    /// Starts a session at each tick of the schedule.
+    pub fn schedule(mut self, schedule: Schedule) -> Self {
+        match schedule.into_manifest(self.schedules.len() + 1) {
+            Ok(schedule) => self.schedules.push(schedule),
+            Err(error) => self.mistake = self.mistake.or(Some(error.to_string())),
+        }
+        self
+    }
+
+    /// Selects a global protocol of the file, if it has several.
+    pub fn global_protocol(self, name: &str) -> Self {
+        self.set("global_protocol", name)
+    }
+
+    /// Cancels a session that has not finished in this time.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        self.set("timeout_ms", milliseconds(timeout))
+    }
+
+    /// How long finished sessions are kept. Default: 7 days.
+    pub fn keep(self, time: Duration) -> Self {
+        self.set("keep_ms", milliseconds(time))
+    }
+
+    /// Queues further sessions while this many run.
+    pub fn max_concurrent(self, sessions: u32) -> Self {
+        self.set("max_concurrent", sessions)
+    }
+
+    /// Rejects further starts with [`ErrorKind::QueueFull`] while this many sessions are queued. Default: 100,000.
+    pub fn max_queued(self, sessions: u32) -> Self {
+        self.set("max_queued", sessions)
+    }
+
+    /// How often a role restarts without progress before the session pauses. Default: 7.
+    pub fn max_restarts(self, restarts: u32) -> Self {
+        self.set("max_restarts", restarts)
+    }
+
+    /// A session that waits this long for a timer or signal leaves its worker. Default: 1 s. Zero: never.
+    pub fn evict_after(self, time: Duration) -> Self {
+        self.set("evict_after_ms", milliseconds(time))
+    }
+
+    /// A worker that cannot stop an instance in this time is killed. Default: 30 s.
+    pub fn abort_timeout(self, timeout: Duration) -> Self {
+        self.set("abort_timeout_ms", milliseconds(timeout))
+    }
+
+    /// Stores each message in the Raft log before it is delivered.
+    pub fn durable_messages(self) -> Self {
+        self.set("durable_messages", true)
+    }
+
+    /// Sets an environment variable for the workers.
+    pub fn environment(mut self, name: &str, value: &str) -> Self {
+        self.environment.insert(name.to_owned(), value.into());
+        self
+    }
+
+    /// Runs the command that the process was started with, and returns its exit status.
+    ///
+    /// `rekindle run`, `dev` and `deploy` start the executable with `describe --out PATH`, and agents start it with
+    /// `worker`. A worker hosts roles on the current Tokio runtime, and exits the process when its agent has gone.
+    pub async fn run(self) -> ExitCode {
+        let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+        let result = match (&self.mistake, &arguments[..]) {
+            (Some(mistake), _) => Err(format!("app `{}`: {mistake}", self.name).into()),
+            (_, [command]) if command == "worker" => self.serve().await,
+            (_, [command]) if command == "describe" => self.describe(None),
+            (_, [command, flag, out]) if command == "describe" && flag == "--out" => self.describe(Some(out.as_ref())),
+            _ => {
+                let program = std::env::args_os().next().unwrap_or_default();
+                Err(format!("this program is a Rekindle app\nhint: run `rekindle run {}`", program.display()).into())
+            }
+        };
+        let Err(error) = result else { return ExitCode::SUCCESS };
+        let _ = writeln!(io::stderr(), "error: {error}");
+        ExitCode::FAILURE
+    }
+
+    fn set(mut self, key: &str, value: impl Serialize) -> Self {
+        self.settings.insert(key.to_owned(), json!(value));
+        self
+    }
+
+    fn declare(mut self, role: &str, settings: Value) -> Self {
+        if self.role_settings.insert(role.to_owned(), settings).is_some() {
+            self.mistake.get_or_insert_with(|| format!("the role `{role}` is declared twice"));
+        }
+        self
+    }
+
+    fn describe(self, out: Option<&Path>) -> Result {
+        let text = format!("{:#}\n", self.manifest(&std::env::current_exe()?)?);
+        let Some(out) = out else { return Ok(io::stdout().write_all(text.as_bytes())?) };
+        Ok(std::fs::write(out, text).map_err(|error| format!("cannot write {}: {error}", out.display()))?)
+    }
+
+    fn manifest(self, executable: &Path) -> Result<Value, Error> {
+        let App { name, protocol, mut settings, .. } = self;
+        let invalid = |problem: String| Error::new(ErrorKind::InvalidApp, format!("app `{name}`: {problem}"));
+        if self.roles.is_empty() {
+            return Err(invalid("it has no role\nhint: declare one with `App::role`".to_owned()));
+        }
+        let mut candidates = executable.ancestors().skip(1).map(|directory| directory.join(&protocol));
+        let Some(protocol) = candidates.find_map(|path| path.canonicalize().ok()) else {
+            let (protocol, hint) = (protocol.display(), r#"pass `concat!(env!("CARGO_MANIFEST_DIR"), "/NAME.scr")`"#);
+            return Err(invalid(format!("{protocol} is not beside or above {}\nhint: {hint}", executable.display())));
+        };
+        let program = Path::new(".").join(executable.file_name().unwrap_or_default());
+        settings.extend([
+            ("name".to_owned(), json!(name)),
+            ("protocol".to_owned(), json!(protocol.to_string_lossy())),
+            ("command".to_owned(), json!([program.to_string_lossy(), "worker"])),
+            ("environment".to_owned(), self.environment.into()),
+            ("roles".to_owned(), self.role_settings.into()),
+            ("schedules".to_owned(), self.schedules.into()),
+        ]);
+        Ok(settings.into())
+    }
+
+    async fn serve(self) -> Result {
+        if std::env::var_os("REKINDLE_WORKER_FD").is_none_or(|descriptor| descriptor != "0") {
+            return Err(
+                "only an agent can start a worker\nhint: use `rekindle run FILE` or `rekindle deploy FILE`".into()
+            );
+        }
+        let socket = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        // Child processes of steps must not inherit the socket.
+        nix::unistd::dup2_stdin(std::fs::File::open("/dev/null")?)?;
+        socket.set_nonblocking(true)?;
+        let (reader, writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
+        panics::record_locations();
+        match host::serve(self.roles, self.compensations, reader, writer).await {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(format!("malformed frame: {error}").into()),
+            // Dropping the runtime would wait for steps that block a thread.
+            _ => std::process::exit(0),
+        }
+    }
+}

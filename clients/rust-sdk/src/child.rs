@@ -1,0 +1,130 @@
+//! Sessions that a role starts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::channel::oneshot;
+
+use crate::error::{Error, ErrorKind, shortened};
+use crate::frames::{ChildStatus, ToAgent};
+use crate::instance::Instance;
+use crate::payload::{Decode, Payload, VALUE_BYTES, milliseconds};
+
+type Answer = oneshot::Receiver<(ChildStatus, Payload)>;
+
+/// A child session that has not started, from [`Context::child`](crate::Context::child).
+///
+/// Its calls fail with [`ErrorKind::Failed`], [`ErrorKind::TimedOut`], [`ErrorKind::Cancelled`] or [`ErrorKind::Terminated`]
+/// if the child cannot start or does not complete.
+#[must_use = "a child starts only with `call`, `start` or `detach`"]
+pub struct ChildCall {
+    instance: Arc<Instance>,
+    app: String,
+    name: String,
+    input: Result<Payload, Error>,
+    timeout_ms: Option<u64>,
+}
+
+impl ChildCall {
+    pub(crate) fn new(instance: &Arc<Instance>, app: &str, input: Result<Payload, Error>) -> Self {
+        ChildCall { instance: Arc::clone(instance), app: app.to_owned(), name: app.to_owned(), input, timeout_ms: None }
+    }
+
+    /// Names the child: its id is `SESSION:ROLE:KEY`. A key may be used repeatedly. Default: the app's name.
+    pub fn key(self, key: &str) -> Self {
+        ChildCall { name: shortened(key, 200).replace(char::is_control, " "), ..self }
+    }
+
+    /// Cancels the child if it has not finished in this time.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        ChildCall { timeout_ms: Some(milliseconds(timeout).max(1)), ..self }
+    }
+
+    /// Runs the child and returns its result. Cancelling the parent cancels the child.
+    pub fn call<T: Decode>(self) -> impl Future<Output = Result<T, Error>> + Send {
+        let (key, (ended, end)) = (self.unique_key(), oneshot::channel());
+        async move {
+            let instance = self.request(key?, None, Some(ended))?;
+            outcome(&instance, end).await?.1.decode()
+        }
+    }
+
+    /// Returns once the child has started. The role saves no checkpoint while it holds a [`Child`] that has not finished.
+    pub fn start(self) -> impl Future<Output = Result<Child, Error>> + Send {
+        let (key, (started, start), (ended, end)) = (self.unique_key(), oneshot::channel(), oneshot::channel());
+        async move {
+            let instance = self.request(key?, Some(started), Some(ended))?;
+            Ok(Child { id: outcome(&instance, start).await?.0, instance, end })
+        }
+    }
+
+    /// Starts a child that is not cancelled with its parent, and returns its id.
+    pub fn detach(self) -> impl Future<Output = Result<String, Error>> + Send {
+        let (key, (started, start)) = (self.unique_key(), oneshot::channel());
+        async move {
+            let instance = self.request(key?, Some(started), None)?;
+            Ok(outcome(&instance, start).await?.0)
+        }
+    }
+
+    /// Keys follow the order of the calls, because `select!` may poll futures in a random order.
+    fn unique_key(&self) -> Result<String, Error> {
+        Ok(self.instance.state_for("child")?.requests.progress.key(format!("call/{}", self.name)))
+    }
+
+    fn request(
+        self,
+        key: String,
+        started: Option<oneshot::Sender<(ChildStatus, Payload)>>,
+        ended: Option<oneshot::Sender<(ChildStatus, Payload)>>,
+    ) -> Result<Arc<Instance>, Error> {
+        let ChildCall { instance, app, mut name, input, timeout_ms } = self;
+        let input = input?.within(VALUE_BYTES, "the input of a child session")?;
+        // The first use of a key before any checkpoint names the child as it is.
+        let (round, occurrence) = key.split('/').next().zip(key.rsplit('/').next()).unwrap_or_default();
+        if (round, occurrence) != ("0", "1") {
+            name += &format!("~{round}.{occurrence}");
+        }
+        let mut state = instance.enter("child")?;
+        let [started, request] = [started, ended].map(|answer| {
+            let (answer, number) = (answer?, state.requests.next_number());
+            state.children.insert(number, answer);
+            Some(number)
+        });
+        drop(state);
+        instance.port.write_with(ToAgent::Call { started, request, key, name, app, timeout_ms }, input);
+        Ok(instance)
+    }
+}
+
+/// A child session that has started.
+pub struct Child {
+    id: String,
+    instance: Arc<Instance>,
+    end: Answer,
+}
+
+impl Child {
+    /// Its id, which begins with the parent's.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Waits for the session and returns its result.
+    pub async fn result<T: Decode>(self) -> Result<T, Error> {
+        outcome(&self.instance, self.end).await?.1.decode()
+    }
+}
+
+/// The id and the result in a `child` frame.
+async fn outcome(instance: &Instance, answer: Answer) -> Result<(String, Payload), Error> {
+    let (ChildStatus { id, status, reason, .. }, result) = instance.answer(answer).await?;
+    let (kind, ending) = match status.as_str() {
+        "queued" | "completed" => return Ok((id, result)),
+        "cancelled" => (ErrorKind::Cancelled, "was cancelled"),
+        "timed_out" => (ErrorKind::TimedOut, "timed out"),
+        "terminated" => (ErrorKind::Terminated, "was terminated"),
+        _ => (ErrorKind::Failed, "failed"),
+    };
+    Err(Error::new(kind, format!("child session `{id}` {ending}: {reason}")))
+}

@@ -1,0 +1,180 @@
+//! Starts, reads and controls sessions over gRPC.
+//!
+//! Every call follows the leader and retries until the client's timeout, so a failover is invisible. Waiting is by push.
+
+mod feeds;
+mod handle;
+mod models;
+mod routing;
+mod settings;
+mod tls;
+
+#[allow(clippy::pedantic, unreachable_pub, dead_code, reason = "generated")]
+mod v1 {
+    tonic::include_proto!("rekindle.v1");
+}
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+
+pub use self::handle::Handle;
+pub use self::models::{LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent};
+use self::routing::{Attempts, Router};
+pub use self::settings::ClientBuilder;
+use crate::error::Error;
+use crate::instance::progress::uuid;
+use crate::payload::{Encode, VALUE_BYTES, milliseconds};
+
+/// The items of a call. The stream ends after an error.
+pub type Items<T> = BoxStream<'static, Result<T, Error>>;
+
+/// A client of a cluster. Clones share the connections, which are opened on first use.
+#[derive(Clone)]
+pub struct Client {
+    router: Arc<Router>,
+}
+
+/// The options of [`Client::start_with`].
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct StartOptions(v1::AppStartRequest);
+
+impl StartOptions {
+    /// The session's id: 1 to 256 bytes. An id never runs twice while the session is kept. Default: a random UUID.
+    pub fn id(mut self, id: &str) -> Self {
+        id.clone_into(&mut self.0.id);
+        self
+    }
+
+    /// Cancels the session if it has not finished in this time, counted from the end of the delay.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.0.timeout_ms = milliseconds(timeout).max(1);
+        self
+    }
+
+    /// Starts the session later.
+    pub fn delay(mut self, delay: Duration) -> Self {
+        self.0.delay_ms = milliseconds(delay);
+        self
+    }
+
+    /// Sets the size of a family. Default: the app's own.
+    pub fn size(mut self, family: &str, members: u32) -> Self {
+        self.0.sizes.insert(family.to_owned(), members);
+        self
+    }
+
+    /// Adds a label, by which [`Client::list`] can filter.
+    pub fn label(mut self, name: &str, value: &str) -> Self {
+        self.0.labels.insert(name.to_owned(), value.to_owned());
+        self
+    }
+}
+
+/// The conditions of [`Client::list`]. The default matches every session.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Filter(v1::AppListRequest);
+
+impl Filter {
+    /// Only sessions of this app.
+    pub fn app(mut self, app: &str) -> Self {
+        app.clone_into(&mut self.0.app);
+        self
+    }
+
+    /// Only sessions with this status. Repeat it to allow several.
+    pub fn status(mut self, status: Status) -> Self {
+        self.0.status.push(status as i32);
+        self
+    }
+
+    /// Only sessions with this label.
+    pub fn label(mut self, name: &str, value: &str) -> Self {
+        self.0.labels.insert(name.to_owned(), value.to_owned());
+        self
+    }
+
+    /// Only sessions that started at or after this time.
+    pub fn since(mut self, time: SystemTime) -> Self {
+        self.0.since_ms = milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
+        self
+    }
+
+    /// How many sessions one request fetches: at most 1,000. Default: 100.
+    pub fn page_size(mut self, sessions: u32) -> Self {
+        self.0.limit = sessions;
+        self
+    }
+}
+
+impl ClientBuilder {
+    /// Reads the files that the settings name. Does not contact the cluster.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) for a malformed setting or an unreadable file.
+    pub fn build(self) -> Result<Client, Error> {
+        Ok(Client { router: Arc::new(Router::new(self.resolve()?)) })
+    }
+}
+
+impl Client {
+    /// A client with the settings of the environment; see [`ClientBuilder`].
+    pub fn from_env() -> Result<Self, Error> {
+        Self::builder().build()
+    }
+
+    /// Settings that take precedence over the environment.
+    pub fn builder() -> ClientBuilder {
+        ClientBuilder::default()
+    }
+
+    /// Starts a session with a random id; `&()` for one without an input.
+    pub async fn start<T: Encode + ?Sized>(&self, app: &str, input: &T) -> Result<Handle, Error> {
+        self.start_with(app, input, StartOptions::default()).await
+    }
+
+    /// Starts a session, or returns the one that already has this id, running or finished.
+    ///
+    /// # Errors
+    /// Among others, `UnknownApp`, `QueueFull`, and `SessionExists` if the id belongs to another app.
+    pub async fn start_with<T: Encode + ?Sized>(
+        &self,
+        app: &str,
+        input: &T,
+        StartOptions(mut request): StartOptions,
+    ) -> Result<Handle, Error> {
+        request.input = Some(input.encode()?.within(VALUE_BYTES, "the input")?.into());
+        app.clone_into(&mut request.app);
+        if request.id.is_empty() {
+            request.id = uuid(rand::random());
+        }
+        let reply =
+            Attempts::new(&self.router).call(&request, |mut api, it| async move { api.start(it).await }).await?;
+        Ok(Handle { router: Arc::clone(&self.router), id: request.id, created: reply.created })
+    }
+
+    /// The handle of a session. Does not contact the cluster.
+    pub fn session(&self, id: &str) -> Handle {
+        Handle { router: Arc::clone(&self.router), id: id.to_owned(), created: false }
+    }
+
+    /// The sessions that match, newest first. Pages are fetched on demand.
+    pub fn list(&self, Filter(request): Filter) -> Items<SessionInfo> {
+        let router = Arc::clone(&self.router);
+        let pages = stream::try_unfold(Some(request), move |request| {
+            let attempts = Attempts::new(&router);
+            async move {
+                let Some(request) = request else { return Ok::<_, Error>(None) };
+                let page = attempts.call(&request, |mut api, it| async move { api.list(it).await }).await?;
+                let page_token = Some(page.next_page_token).filter(|token| !token.is_empty());
+                let next = page_token.map(|page_token| v1::AppListRequest { page_token, ..request });
+                Ok(Some((stream::iter(page.sessions).map(SessionInfo::try_from), next)))
+            }
+        });
+        pages.try_flatten().boxed()
+    }
+}

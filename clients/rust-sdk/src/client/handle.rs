@@ -1,0 +1,182 @@
+//! The calls about one session.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::models::{LogLine, Question, SessionInfo, Status, StreamEvent};
+use super::routing::{Attempts, Router};
+use super::v1::{self, AppAction};
+use super::{Items, feeds};
+use crate::error::{Error, ErrorKind};
+use crate::payload::{Decode, Encode, VALUE_BYTES};
+
+/// A session. Every call fails with [`ErrorKind::UnknownSession`] if it does not exist.
+#[derive(Clone)]
+pub struct Handle {
+    pub(super) router: Arc<Router>,
+    pub(super) id: String,
+    pub(super) created: bool,
+}
+
+impl Handle {
+    /// The session's id.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Whether the call that returned this handle created the session.
+    pub fn created(&self) -> bool {
+        self.created
+    }
+
+    /// Waits until the session has finished, and returns its result. Limit the wait with `tokio::time::timeout`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Failed`], [`ErrorKind::Cancelled`], [`ErrorKind::TimedOut`] or [`ErrorKind::Terminated`] if it did not
+    /// complete, and [`ErrorKind::Payload`] if the result does not match `T`.
+    pub async fn result<T: Decode>(&self) -> Result<T, Error> {
+        self.wait(false).await
+    }
+
+    /// Like [`result`](Self::result), but fails with [`ErrorKind::Paused`] if the session pauses.
+    pub async fn result_or_paused<T: Decode>(&self) -> Result<T, Error> {
+        self.wait(true).await
+    }
+
+    /// The session's state, with its steps, recoveries and open questions.
+    pub async fn status(&self) -> Result<SessionInfo, Error> {
+        let request = v1::AppGetRequest { id: self.id.clone() };
+        Attempts::new(&self.router).call(&request, |mut api, it| async move { api.get(it).await }).await?.try_into()
+    }
+
+    /// Sends a message as an external role. It is buffered until the protocol allows it.
+    pub async fn signal<T: Encode + ?Sized>(&self, role: &str, label: &str, payload: &T) -> Result<(), Error> {
+        self.send(role, label, payload, 0).await
+    }
+
+    /// Sends a message as the answer to a question.
+    ///
+    /// # Errors
+    /// [`ErrorKind::StaleQuestion`] if the question is no longer open.
+    pub async fn answer<T: Encode + ?Sized>(&self, question: &Question, label: &str, payload: &T) -> Result<(), Error> {
+        self.send(&question.role, label, payload, question.number).await
+    }
+
+    /// A role's outputs, until the session has finished. `None` is the role that returns the result.
+    pub fn outputs<T: Decode + Send + 'static>(&self, role: Option<&str>) -> Items<T> {
+        self.outputs_after(role, 0, true)
+    }
+
+    /// A role's outputs after the first `skipped`. Without `follow`, only those that exist now.
+    pub fn outputs_after<T: Decode + Send + 'static>(
+        &self,
+        role: Option<&str>,
+        skipped: u64,
+        follow: bool,
+    ) -> Items<T> {
+        let (id, role) = (self.id.clone(), role.unwrap_or_default().to_owned());
+        feeds::outputs(&self.router, v1::AppOutputsRequest { id, role, after: skipped, follow })
+    }
+
+    /// The provisional output of a role, or of all roles, and its retractions, until the session has finished.
+    pub fn stream<T: Decode + Send + 'static>(&self, role: Option<&str>) -> Items<StreamEvent<T>> {
+        let (id, role) = (self.id.clone(), role.unwrap_or_default().to_owned());
+        feeds::stream(&self.router, v1::AppStreamRequest { id, role, after: 0 })
+    }
+
+    /// The session's log; with `follow`, until the session has finished.
+    pub fn logs(&self, follow: bool) -> Items<LogLine> {
+        feeds::logs(&self.router, v1::AppLogsRequest { id: self.id.clone(), after: 0, follow })
+    }
+
+    /// Cancels every role and then runs the compensations. Does not wait for them.
+    pub async fn cancel(&self, reason: &str) -> Result<(), Error> {
+        self.control(AppAction::Cancel, reason).await
+    }
+
+    /// Stops the session at once, without cleanup or compensations.
+    pub async fn terminate(&self, reason: &str) -> Result<(), Error> {
+        self.control(AppAction::Terminate, reason).await
+    }
+
+    /// Stops running the session until [`resume`](Self::resume).
+    pub async fn pause(&self, reason: &str) -> Result<(), Error> {
+        self.control(AppAction::Pause, reason).await
+    }
+
+    /// Continues a paused session.
+    pub async fn resume(&self) -> Result<(), Error> {
+        self.control(AppAction::Resume, "").await
+    }
+
+    /// Changes the size of a family at the head of the session's next loop.
+    pub async fn resize(&self, family: &str, members: u32) -> Result<(), Error> {
+        let sizes = [(family.to_owned(), members)].into();
+        self.request(AppAction::Resize, v1::AppControlRequest { sizes, ..Default::default() }).await
+    }
+
+    /// Moves the session to the latest revision: at once if it is not running and the protocol is the same, and otherwise at
+    /// the head of its next loop.
+    pub async fn upgrade(&self) -> Result<(), Error> {
+        self.control(AppAction::Upgrade, "").await
+    }
+
+    /// Removes a finished session from the history, which frees its id.
+    pub async fn delete(&self) -> Result<(), Error> {
+        self.control(AppAction::Delete, "").await
+    }
+
+    async fn wait<T: Decode>(&self, or_paused: bool) -> Result<T, Error> {
+        let request = v1::AppWaitRequest { id: self.id.clone(), or_paused, details: false };
+        let session = Attempts::waiting(&self.router).call(&request, |mut api, it| async move { api.wait(it).await });
+        let SessionInfo { id, status, reason, result, .. } = session.await?.try_into()?;
+        let (kind, ending) = match status {
+            Status::Completed => {
+                return result.decode().map_err(|error| error.context(format!("the result of `{id}`")));
+            }
+            Status::Failed => (ErrorKind::Failed, "failed"),
+            Status::Cancelled => (ErrorKind::Cancelled, "was cancelled"),
+            Status::TimedOut => (ErrorKind::TimedOut, "timed out"),
+            Status::Terminated => (ErrorKind::Terminated, "was terminated"),
+            Status::Paused => (ErrorKind::Paused, "is paused"),
+            Status::Delayed | Status::Queued | Status::Running | Status::Waiting => {
+                (ErrorKind::Other, "has not finished")
+            }
+        };
+        let separator = if reason.is_empty() { "" } else { ": " };
+        Err(Error::new(kind, format!("session `{id}` {ending}{separator}{reason}")))
+    }
+
+    async fn send<T: Encode + ?Sized>(&self, role: &str, label: &str, payload: &T, question: u64) -> Result<(), Error> {
+        let request = v1::AppSignalRequest {
+            request_id: request_id(),
+            id: self.id.clone(),
+            role: role.to_owned(),
+            label: label.to_owned(),
+            payload: Some(payload.encode()?.within(VALUE_BYTES, "the signal")?.into()),
+            question,
+        };
+        Attempts::new(&self.router).call(&request, |mut api, it| async move { api.signal(it).await }).await.map(drop)
+    }
+
+    async fn control(&self, action: AppAction, reason: &str) -> Result<(), Error> {
+        self.request(action, v1::AppControlRequest { reason: reason.to_owned(), ..Default::default() }).await
+    }
+
+    async fn request(&self, action: AppAction, details: v1::AppControlRequest) -> Result<(), Error> {
+        let request =
+            v1::AppControlRequest { request_id: request_id(), id: self.id.clone(), action: action.into(), ..details };
+        Attempts::new(&self.router).call(&request, |mut api, it| async move { api.control(it).await }).await.map(drop)
+    }
+}
+
+impl fmt::Debug for Handle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Handle").field(&self.id).finish()
+    }
+}
+
+/// Every attempt of a call has the same id, so that a retry has no second effect.
+fn request_id() -> Vec<u8> {
+    rand::random::<[u8; 16]>().into()
+}

@@ -1,0 +1,368 @@
+//! The calls that a role makes.
+
+mod family;
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::channel::oneshot;
+use futures::future::{Either, select};
+use rand::RngCore;
+
+pub use self::family::Family;
+use crate::child::ChildCall;
+use crate::error::{Error, ErrorKind, Result};
+use crate::frames::{Restart, Take, ToAgent};
+use crate::instance::mailbox::{Message, family_of, index_of};
+use crate::instance::progress::Dispatching;
+use crate::instance::{Instance, attempt, checkpoint, progress};
+use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, milliseconds};
+use crate::step::Step;
+
+/// A role's connection to its session.
+///
+/// After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it must
+/// be deterministic: put I/O, clocks and randomness into a [`step`](Self::step), or use [`now`](Self::now),
+/// [`random`](Self::random) and [`uuid`](Self::uuid).
+///
+/// # Concurrency
+/// Combine calls with `join!`, `select!` or `FuturesUnordered`. The role gets one answer at a time and runs until it
+/// blocks, so a race has the same winner on replay. Use `select!` with `biased;`, because it otherwise picks at random
+/// among branches that are ready at once. In a spawned task the calls fail with [`ErrorKind::Usage`].
+///
+/// # Cancellation
+/// When the session is cancelled, times out or fails, every pending call returns [`ErrorKind::Cancelled`]. The role may
+/// then clean up with steps, timers and outputs, but no longer send or receive. Its compensations run when it returns.
+#[derive(Clone)]
+pub struct Context {
+    pub(crate) instance: Arc<Instance>,
+    pub(crate) restored: Option<Payload>,
+    pub(crate) checkpoint_every: Option<u64>,
+}
+
+impl Context {
+    /// The session's id.
+    pub fn session(&self) -> &str {
+        &self.instance.start.session
+    }
+
+    /// The role's name, such as `shop` or `trainer[3]`.
+    pub fn role(&self) -> &str {
+        &self.instance.start.role
+    }
+
+    /// Increases each time the role restarts. For diagnostics only: it differs on replay.
+    pub fn incarnation(&self) -> u64 {
+        self.instance.start.incarnation
+    }
+
+    /// Why this incarnation was started, if it is a restart. It differs on replay, so it must not influence messages or steps.
+    pub fn recovery(&self) -> Option<&Restart> {
+        self.instance.start.recovery.as_ref()
+    }
+
+    /// Which copy of a role with [`replicas`](crate::RoleSettings::replicas) this is, from 0. Copies must behave alike.
+    pub fn replica(&self) -> Option<usize> {
+        self.instance.start.replica
+    }
+
+    /// The role's index in its family, from 1.
+    pub fn index(&self) -> Option<usize> {
+        index_of(self.role())
+    }
+
+    /// Whether a resize or upgrade added the role. It then starts at the head of the loop, without state.
+    pub fn joined(&self) -> bool {
+        self.instance.start.joined
+    }
+
+    /// A family of the protocol, by its name or by one of its members: `ctx.family(ctx.role())` is the role's own.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] if the protocol has no such family.
+    pub fn family(&self, name: &str) -> Result<Family<'_>, Error> {
+        let families = &self.instance.start.families;
+        let (name, info) = families.get_key_value(family_of(name)).ok_or_else(|| {
+            let known: Vec<_> = families.keys().collect();
+            Error::new(
+                ErrorKind::Usage,
+                format!("`{name}` is not a family of the protocol; its families are {known:?}"),
+            )
+        })?;
+        Ok(Family { context: self, name, info })
+    }
+
+    /// Prepares a child session of a deployed app. It runs once, however often this role restarts.
+    ///
+    /// ```
+    /// # async fn role(ctx: rekindle_sdk::Context, url: String) -> rekindle_sdk::Result {
+    /// let words: u64 = ctx.child("count-words", &url).key(&url).call().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn child<T: Encode + ?Sized>(&self, app: &str, input: &T) -> ChildCall {
+        ChildCall::new(&self.instance, app, input.encode())
+    }
+
+    /// Sends a message to a role, to a member such as `trainer[3]`, or to all of `trainer[*]`.
+    ///
+    /// Pass `&()` for no payload. Waits only if the receiver is far behind.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the payload cannot be encoded, and [`ErrorKind::Limit`] above 256 MiB.
+    pub async fn send<T: Encode + ?Sized>(&self, to: &str, label: &str, payload: &T) -> Result<(), Error> {
+        let payload = payload.encode()?.within(VALUE_BYTES, "the message")?;
+        self.instance.enter_protocol("send")?.requests.progress.note_call();
+        self.emit(ToAgent::Send { to: to.to_owned(), label: label.to_owned() }, payload).await
+    }
+
+    /// Returns the next message from a role, or from any member of `trainer[*]`. Dropping the future loses no message.
+    pub async fn receive(&self, from: &str) -> Result<Message, Error> {
+        self.next_message(Some(from)).await
+    }
+
+    /// Returns the next message from any role that the protocol allows. Dropping the future loses no message.
+    pub async fn receive_any(&self) -> Result<Message, Error> {
+        self.next_message(None).await
+    }
+
+    /// Runs a side effect in its own task and records its result or error. A replay returns the record instead.
+    ///
+    /// `name` may be used repeatedly. `function` is called once per attempt. Only the text of an error is recorded, so
+    /// return outcomes that the role must tell apart as values, such as an enum or a nested `Result`.
+    ///
+    /// ```
+    /// # use rekindle_sdk::{Context, Result, Retry};
+    /// # async fn reserve(item: String) -> Result<u64> { Ok(1) }
+    /// # async fn release(reservation: u64) -> Result { Ok(()) }
+    /// # async fn role(ctx: Context, item: String) -> Result {
+    /// let step = ctx.step("reserve", move || reserve(item.clone()));
+    /// let reservation = step.idempotent().retry(Retry::default().attempts(3)).compensate(release).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// * [`ErrorKind::Step`], [`ErrorKind::StepTimeout`] or [`ErrorKind::Terminal`] if the last attempt failed.
+    /// * [`ErrorKind::OutcomeUnknown`] if a crash interrupted it, unless [`Step::idempotent`] or [`Step::unknown`] is set.
+    /// * [`ErrorKind::Payload`] or [`ErrorKind::Limit`] if the result cannot be saved.
+    pub fn step<T, F, Fut>(&self, name: &str, function: F) -> Step<T>
+    where
+        T: Encode + Decode + 'static,
+        F: Fn() -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T>> + Send + 'static,
+    {
+        Step::new(&self.instance, name, function)
+    }
+
+    /// Waits. The cluster holds the timer, so it survives crashes.
+    pub fn sleep(&self, duration: Duration) -> impl Future<Output = Result<(), Error>> + Send + '_ {
+        // Keys follow the order of the calls, because `select!` may poll futures in a random order.
+        let key = self.instance.state_for("sleep").map(|mut state| state.requests.progress.key("sleep".to_owned()));
+        async move {
+            let (key, ms, (timer, fired)) = (key?, milliseconds(duration), oneshot::channel());
+            {
+                let mut state = self.instance.enter("sleep")?;
+                let request = state.requests.send(|request| ToAgent::Sleep { request, key, ms });
+                state.timers.insert(request, timer);
+            }
+            self.instance.answer(fired).await
+        }
+    }
+
+    /// Waits until a time, measured from [`now`](Self::now).
+    pub fn sleep_until(&self, time: SystemTime) -> impl Future<Output = Result<(), Error>> + Send + '_ {
+        self.sleep(time.duration_since(self.now()).unwrap_or_default())
+    }
+
+    /// Limits a call with a durable timer, as in `ctx.timeout(day, ctx.receive("manager"))`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Timeout`] if the timer fires first, and otherwise the error of `call`.
+    pub fn timeout<'a, T, F>(&'a self, limit: Duration, call: F) -> impl Future<Output = Result<T, Error>> + 'a
+    where
+        F: IntoFuture<Output = Result<T, Error>, IntoFuture: 'a>,
+    {
+        let (timer, call) = (self.sleep(limit), call.into_future());
+        async move {
+            match select(pin!(call), pin!(timer)).await {
+                Either::Left((result, _)) => result,
+                Either::Right((fired, _)) => {
+                    fired.and(Err(Error::new(ErrorKind::Timeout, format!("the call did not return within {limit:?}"))))
+                }
+            }
+        }
+    }
+
+    /// The role's logical time. It advances with steps, timers and signals, and is the same on replay.
+    pub fn now(&self) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.state().now_ms)
+    }
+
+    /// A number in `0.0..1.0`, which is the same on replay. Not for secrets.
+    ///
+    /// # Panics
+    /// Inside a step or a spawned task.
+    pub fn random(&self) -> f64 {
+        rand::Rng::random(&mut self.rng())
+    }
+
+    /// A generator for the `rand` crate, which yields the same values on replay. Not for secrets.
+    ///
+    /// It panics when used inside a step or a spawned task.
+    pub fn rng(&self) -> impl RngCore + Send + '_ {
+        Generator(self)
+    }
+
+    /// A new UUID, which is the same on replay.
+    ///
+    /// # Panics
+    /// Inside a step or a spawned task.
+    pub fn uuid(&self) -> String {
+        progress::uuid(self.draw("uuid"))
+    }
+
+    /// Emits a value exactly once. Clients see it when no failure can undo it.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the value cannot be encoded, and [`ErrorKind::Limit`] above 256 MiB.
+    pub async fn output<T: Encode + ?Sized>(&self, value: &T) -> Result<(), Error> {
+        let payload = value.encode()?.within(VALUE_BYTES, "the output")?;
+        self.instance.enter("output")?.requests.progress.note_call();
+        self.emit(ToAgent::Output, payload).await
+    }
+
+    /// Emits a provisional value at once, also from inside a step. Readers are told if a recovery or retry retracts it.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the value cannot be encoded, and [`ErrorKind::Limit`] above 4 MiB.
+    pub async fn stream<T: Encode + ?Sized>(&self, value: &T) -> Result<(), Error> {
+        let payload = value.encode()?.within(STREAM_BYTES, "the streamed value")?;
+        let attempt = attempt::CURRENT.try_get().ok().filter(|it| it.port.instance == self.instance.port.instance);
+        if attempt.is_none() {
+            self.instance.enter("stream")?.requests.progress.note_call();
+        }
+        self.emit(ToAgent::Stream { step: attempt.map(|attempt| attempt.request) }, payload).await
+    }
+
+    /// Adds a line to the session's log, which `rekindle session logs` prints. A replay does not repeat it.
+    pub fn log(&self, level: &str, text: impl fmt::Display) {
+        self.instance.log(level, &text.to_string());
+    }
+
+    /// The state of the checkpoint from which the role resumes, if any.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the state does not match `T`.
+    pub fn restored<T: Decode>(&self) -> Result<Option<T>, Error> {
+        self.restored.as_ref().map(Payload::decode).transpose()
+    }
+
+    /// Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
+    ///
+    /// A role that resumes here starts from its first line with [`restored`](Self::restored) set, and must reach this
+    /// call without repeating earlier steps or messages.
+    ///
+    /// ```
+    /// # use rekindle_sdk::{Context, Result};
+    /// # async fn role(ctx: Context) -> Result {
+    /// let mut total: u64 = ctx.restored()?.unwrap_or_default();
+    /// loop {
+    ///     ctx.checkpoint(&total).await?;
+    ///     total += ctx.receive("meter").await?.decode::<u64>()?;
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the state or a compensation cannot be saved, and [`ErrorKind::Limit`] above 256 MiB.
+    pub async fn checkpoint<T: Encode + ?Sized>(&self, state: &T) -> Result<(), Error> {
+        self.save(state, None).await
+    }
+
+    async fn save<T: Encode + ?Sized>(&self, state: &T, dispatching: Option<&Dispatching>) -> Result<(), Error> {
+        {
+            let mut own = self.instance.state_for("checkpoint")?;
+            let Some(number) = own.requests.progress.pass_checkpoint() else { return Ok(()) };
+            own.checkpoint_due |= self.checkpoint_every.is_some_and(|every| number.is_multiple_of(every));
+            if !(own.checkpoint_due && own.can_checkpoint()) {
+                return Ok(());
+            }
+        }
+        let (stopped, hold) = oneshot::channel();
+        {
+            let (state, mut own) = (state.encode()?, self.instance.state());
+            let mut position = own.requests.progress.position();
+            position.dispatching = dispatching.cloned();
+            let payload = checkpoint::encode(position, &state, &own.compensations, &self.instance.registry)?;
+            own.checkpoint_due = false;
+            own.forget_requests();
+            self.instance.port.write_with(ToAgent::Checkpoint { stopped: own.stops_at_checkpoint }, payload);
+            if !own.stops_at_checkpoint {
+                return Ok(());
+            }
+            own.stopped = Some(stopped);
+        }
+        self.instance.answer(hold).await
+    }
+
+    async fn emit(&self, kind: ToAgent, payload: Payload) -> Result<(), Error> {
+        let waiting = self.instance.state().credit.emit(&self.instance.port, kind, payload);
+        match waiting {
+            Some(written) => self.instance.answer(written).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn next_message(&self, from: Option<&str>) -> Result<Message, Error> {
+        let answer = {
+            let state = &mut *self.instance.enter_protocol("receive")?;
+            let request = |request| ToAgent::Receive { request, from: from.map(str::to_owned), take: Take::One };
+            state.mailbox.receive(from, || state.requests.send(request))
+        };
+        let mut receiving = Receiving { instance: &self.instance, answer };
+        self.instance.answer(&mut receiving.answer).await
+    }
+
+    fn draw(&self, call: &str) -> u128 {
+        let draw = self.instance.state_for(call).unwrap_or_else(|error| panic!("{error}")).requests.progress.draw();
+        progress::derive(&self.instance.start, &format!("draw/{draw}"))
+    }
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Context").field("session", &self.session()).field("role", &self.role()).finish_non_exhaustive()
+    }
+}
+
+/// Returns a message to the mailbox if its call is dropped after the delivery.
+struct Receiving<'a> {
+    instance: &'a Instance,
+    answer: oneshot::Receiver<Message>,
+}
+
+impl Drop for Receiving<'_> {
+    fn drop(&mut self) {
+        if let Ok(Some(message)) = self.answer.try_recv() {
+            self.instance.state().mailbox.put_back(message);
+        }
+    }
+}
+
+struct Generator<'a>(&'a Context);
+
+#[expect(clippy::cast_possible_truncation, reason = "any part of the bits is random")]
+impl RngCore for Generator<'_> {
+    fn next_u32(&mut self) -> u32 {
+        self.next_u64() as u32
+    }
+
+    fn next_u64(&mut self) -> u64 {
+        self.0.draw("random") as u64
+    }
+
+    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+        rand::rand_core::impls::fill_bytes_via_next(self, bytes);
+    }
+}

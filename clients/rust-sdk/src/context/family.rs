@@ -1,0 +1,182 @@
+//! Calls that involve all members of a family.
+
+use futures::{Stream, stream};
+
+use super::Context;
+use crate::error::{Error, ErrorKind};
+use crate::frames::{self, Take, ToAgent};
+use crate::instance::Instance;
+use crate::instance::mailbox::Message;
+use crate::instance::progress::Dispatching;
+use crate::payload::Encode;
+
+/// A family of roles, such as `role trainer[N]`, from [`Context::family`].
+///
+/// ```
+/// # async fn role(ctx: rekindle_sdk::Context) -> rekindle_sdk::Result {
+/// let trainers = ctx.family("trainer")?;
+/// trainers.send("weights", &[0.5, 0.25]).await?;
+/// for message in trainers.gather().await? {
+///     let gradient: Vec<f64> = message.decode()?;
+/// }
+/// # Ok(()) }
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Family<'a> {
+    pub(super) context: &'a Context,
+    pub(super) name: &'a str,
+    pub(super) info: &'a frames::Family,
+}
+
+impl<'a> Family<'a> {
+    /// The number of members. After a resize the roles restart with the new one.
+    pub fn size(self) -> usize {
+        self.info.size
+    }
+
+    /// The name of the member with this index, from 1.
+    pub fn member(self, index: usize) -> String {
+        format!("{}[{index}]", self.name)
+    }
+
+    /// Sends one message to every member. The payload is stored once.
+    pub async fn send<T: Encode + ?Sized>(self, label: &str, payload: &T) -> Result<(), Error> {
+        self.context.send(&format!("{}[*]", self.name), label, payload).await
+    }
+
+    /// Returns one message from each member, in the order of their indices, so that sums are reproducible.
+    ///
+    /// Where the protocol has a quorum, returns the first messages that make it up; the others are discarded.
+    pub async fn gather(self) -> Result<Vec<Message>, Error> {
+        let mut messages = self.batch("gather", Take::Each).await?;
+        messages.sort_by_key(Message::index);
+        Ok(messages)
+    }
+
+    /// Yields the members' messages as they arrive, up to and including the last one of each lane.
+    pub fn messages(self) -> impl Stream<Item = Result<Message, Error>> + Send + Unpin + 'a {
+        let instance = &self.context.instance;
+        Box::pin(stream::try_unfold(None, move |last_round: Option<Hold<'a>>| async move {
+            if last_round.is_some() {
+                return Ok(None);
+            }
+            loop {
+                let waiting = instance.enter_protocol("messages")?.mailbox.take(Some(self.name));
+                if let Some(message) = waiting {
+                    let last = message.last.then(|| Hold::new(instance));
+                    return Ok(Some((message, last)));
+                }
+                let messages = self.batch("messages", Take::Available).await?;
+                instance.state().mailbox.keep(messages);
+            }
+        }))
+    }
+
+    /// Sends each item to whichever member is free, and then tells all members to stop. The protocol supplies the labels.
+    ///
+    /// Returns the replies that have a payload, in the order of the items. `items` must be the same on replay. If this is the
+    /// role's first call, it checkpoints until it has such a reply, and a restart skips the items that were sent.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] if the protocol does not make the family a pool of this role.
+    pub async fn dispatch<T: Encode>(self, items: impl IntoIterator<Item = T>) -> Result<Vec<Message>, Error> {
+        // A role resumes from its first line, so it may save here only if it comes back by itself.
+        let is_first = !self.context.instance.state_for("dispatch")?.requests.progress.has_called_agent();
+        self.feed(items, is_first.then_some(&())).await
+    }
+
+    /// Like [`dispatch`](Self::dispatch), but checkpoints wherever it is called. With `state` as
+    /// [`Context::restored`], the role must return to this call.
+    pub async fn dispatch_with<T: Encode, S: Encode>(
+        self,
+        items: impl IntoIterator<Item = T>,
+        state: &S,
+    ) -> Result<Vec<Message>, Error> {
+        self.feed(items, Some(state)).await
+    }
+
+    async fn feed<T: Encode, S: Encode>(
+        self,
+        items: impl IntoIterator<Item = T>,
+        state: Option<&S>,
+    ) -> Result<Vec<Message>, Error> {
+        let Family { context, name, info } = self;
+        let pool = info.pool.as_ref().ok_or_else(|| {
+            let needed =
+                format!("a loop in which `{}` sends either an item or a stop to each `{name}[i]`", context.role());
+            Error::new(ErrorKind::Usage, format!("`dispatch` needs {needed}; the protocol has none"))
+        })?;
+        let resumed = context.instance.enter_protocol("dispatch")?.requests.progress.resume_dispatch();
+        let mut position = resumed.unwrap_or_else(|| {
+            let free = (1..=info.size).filter(|_| !pool.asks_first).map(|index| self.member(index)).collect();
+            Dispatching { free, active: info.size, ..Dispatching::default() }
+        });
+        let (mut items, mut replies) = (items.into_iter().skip(position.sent).fuse(), Vec::new());
+        loop {
+            while let Some(member) = position.free.pop_front() {
+                let Some(item) = items.next().map(|item| item.encode()).transpose()? else {
+                    context.send(&member, &pool.stop, &()).await?;
+                    position.active -= 1;
+                    continue;
+                };
+                context.send(&member, &pool.item, &item).await?;
+                position.holding.insert(member, position.sent);
+                position.sent += 1;
+            }
+            if position.active == 0 {
+                replies.sort_by_key(|(item, _)| *item);
+                return Ok(replies.into_iter().map(|(_, reply)| reply).collect());
+            }
+            for message in self.batch("dispatch", Take::Available).await? {
+                position.free.extend(message.ready.then(|| message.sender.clone()));
+                let item = position.holding.get(&message.sender).filter(|_| !message.payload.content_type.is_empty());
+                replies.extend(item.map(|item| (*item, message)));
+            }
+            if let Some(state) = state.filter(|_| replies.is_empty()) {
+                context.save(state, Some(&position)).await?;
+            }
+        }
+    }
+
+    /// The messages that answer one request.
+    async fn batch(self, call: &str, take: Take) -> Result<Vec<Message>, Error> {
+        let instance = &*self.context.instance;
+        let (number, complete) = {
+            let state = &mut *instance.enter_protocol(call)?;
+            let request = |request| ToAgent::Receive { request, from: Some(self.name.to_owned()), take };
+            state.mailbox.claim(self.name, take, || state.requests.send(request))
+        };
+        let _claim = Claim { instance, number };
+        instance.answer(complete).await?;
+        let messages = instance.state().mailbox.take_batch(number);
+        Ok(messages)
+    }
+}
+
+/// Leaves a batch to the next call if this one is dropped.
+struct Claim<'a> {
+    instance: &'a Instance,
+    number: u64,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.instance.state().mailbox.unclaim(self.number);
+    }
+}
+
+/// Prevents checkpoints after the last message of a family: a role that resumed there would wait for another one.
+struct Hold<'a>(&'a Instance);
+
+impl<'a> Hold<'a> {
+    fn new(instance: &'a Instance) -> Self {
+        instance.state().checkpoint_holds += 1;
+        Hold(instance)
+    }
+}
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        self.0.state().checkpoint_holds -= 1;
+    }
+}

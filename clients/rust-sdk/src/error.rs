@@ -1,0 +1,191 @@
+//! Errors and their stable codes.
+
+use std::error::Error as StdError;
+use std::fmt;
+use std::time::Duration;
+
+/// The error of a role, a step or a compensation. `?` converts any error to it.
+pub type BoxError = Box<dyn StdError + Send + Sync>;
+
+/// The return type of roles, steps and compensations.
+pub type Result<T = (), E = BoxError> = std::result::Result<T, E>;
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident = $code:literal,)*) => {
+        /// The class of an [`Error`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
+        pub enum ErrorKind {
+            $($(#[$doc])* $kind,)*
+            /// A rejection that this release does not know. [`Error::code`] names it.
+            Other,
+        }
+
+        impl ErrorKind {
+            pub(crate) fn code(self) -> &'static str {
+                match self {
+                    $(Self::$kind => $code,)*
+                    Self::Other => "ERROR",
+                }
+            }
+
+            fn from_code(code: &str) -> Self {
+                match code {
+                    $($code => Self::$kind,)*
+                    _ => Self::Other,
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    /// The declaration of the app is invalid.
+    InvalidApp = "INVALID_APP",
+    /// A call was made where it is not allowed.
+    Usage = "USAGE",
+    /// A value cannot be encoded or decoded.
+    Payload = "PAYLOAD",
+    /// A value or a request exceeds a size limit.
+    Limit = "LIMIT",
+    /// Made by [`Error::terminal`].
+    Terminal = "TERMINAL",
+    /// The last attempt of a step returned an error or panicked.
+    Step = "STEP",
+    /// The last attempt of a step exceeded its timeout.
+    StepTimeout = "STEP_TIMEOUT",
+    /// A crash interrupted a step, and its effect may have happened.
+    OutcomeUnknown = "OUTCOME_UNKNOWN",
+    /// A wait exceeded its timeout.
+    Timeout = "TIMEOUT",
+    /// In a role: the session is stopping. In a client: the session was cancelled.
+    Cancelled = "CANCELLED",
+    /// The session failed.
+    Failed = "FAILED",
+    /// The session exceeded its timeout.
+    TimedOut = "TIMED_OUT",
+    /// The session was terminated.
+    Terminated = "TERMINATED",
+    /// The session is paused.
+    Paused = "PAUSED",
+    /// No leader answered within the client's timeout. The request may have been applied.
+    Unavailable = "UNAVAILABLE",
+    /// The nodes were overloaded throughout the client's timeout.
+    Overloaded = "OVERLOADED",
+    /// The token exceeded its rate limit throughout the client's timeout.
+    RateLimited = "RATE_LIMITED",
+    /// The leader's disk is full.
+    DiskFull = "DISK_FULL",
+    /// No app of this name is deployed.
+    UnknownApp = "UNKNOWN_APP",
+    /// No session has this id.
+    UnknownSession = "UNKNOWN_SESSION",
+    /// The id belongs to a session of another app or of a deployment file.
+    SessionExists = "SESSION_EXISTS",
+    /// The session has finished.
+    SessionEnded = "SESSION_ENDED",
+    /// The session has not finished.
+    SessionLives = "SESSION_LIVES",
+    /// The session is not paused.
+    NotPaused = "NOT_PAUSED",
+    /// The question is no longer open.
+    StaleQuestion = "STALE_QUESTION",
+    /// The app's queue is full; see [`Error::retry_after`].
+    QueueFull = "QUEUE_FULL",
+    /// The disk budget for finished sessions is used up.
+    HistoryFull = "HISTORY_FULL",
+    /// An argument or a setting is invalid.
+    Invalid = "INVALID",
+    /// The protocol does not allow the request.
+    Protocol = "PROTOCOL",
+    /// The token or secret is missing or wrong.
+    Unauthenticated = "UNAUTHENTICATED",
+    /// The token lacks the permission.
+    Forbidden = "FORBIDDEN",
+}
+
+/// Why a call of this crate failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error {
+    code: String,
+    message: String,
+    retry_after: Option<Duration>,
+}
+
+impl Error {
+    /// An error that is never retried. A role that returns it fails its session, and the compensations run.
+    pub fn terminal(message: impl fmt::Display) -> Self {
+        Self::new(ErrorKind::Terminal, message)
+    }
+
+    /// The class of the error.
+    pub fn kind(&self) -> ErrorKind {
+        ErrorKind::from_code(&self.code)
+    }
+
+    /// The stable code, such as `UNKNOWN_APP`. Every SDK and API uses the same codes.
+    pub fn code(&self) -> &str {
+        &self.code
+    }
+
+    /// When the cluster expects that a retry can succeed.
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.retry_after
+    }
+
+    pub(crate) fn new(kind: ErrorKind, message: impl fmt::Display) -> Self {
+        Self::coded(kind.code(), message, None)
+    }
+
+    pub(crate) fn coded(code: &str, message: impl fmt::Display, retry_after: Option<Duration>) -> Self {
+        Error { code: code.to_owned(), message: message.to_string(), retry_after }
+    }
+
+    pub(crate) fn context(self, context: impl fmt::Display) -> Self {
+        Error { message: format!("{context}: {}", self.message), ..self }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl StdError for Error {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        (self.kind() == ErrorKind::Terminal).then_some(&TerminalMarker)
+    }
+}
+
+/// The source of a terminal error. Wrappers such as `anyhow` hide the type of an error but keep its source.
+#[derive(Debug)]
+struct TerminalMarker;
+
+impl fmt::Display for TerminalMarker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("terminal error")
+    }
+}
+
+impl StdError for TerminalMarker {}
+
+fn chain<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |error| (*error).source())
+}
+
+/// Whether the error or one of its sources was made by [`Error::terminal`].
+pub(crate) fn is_terminal(error: &(dyn StdError + 'static)) -> bool {
+    chain(error).any(<dyn StdError>::is::<TerminalMarker>)
+}
+
+/// The error and its sources, shortened to fit a frame's header.
+pub(crate) fn summary(error: &(dyn StdError + 'static)) -> String {
+    let causes: Vec<_> = chain(error).filter(|cause| !cause.is::<TerminalMarker>()).map(ToString::to_string).collect();
+    shortened(&causes.join(": "), 8000).to_owned()
+}
+
+/// The start of `text`, with at most `bytes` bytes.
+pub(crate) fn shortened(text: &str, bytes: usize) -> &str {
+    &text[..text.floor_char_boundary(bytes)]
+}

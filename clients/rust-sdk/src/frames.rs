@@ -1,0 +1,234 @@
+//! Worker protocol 2, as `docs/reference/worker-protocol-2.md` defines it.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
+use tokio::sync::mpsc;
+
+use crate::payload::{Payload, VALUE_BYTES};
+
+const HEADER_BYTES: usize = 1 << 20;
+pub(crate) const BUFFER_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Start {
+    pub(crate) session: String,
+    pub(crate) generation: u64,
+    pub(crate) role: String,
+    pub(crate) incarnation: u64,
+    pub(crate) seed: String,
+    #[serde(default)]
+    pub(crate) stopping: bool,
+    #[serde(default)]
+    pub(crate) families: BTreeMap<String, Family>,
+    #[serde(default)]
+    pub(crate) joined: bool,
+    pub(crate) recovery: Option<Restart>,
+    pub(crate) replica: Option<usize>,
+}
+
+/// Why a role was restarted.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Restart {
+    /// `crash`, `exception`, `violation`, `agent`, `dependency`, `rejuvenation` or `disagreement`.
+    pub reason: String,
+    /// A sentence for people.
+    pub cause: String,
+    /// The number of recorded events that the role repeats before it does anything new.
+    pub replay: usize,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Family {
+    pub(crate) size: usize,
+    /// Set if the role hands out work to the family.
+    pub(crate) pool: Option<Pool>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Pool {
+    pub(crate) item: String,
+    pub(crate) stop: String,
+    pub(crate) asks_first: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Delivery {
+    pub(crate) request: u64,
+    pub(crate) from: String,
+    pub(crate) label: String,
+    pub(crate) taken: u64,
+    pub(crate) more: bool,
+    pub(crate) ready: bool,
+    pub(crate) last: bool,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct ChildStatus {
+    pub(crate) request: u64,
+    pub(crate) id: String,
+    pub(crate) status: String,
+    pub(crate) reason: String,
+}
+
+/// How many messages answer a `receive`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Take {
+    One,
+    Each,
+    Available,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Outcome {
+    Ok,
+    Error,
+    Unknown,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(crate) enum FromAgent {
+    Restore,
+    Start(Start),
+    Message(Delivery),
+    Child(ChildStatus),
+    Run {
+        request: u64,
+        unknown: bool,
+    },
+    Result {
+        request: u64,
+        outcome: Outcome,
+        order: u64,
+    },
+    Fired {
+        request: u64,
+    },
+    Due {
+        #[serde(default)]
+        stop: bool,
+    },
+    Credit {
+        bytes: i64,
+    },
+    Cancel {
+        reason: String,
+    },
+    Abort,
+    #[serde(other)]
+    Unknown,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+pub(crate) enum ToAgent {
+    Hello { protocol: u32 },
+    Send { to: String, label: String },
+    Receive { request: u64, from: Option<String>, take: Take },
+    Call { started: Option<u64>, request: Option<u64>, key: String, name: String, app: String, timeout_ms: Option<u64> },
+    Step { request: u64, key: String, name: String, attempt: u32, begin: bool, compensates: Option<u64> },
+    Complete { request: u64, outcome: Outcome, error: Option<String> },
+    Sleep { request: u64, key: String, ms: u64 },
+    Output,
+    Stream { step: Option<u64> },
+    Checkpoint { stopped: bool },
+    Log { level: String, text: String },
+    Idle { seen: u64 },
+    Done { compensations: bool, error: Option<String> },
+    Failed { error: String },
+    Cancelled,
+    Aborted,
+}
+
+/// A header with the keys that many types share.
+#[derive(Serialize, Deserialize)]
+struct Header<H> {
+    #[serde(flatten)]
+    kind: H,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    content_type: String,
+    #[serde(default, skip_serializing)]
+    now: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Frame {
+    pub(crate) instance: u64,
+    pub(crate) kind: FromAgent,
+    /// 0 if the frame does not advance the role's clock.
+    pub(crate) now_ms: u64,
+    pub(crate) payload: Payload,
+}
+
+/// Reads the next frame; `None` when the agent has closed the socket.
+pub(crate) async fn read(socket: &mut (impl AsyncBufRead + Unpin)) -> io::Result<Option<Frame>> {
+    if socket.fill_buf().await?.is_empty() {
+        return Ok(None);
+    }
+    let instance = socket.read_u64().await?;
+    let (header_bytes, body_bytes) = (socket.read_u32().await? as usize, socket.read_u32().await? as usize);
+    if header_bytes > HEADER_BYTES || body_bytes > VALUE_BYTES {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame exceeds the size limits"));
+    }
+    let mut bytes = vec![0; header_bytes + body_bytes];
+    socket.read_exact(&mut bytes).await?;
+    let Header { kind, content_type, now } = serde_json::from_slice(&bytes[..header_bytes])?;
+    let payload = Payload { content_type, data: Bytes::from(bytes).slice(header_bytes..) };
+    Ok(Some(Frame { instance, kind, now_ms: now, payload }))
+}
+
+/// The frames that wait for the socket. Each instance's credit bounds its share.
+#[derive(Clone)]
+pub(crate) struct Outbox(mpsc::UnboundedSender<(u64, ToAgent, Payload)>);
+
+impl Outbox {
+    /// Returns the outbox, and the future that writes its frames.
+    pub(crate) fn new(socket: impl AsyncWrite + Unpin) -> (Self, impl Future<Output = io::Result<()>>) {
+        let (sender, mut frames) = mpsc::unbounded_channel::<(u64, ToAgent, Payload)>();
+        let writer = async move {
+            let mut socket = BufWriter::with_capacity(BUFFER_BYTES, socket);
+            while let Some((instance, kind, Payload { content_type, data })) = frames.recv().await {
+                let header = serde_json::to_vec(&Header { kind, content_type, now: 0 })?;
+                socket.write_u64(instance).await?;
+                socket.write_u64((header.len() as u64) << 32 | data.len() as u64).await?;
+                socket.write_all(&header).await?;
+                socket.write_all(&data).await?;
+                if frames.is_empty() {
+                    socket.flush().await?;
+                }
+            }
+            Ok(())
+        };
+        (Outbox(sender), writer)
+    }
+
+    pub(crate) fn to(&self, instance: u64) -> Port {
+        Port { instance, outbox: self.clone() }
+    }
+}
+
+/// The outbox of one instance.
+#[derive(Clone)]
+pub(crate) struct Port {
+    pub(crate) instance: u64,
+    outbox: Outbox,
+}
+
+impl Port {
+    pub(crate) fn write(&self, kind: ToAgent) {
+        self.write_with(kind, Payload::default());
+    }
+
+    pub(crate) fn write_with(&self, kind: ToAgent, payload: Payload) {
+        // The process exits when the writer has ended.
+        let _ = self.outbox.0.send((self.instance, kind, payload));
+    }
+}

@@ -1,0 +1,154 @@
+//! Routes the agent's frames to the instances of one process.
+
+mod driver;
+mod life;
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+use self::driver::Ending;
+use crate::frames::{self, Frame, FromAgent, Outbox, ToAgent};
+use crate::instance::Instance;
+use crate::instance::compensations::Registry;
+use crate::instance::mailbox::family_of;
+use crate::panics;
+use crate::payload::Payload;
+use crate::role::Role;
+
+const REMEMBERED_FAILURES: usize = 1024;
+
+struct Host {
+    roles: HashMap<String, Arc<Role>>,
+    registry: Arc<Registry>,
+    outbox: Outbox,
+    routes: Mutex<Routes>,
+}
+
+#[derive(Default)]
+struct Routes {
+    /// The agent only answers requests, which bounds these queues.
+    inboxes: HashMap<u64, mpsc::UnboundedSender<Frame>>,
+    /// Of the instances whose `start` has not arrived.
+    checkpoints: HashMap<u64, Payload>,
+    /// The errors of the instances that failed last.
+    failures: BTreeMap<u64, String>,
+}
+
+/// Hosts instances until the agent closes the socket.
+pub(crate) async fn serve(
+    roles: HashMap<String, Arc<Role>>,
+    registry: Registry,
+    reader: impl AsyncRead + Unpin,
+    writer: impl AsyncWrite + Unpin + Send + 'static,
+) -> io::Result<()> {
+    let (outbox, writer) = Outbox::new(writer);
+    outbox.to(0).write(ToAgent::Hello { protocol: 2 });
+    let host = Arc::new(Host { roles, registry: registry.into(), outbox, routes: Mutex::default() });
+    let mut tasks = JoinSet::new();
+    // A failed write means that the socket is closed, which the reader sees too.
+    tasks.spawn(async move { drop(writer.await) });
+    let mut reader = BufReader::with_capacity(frames::BUFFER_BYTES, reader);
+    while let Some(frame) = frames::read(&mut reader).await? {
+        host.route(frame, &mut tasks);
+        while tasks.try_join_next().is_some() {}
+    }
+    Ok(())
+}
+
+impl Host {
+    fn routes(&self) -> MutexGuard<'_, Routes> {
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn route(self: &Arc<Self>, frame: Frame, tasks: &mut JoinSet<()>) {
+        let (mut routes, id) = (self.routes(), frame.instance);
+        if let Some(inbox) = routes.inboxes.get(&id) {
+            let _ = inbox.send(frame);
+            return;
+        }
+        match frame.kind {
+            FromAgent::Restore => _ = routes.checkpoints.insert(id, frame.payload),
+            FromAgent::Start(start) => {
+                let (sender, inbox) = mpsc::unbounded_channel();
+                routes.inboxes.insert(id, sender);
+                let instance = Instance::new(start, frame.now_ms, self.outbox.to(id), Arc::clone(&self.registry));
+                tasks.spawn(Arc::clone(self).run(
+                    instance.into(),
+                    frame.payload,
+                    routes.checkpoints.remove(&id),
+                    inbox,
+                ));
+            }
+            kind => self.answer_absent(&mut routes, id, &kind),
+        }
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        instance: Arc<Instance>,
+        input: Payload,
+        checkpoint: Option<Payload>,
+        mut inbox: mpsc::UnboundedReceiver<Frame>,
+    ) {
+        let (id, seen) = (instance.port.instance, 1 + u64::from(checkpoint.is_some()));
+        let life = life::live(
+            Arc::clone(&instance),
+            self.roles.get(family_of(&instance.start.role)).cloned(),
+            input,
+            checkpoint,
+        );
+        let mut attempts = JoinSet::new();
+        // Only a destructor of the role can panic here, when `abort` drops it.
+        let drive = async { Ok(driver::drive(&instance, life, &mut inbox, seen, &mut attempts).await) };
+        let ending = panics::catch(drive).await.unwrap_or(Ending::Aborted);
+        attempts.shutdown().await;
+        {
+            // The functions of steps may hold a context, and so the instance itself.
+            let mut state = instance.state();
+            state.forget_requests();
+            state.compensations.clear();
+        }
+
+        let mut routes = self.routes();
+        routes.inboxes.remove(&id);
+        match ending {
+            Ending::Done => {}
+            Ending::Aborted => instance.port.write(ToAgent::Aborted),
+            Ending::Failed(error) => {
+                instance.port.write(ToAgent::Failed { error: error.clone() });
+                if routes.failures.len() == REMEMBERED_FAILURES {
+                    routes.failures.pop_first();
+                }
+                routes.failures.insert(id, error);
+            }
+        }
+        while let Ok(frame) = inbox.try_recv() {
+            self.answer_absent(&mut routes, id, &frame.kind);
+        }
+    }
+
+    /// Answers a frame for an instance that has ended or never started.
+    fn answer_absent(&self, routes: &mut Routes, id: u64, kind: &FromAgent) {
+        let port = self.outbox.to(id);
+        match kind {
+            FromAgent::Abort => {
+                routes.checkpoints.remove(&id);
+                port.write(ToAgent::Aborted);
+            }
+            // The instance's last frame crossed `cancel`, and the agent drops what precedes the confirmation.
+            FromAgent::Cancel { .. } => {
+                port.write(ToAgent::Cancelled);
+                port.write(match routes.failures.remove(&id) {
+                    Some(error) => ToAgent::Failed { error },
+                    None => ToAgent::Done { compensations: false, error: None },
+                });
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! The task of an instance. It hands over one frame at a time, each after the role has run until it blocks, so that races
+//! resolve the same way on replay.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+use tokio::task::coop::unconstrained;
+
+use crate::frames::{Frame, FromAgent, ToAgent};
+use crate::instance::{self, Instance};
+
+/// Most waits are shorter, and then cost no `idle` frame.
+const IDLE_DELAY: Duration = Duration::from_millis(100);
+/// A role that keeps waking itself never blocks; it must still get its frames.
+const MAX_POLLS: usize = 1000;
+
+pub(super) enum Ending {
+    Done,
+    Failed(String),
+    Aborted,
+}
+
+#[derive(Default)]
+struct Wakeup {
+    woken: AtomicBool,
+    notify: Notify,
+}
+
+impl Wake for Wakeup {
+    fn wake(self: Arc<Self>) {
+        self.woken.store(true, Ordering::SeqCst);
+        self.notify.notify_one();
+    }
+}
+
+/// Runs `life` to its end. `seen` counts the frames that the instance has received so far.
+pub(super) async fn drive(
+    instance: &Instance,
+    life: impl Future<Output = Result<(), String>>,
+    inbox: &mut mpsc::UnboundedReceiver<Frame>,
+    mut seen: u64,
+    attempts: &mut JoinSet<()>,
+) -> Ending {
+    // Tokio's budget would make the role block at points that depend on timing.
+    let mut life = pin!(unconstrained(instance::CURRENT.scope(instance.port.instance, life)));
+    let wakeup = Arc::new(Wakeup::default());
+    let waker = Waker::from(Arc::clone(&wakeup));
+    loop {
+        for _ in 0..MAX_POLLS {
+            wakeup.woken.store(false, Ordering::SeqCst);
+            if let Poll::Ready(result) = life.as_mut().poll(&mut Context::from_waker(&waker)) {
+                return result.map_or_else(Ending::Failed, |()| Ending::Done);
+            }
+            if !wakeup.woken.load(Ordering::SeqCst) {
+                break;
+            }
+        }
+        let mut may_report_idle = attempts.is_empty() && instance.state().waits_for_agent();
+        let frame = loop {
+            tokio::select! {
+                biased;
+                frame = inbox.recv() => match frame {
+                    None | Some(Frame { kind: FromAgent::Abort, .. }) => return Ending::Aborted,
+                    frame => break frame,
+                },
+                Some(_) = attempts.join_next() => break None,
+                () = wakeup.notify.notified() => if wakeup.woken.load(Ordering::SeqCst) {
+                    tokio::task::coop::consume_budget().await;
+                    break None;
+                },
+                () = tokio::time::sleep(IDLE_DELAY), if may_report_idle => {
+                    may_report_idle = false;
+                    instance.port.write(ToAgent::Idle { seen });
+                }
+            }
+        };
+        seen += u64::from(frame.is_some());
+        if let Some(attempt) = frame.and_then(|frame| instance.handle(frame)) {
+            attempts.spawn(attempt.run());
+        }
+    }
+}

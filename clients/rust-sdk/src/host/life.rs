@@ -1,0 +1,102 @@
+//! The life of an instance: its role, then its compensations if the session stops.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+use futures::FutureExt;
+
+use crate::context::Context;
+use crate::error::{Error, ErrorKind, Result, is_terminal, summary};
+use crate::frames::ToAgent;
+use crate::instance::attempt::{Action, Options, Plan};
+use crate::instance::compensations::Compensation;
+use crate::instance::progress::Progress;
+use crate::instance::{Instance, State, checkpoint};
+use crate::panics;
+use crate::payload::Payload;
+use crate::role::Role;
+
+/// Returns the error with which the instance fails.
+pub(super) async fn live(
+    instance: Arc<Instance>,
+    role: Option<Arc<Role>>,
+    input: Payload,
+    checkpoint: Option<Payload>,
+) -> Result<(), String> {
+    let role = role.ok_or_else(|| format!("the app has no code for the role `{}`", instance.start.role))?;
+    let returned = panics::catch(play(&instance, &role, input, checkpoint)).await;
+    until(&instance, |state| !state.steps.is_pending()).await;
+
+    let cancelled = instance.state().cancelled.is_some();
+    let (result, error) = match returned {
+        Ok(result) => (result, None),
+        Err(error) if is_terminal(&*error) => (Payload::default(), Some(summary(&*error))),
+        Err(error) if !cancelled && !instance.start.stopping => return Err(summary(&*error)),
+        // The error counts as a return, so that the compensations still run.
+        Err(error) => {
+            if error.downcast_ref::<Error>().is_none_or(|error| error.kind() != ErrorKind::Cancelled) {
+                instance.log("error", &summary(&*error));
+            }
+            (Payload::default(), None)
+        }
+    };
+    if let Some(error) = &error {
+        instance.log("error", error);
+    }
+    if !cancelled {
+        let compensations = !instance.state().compensations.is_empty();
+        instance.port.write_with(ToAgent::Done { compensations, error }, result);
+        if !compensations {
+            return Ok(());
+        }
+        until(&instance, |state| state.cancelled.is_some()).await;
+    }
+    let compensations = std::mem::take(&mut instance.state().compensations);
+    for compensation in compensations.into_iter().rev() {
+        compensate(&instance, compensation).await.map_err(|error| summary(&error))?;
+    }
+    instance.port.write(ToAgent::Done { compensations: false, error: None });
+    Ok(())
+}
+
+async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, checkpoint: Option<Payload>) -> Result<Payload> {
+    let checkpoint = checkpoint.map(|payload| checkpoint::decode(payload, &instance.registry)).transpose()?;
+    let restored = checkpoint.and_then(|checkpoint| {
+        // `dispatch` saves no state of the role unless it is given one.
+        let has_state = checkpoint.position.dispatching.is_none() || !checkpoint.state.content_type.is_empty();
+        let mut state = instance.state();
+        state.requests.progress = Progress::restore(checkpoint.position);
+        state.compensations = checkpoint.compensations;
+        has_state.then_some(checkpoint.state)
+    });
+    let context = Context { instance: Arc::clone(instance), restored, checkpoint_every: role.checkpoint_every };
+    let name = &instance.start.role;
+    let call = (role.function)(context, &input)
+        .map_err(|error| Error::terminal(format!("the input of role `{name}` does not decode: {error}")))?;
+    drop(input);
+    let result = call.await?;
+    if !role.returns_result {
+        // An app that includes this role may take its value as the result.
+        return Ok(result.unwrap_or_default());
+    }
+    Ok(result.map_err(|error| Error::terminal(format!("the result of role `{name}` cannot be saved: {error}")))?)
+}
+
+/// Runs a compensation as an idempotent step.
+async fn compensate(instance: &Instance, Compensation { step, result, undo }: Compensation) -> Result<(), Error> {
+    let action: Action =
+        Arc::new(move || (undo.function)(result.clone()).map(|done| done.map(|()| Ok(Payload::default()))).boxed());
+    let options = Options { idempotent: true, compensates: Some(step.order), ..Options::default() };
+    let plan = Plan { key: format!("undo/{}", step.key), name: format!("compensate {}", step.name), action, options };
+    let answer = {
+        let state = &mut *instance.state();
+        state.steps.begin(&mut state.requests, plan)
+    };
+    instance.answer(answer).await?.map(drop)
+}
+
+/// Needs no waker, because the driver polls after every frame.
+async fn until(instance: &Instance, condition: impl Fn(&State) -> bool) {
+    poll_fn(|_| if condition(&instance.state()) { Poll::Ready(()) } else { Poll::Pending }).await;
+}

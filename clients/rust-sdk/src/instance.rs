@@ -1,0 +1,204 @@
+//! One incarnation of one role of one session: its pending requests, and the agent's answers to them.
+//!
+//! A call waits on a one-shot channel. Dropping the sender fails the call as cancelled; dropping the receiver abandons it.
+
+pub(crate) mod attempt;
+pub(crate) mod checkpoint;
+pub(crate) mod compensations;
+mod credit;
+pub(crate) mod mailbox;
+pub(crate) mod progress;
+mod requests;
+mod steps;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures::channel::oneshot;
+
+use self::attempt::Attempt;
+use self::compensations::{Compensation, Registry};
+use self::credit::Credit;
+use self::mailbox::Mailbox;
+use self::requests::Requests;
+use self::steps::Steps;
+use crate::error::{Error, ErrorKind, shortened};
+use crate::frames::{ChildStatus, Frame, FromAgent, Port, Start, ToAgent};
+use crate::payload::Payload;
+
+const LOG_LINE_BYTES: usize = 16_000;
+
+tokio::task_local! {
+    /// The id of the instance whose role this task runs.
+    pub(crate) static CURRENT: u64;
+}
+
+pub(crate) struct Instance {
+    pub(crate) start: Start,
+    pub(crate) port: Port,
+    pub(crate) registry: Arc<Registry>,
+    state: Mutex<State>,
+}
+
+pub(crate) struct State {
+    pub(crate) requests: Requests,
+    pub(crate) mailbox: Mailbox,
+    pub(crate) timers: BTreeMap<u64, oneshot::Sender<()>>,
+    pub(crate) children: BTreeMap<u64, oneshot::Sender<(ChildStatus, Payload)>>,
+    pub(crate) steps: Steps,
+    pub(crate) credit: Credit,
+    /// Oldest first.
+    pub(crate) compensations: Vec<Compensation>,
+    pub(crate) now_ms: u64,
+    pub(crate) checkpoint_due: bool,
+    /// While positive, the role is at a place to which it could not return from a checkpoint.
+    pub(crate) checkpoint_holds: usize,
+    /// The role continues in another process after its next checkpoint.
+    pub(crate) stops_at_checkpoint: bool,
+    /// Holds the role at that checkpoint. It is never answered.
+    pub(crate) stopped: Option<oneshot::Sender<()>>,
+    /// The reason of `cancel`.
+    pub(crate) cancelled: Option<String>,
+    /// No call was pending at `cancel`, so the next one reports it.
+    cancel_unreported: bool,
+}
+
+impl Instance {
+    pub(crate) fn new(start: Start, now_ms: u64, port: Port, registry: Arc<Registry>) -> Self {
+        let state = State {
+            requests: Requests::new(port.clone()),
+            mailbox: Mailbox::default(),
+            timers: BTreeMap::new(),
+            children: BTreeMap::new(),
+            steps: Steps::default(),
+            credit: Credit::default(),
+            compensations: Vec::new(),
+            now_ms,
+            checkpoint_due: false,
+            checkpoint_holds: 0,
+            stops_at_checkpoint: false,
+            stopped: None,
+            cancelled: None,
+            cancel_unreported: false,
+        };
+        Instance { start, port, registry, state: Mutex::new(state) }
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The state, if the caller is the role itself.
+    pub(crate) fn state_for(&self, call: &str) -> Result<MutexGuard<'_, State>, Error> {
+        if CURRENT.try_get().is_ok_and(|id| id == self.port.instance) {
+            return Ok(self.state());
+        }
+        let problem = if attempt::CURRENT.try_with(|_| ()).is_ok() {
+            "inside a step, because a replay skips the step; call it in the role"
+        } else {
+            "in a spawned task, because a replay could not repeat its timing; use `join!` or `select!` in the role"
+        };
+        Err(Error::new(ErrorKind::Usage, format!("`Context::{call}` cannot be used {problem}")))
+    }
+
+    /// The state for a call that the agent records.
+    pub(crate) fn enter(&self, call: &str) -> Result<MutexGuard<'_, State>, Error> {
+        let mut state = self.state_for(call)?;
+        if std::mem::take(&mut state.cancel_unreported) { Err(state.cancellation()) } else { Ok(state) }
+    }
+
+    /// The state for a call that involves another role, which is not possible after `cancel`.
+    pub(crate) fn enter_protocol(&self, call: &str) -> Result<MutexGuard<'_, State>, Error> {
+        let state = self.enter(call)?;
+        if state.cancelled.is_some() { Err(state.cancellation()) } else { Ok(state) }
+    }
+
+    pub(crate) async fn answer<T>(
+        &self,
+        answer: impl Future<Output = Result<T, oneshot::Canceled>>,
+    ) -> Result<T, Error> {
+        answer.await.map_err(|_| self.state().cancellation())
+    }
+
+    pub(crate) fn log(&self, level: &str, text: &str) {
+        let (level, text) = (shortened(level, 16).to_owned(), shortened(text, LOG_LINE_BYTES).to_owned());
+        self.port.write(ToAgent::Log { level, text });
+    }
+
+    /// Handles a frame other than `abort`. Returns an attempt that must now run.
+    pub(crate) fn handle(&self, Frame { kind, now_ms, payload, .. }: Frame) -> Option<Attempt> {
+        let state = &mut *self.state();
+        state.now_ms = state.now_ms.max(now_ms);
+        match kind {
+            FromAgent::Message(delivery) => {
+                state.requests.progress.note_taken(delivery.taken);
+                state.mailbox.deliver(delivery, payload);
+            }
+            FromAgent::Child(child) => {
+                if let Some(answer) = state.children.remove(&child.request) {
+                    let _ = answer.send((child, payload));
+                }
+            }
+            FromAgent::Run { request, unknown } => {
+                return state.steps.run(&state.requests, &self.start, request, unknown);
+            }
+            FromAgent::Result { request, outcome, order } => {
+                state.compensations.extend(state.steps.conclude(
+                    &mut state.requests,
+                    request,
+                    (outcome, order),
+                    payload,
+                ));
+            }
+            FromAgent::Fired { request } => match state.timers.remove(&request) {
+                Some(timer) => _ = timer.send(()),
+                None => state.steps.fire(&mut state.requests, request),
+            },
+            FromAgent::Due { stop } => {
+                state.checkpoint_due = true;
+                state.stops_at_checkpoint |= stop;
+            }
+            FromAgent::Credit { bytes } => state.credit.grant(&self.port, bytes),
+            FromAgent::Cancel { reason } => {
+                self.port.write(ToAgent::Cancelled);
+                if state.cancelled.is_none() {
+                    state.cancelled = Some(reason);
+                    state.cancel_unreported = !state.waits_for_agent() && state.stopped.is_none();
+                    state.forget_requests();
+                }
+            }
+            FromAgent::Restore | FromAgent::Start(_) | FromAgent::Abort | FromAgent::Unknown => {}
+        }
+        None
+    }
+}
+
+impl State {
+    /// Whether a call waits for an answer.
+    pub(crate) fn waits_for_agent(&self) -> bool {
+        self.mailbox.is_awaited()
+            || self.steps.is_pending()
+            || self.credit.is_awaited()
+            || self.timers.values().any(|timer| !timer.is_canceled())
+            || self.children.values().any(|child| !child.is_canceled())
+    }
+
+    /// Whether nothing is pending except abandoned timers and children, which a checkpoint drops.
+    pub(crate) fn can_checkpoint(&self) -> bool {
+        self.cancelled.is_none() && self.checkpoint_holds == 0 && self.mailbox.is_empty() && !self.waits_for_agent()
+    }
+
+    pub(crate) fn forget_requests(&mut self) {
+        self.mailbox = Mailbox::default();
+        self.steps = Steps::default();
+        self.timers.clear();
+        self.children.clear();
+        self.stopped = None;
+        self.credit.forget_waiting();
+    }
+
+    fn cancellation(&self) -> Error {
+        let reason = self.cancelled.as_deref().filter(|reason| !reason.is_empty());
+        Error::new(ErrorKind::Cancelled, reason.unwrap_or("the session is stopping"))
+    }
+}

@@ -1,0 +1,131 @@
+//! The counters behind the keys of steps and timers, random numbers and UUIDs.
+//!
+//! A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
+//! repeats the `checkpoint` call that saved, at the head of its loop; that call does not count a second time.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use crate::frames::Start;
+
+const MAX_NAME_BYTES: usize = 800;
+
+/// The part of [`Progress`] that a checkpoint holds.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Position {
+    checkpoint_calls: u64,
+    draws: u64,
+    /// The role did not call the agent before its first `checkpoint`.
+    loop_comes_first: bool,
+    /// Branches that the runtime has taken for the role. The rounds that they ended are hidden from it.
+    taken: u64,
+    /// Set in a checkpoint that `dispatch` has saved.
+    pub(crate) dispatching: Option<Dispatching>,
+}
+
+/// The position of `dispatch`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Dispatching {
+    pub(crate) free: VecDeque<String>,
+    /// The members that have not been told to stop.
+    pub(crate) active: usize,
+    pub(crate) sent: usize,
+    /// The number of the item that each member got last.
+    pub(crate) holding: BTreeMap<String, usize>,
+}
+
+#[derive(Default)]
+pub(crate) struct Progress {
+    position: Position,
+    occurrences: HashMap<String, u64>,
+    called_agent: bool,
+    /// The draws of the restored checkpoint, until the role has reached it.
+    saved_draws: Option<u64>,
+}
+
+impl Progress {
+    pub(crate) fn restore(saved: Position) -> Self {
+        // If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
+        let draws = if saved.loop_comes_first { 0 } else { saved.draws };
+        Progress { saved_draws: Some(saved.draws), position: Position { draws, ..saved }, ..Self::default() }
+    }
+
+    pub(crate) fn position(&self) -> Position {
+        self.position.clone()
+    }
+
+    pub(crate) fn has_called_agent(&self) -> bool {
+        self.called_agent
+    }
+
+    pub(crate) fn note_taken(&mut self, taken: u64) {
+        self.position.taken = self.position.taken.max(taken);
+    }
+
+    /// The position of the `dispatch` that saved the restored checkpoint, once.
+    pub(crate) fn resume_dispatch(&mut self) -> Option<Dispatching> {
+        let dispatching = self.position.dispatching.take()?;
+        self.position.draws = self.saved_draws.take().unwrap_or(self.position.draws);
+        Some(dispatching)
+    }
+
+    /// The next key for a step or timer.
+    pub(crate) fn key(&mut self, mut name: String) -> String {
+        if name.len() > MAX_NAME_BYTES {
+            name = blake3::hash(name.as_bytes()).to_string();
+        }
+        // A hidden round has used the keys that the next one would have.
+        let prefix = match self.position.taken {
+            0 => format!("{}/{name}", self.position.checkpoint_calls),
+            taken => format!("{}.{taken}/{name}", self.position.checkpoint_calls),
+        };
+        let occurrence = self.occurrences.entry(name).or_default();
+        *occurrence += 1;
+        format!("{prefix}/{occurrence}")
+    }
+
+    /// Notes a call that the agent records.
+    pub(crate) fn note_call(&mut self) {
+        self.called_agent = true;
+        if let Some(draws) = self.saved_draws.take().filter(|_| self.position.loop_comes_first) {
+            self.position.draws = draws;
+        }
+    }
+
+    /// The number of the next random value.
+    pub(crate) fn draw(&mut self) -> u64 {
+        self.position.draws += 1;
+        self.position.draws
+    }
+
+    /// Counts a call of `checkpoint` and returns its number, unless it repeats the call that saved the restored checkpoint.
+    pub(crate) fn pass_checkpoint(&mut self) -> Option<u64> {
+        if let Some(draws) = self.saved_draws.take() {
+            self.position.draws = draws;
+            return None;
+        }
+        if self.position.checkpoint_calls == 0 {
+            self.position.loop_comes_first = !self.called_agent;
+        }
+        self.position.checkpoint_calls += 1;
+        self.occurrences.clear();
+        Some(self.position.checkpoint_calls)
+    }
+}
+
+/// Random bits that depend only on the session, the role and `purpose`.
+pub(crate) fn derive(start: &Start, purpose: &str) -> u128 {
+    let Start { seed, session, generation, role, .. } = start;
+    let mut hasher = blake3::Hasher::new();
+    let mut bytes = [0; 16];
+    hasher.update(format!("{seed}\0{session}\0{generation}\0{role}\0{purpose}").as_bytes());
+    hasher.finalize_xof().fill(&mut bytes);
+    u128::from_be_bytes(bytes)
+}
+
+/// Formats random bits as a UUID of version 4.
+pub(crate) fn uuid(bits: u128) -> String {
+    let hex = format!("{:032x}", bits & !(0xf << 76 | 0x3 << 62) | 0x4 << 76 | 0x2 << 62);
+    format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+}

@@ -1,0 +1,129 @@
+//! The pending steps of an instance: their attempts, and the waits between them.
+//!
+//! Frames drive a step, not the future that awaits it. A dropped future therefore does not interrupt a side effect: the
+//! current attempt finishes and registers its compensation.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::channel::oneshot;
+
+use super::attempt::{Attempt, Failure, Plan};
+use super::compensations::{Compensation, Completed};
+use super::progress;
+use super::requests::Requests;
+use crate::error::Error;
+use crate::frames::{Outcome, Start, ToAgent};
+use crate::payload::{Payload, milliseconds};
+
+type Answer = Result<Payload, Error>;
+
+struct Pending {
+    plan: Arc<Plan>,
+    attempt: u32,
+    backing_off: bool,
+    /// False while all attempts were replayed.
+    has_run: bool,
+    answer: oneshot::Sender<Answer>,
+}
+
+/// By the request of their current attempt or wait.
+#[derive(Default)]
+pub(crate) struct Steps(BTreeMap<u64, Pending>);
+
+impl Steps {
+    pub(crate) fn begin(&mut self, requests: &mut Requests, plan: Plan) -> oneshot::Receiver<Answer> {
+        let (answer, receiver) = oneshot::channel();
+        self.next_attempt(
+            requests,
+            Pending { plan: plan.into(), attempt: 0, backing_off: false, has_run: false, answer },
+        );
+        receiver
+    }
+
+    /// Handles `run`.
+    pub(crate) fn run(
+        &mut self,
+        requests: &Requests,
+        start: &Start,
+        request: u64,
+        interrupted: bool,
+    ) -> Option<Attempt> {
+        let step = self.0.get_mut(&request)?;
+        step.has_run = true;
+        let idempotency_key = progress::uuid(progress::derive(start, &format!("step/{}", step.plan.key)));
+        let (plan, port) = (Arc::clone(&step.plan), requests.port.clone());
+        Some(Attempt { plan, port, request, number: step.attempt, idempotency_key, interrupted })
+    }
+
+    /// Handles `result`. Uses only what was recorded, so that the first run and a replay behave alike.
+    pub(crate) fn conclude(
+        &mut self,
+        requests: &mut Requests,
+        request: u64,
+        (outcome, order): (Outcome, u64),
+        payload: Payload,
+    ) -> Option<Compensation> {
+        let step = self.0.remove(&request)?;
+        let Plan { key, name, options, .. } = &*step.plan;
+        let error = match outcome {
+            Outcome::Ok => {
+                let _ = step.answer.send(Ok(payload.clone()));
+                let undo = options.undo.clone()?;
+                let step = Completed { key: key.clone(), name: name.clone(), order };
+                return Some(Compensation { step, result: payload, undo });
+            }
+            Outcome::Unknown => step.plan.unknown_outcome(),
+            Outcome::Error => match payload.decode::<Failure>() {
+                // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff.
+                Ok(_) if options.compensates.is_some() && !step.has_run => {
+                    self.next_attempt(requests, step);
+                    return None;
+                }
+                Ok(failure) if failure.retry && !step.answer.is_canceled() => {
+                    self.back_off(requests, step);
+                    return None;
+                }
+                Ok(failure) => failure.error(),
+                Err(error) => error,
+            },
+        };
+        let _ = step.answer.send(Err(error));
+        None
+    }
+
+    /// Handles `fired`.
+    pub(crate) fn fire(&mut self, requests: &mut Requests, request: u64) {
+        if let Some(step) = self.0.remove(&request).filter(|step| !step.answer.is_canceled()) {
+            self.next_attempt(requests, step);
+        }
+    }
+
+    /// Whether any step has an attempt ahead or in flight.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.0.values().any(|step| !(step.backing_off && step.answer.is_canceled()))
+    }
+
+    fn next_attempt(&mut self, requests: &mut Requests, step: Pending) {
+        let (Plan { key, name, options, .. }, attempt) = (&*step.plan, step.attempt.saturating_add(1));
+        let request = requests.send(|request| ToAgent::Step {
+            request,
+            key: format!("{key}/{attempt}"),
+            name: name.clone(),
+            attempt,
+            begin: !options.idempotent || options.undo.is_some(),
+            compensates: options.compensates,
+        });
+        self.0.insert(request, Pending { attempt, backing_off: false, ..step });
+    }
+
+    fn back_off(&mut self, requests: &mut Requests, step: Pending) {
+        let ms = step.plan.options.retry.as_ref().map_or(0, |retry| milliseconds(retry.delay(step.attempt)));
+        if ms == 0 {
+            return self.next_attempt(requests, step);
+        }
+        let key = format!("{}/{}/wait", step.plan.key, step.attempt);
+        let request = requests.send(|request| ToAgent::Sleep { request, key, ms });
+        self.0.insert(request, Pending { backing_off: true, ..step });
+    }
+}

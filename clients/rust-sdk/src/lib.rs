@@ -1,0 +1,34 @@
+#![doc = include_str!("../README.md")]
+#![warn(missing_docs)]
+
+mod app;
+mod child;
+pub mod client;
+mod context;
+mod error;
+mod frames;
+mod host;
+mod instance;
+// Both Rust libraries reject the same values, and neither depends on the other.
+#[path = "../../rust/src/json.rs"]
+#[expect(dead_code, reason = "the worker library uses the rest")]
+mod json;
+mod panics;
+mod payload;
+mod retry;
+mod role;
+mod schedule;
+mod step;
+
+pub use app::App;
+pub use child::{Child, ChildCall};
+pub use client::Client;
+pub use context::{Context, Family};
+pub use error::{BoxError, Error, ErrorKind, Result};
+pub use frames::Restart;
+pub use instance::mailbox::Message;
+pub use payload::{Decode, Encode, Payload};
+pub use retry::Retry;
+pub use role::{RoleFn, RoleSettings};
+pub use schedule::Schedule;
+pub use step::{Step, attempt, idempotency_key};

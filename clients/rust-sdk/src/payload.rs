@@ -1,0 +1,115 @@
+//! Values as they travel: bytes with a content type.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::{Error, ErrorKind};
+use crate::json;
+
+const JSON: &str = "application/json";
+/// Large values go to the blob store, and the cluster rejects them if it has none.
+pub(crate) const VALUE_BYTES: usize = 256 << 20;
+pub(crate) const STREAM_BYTES: usize = 4 << 20;
+
+/// An encoded value. Use it in place of a serde type to pass bytes unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Payload {
+    /// A media type. Empty for "no value".
+    pub content_type: String,
+    /// The encoded value.
+    pub data: Bytes,
+}
+
+impl Payload {
+    /// Raw bytes, which other SDKs receive as their type for bytes.
+    pub fn bytes(data: impl Into<Bytes>) -> Self {
+        Payload { content_type: "application/octet-stream".to_owned(), data: data.into() }
+    }
+
+    /// Decodes the value. "No value" decodes as `()` or `None`.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the payload is not JSON or does not match `T`.
+    pub fn decode<T: Decode>(&self) -> Result<T, Error> {
+        T::decode(self)
+    }
+
+    pub(crate) fn within(self, limit_bytes: usize, what: &str) -> Result<Self, Error> {
+        if self.data.len() <= limit_bytes {
+            return Ok(self);
+        }
+        let (size, limit) = (self.data.len(), limit_bytes >> 20);
+        let remedy = "store the data elsewhere and pass a reference";
+        Err(Error::new(ErrorKind::Limit, format!("{what} has {size} bytes, but the limit is {limit} MiB; {remedy}")))
+    }
+}
+
+/// A value that can be sent: a [`Payload`], or any [`Serialize`] type, which travels as JSON.
+///
+/// `()` and `None` are "no value". A value that JSON would change is rejected: NaN, infinity, `Some(None)`, and integers
+/// beyond 64 bits. A message must encode identically on replay, so use `BTreeMap` in place of `HashMap`.
+pub trait Encode {
+    /// Encodes the value.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the value would not come back equal.
+    fn encode(&self) -> Result<Payload, Error>;
+}
+
+/// A value that can be received: a [`Payload`], or any [`DeserializeOwned`] type.
+pub trait Decode: Sized {
+    /// Decodes a value.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the payload does not match the type.
+    fn decode(payload: &Payload) -> Result<Self, Error>;
+}
+
+impl Encode for Payload {
+    fn encode(&self) -> Result<Payload, Error> {
+        Ok(self.clone())
+    }
+}
+
+impl Decode for Payload {
+    fn decode(payload: &Payload) -> Result<Self, Error> {
+        Ok(payload.clone())
+    }
+}
+
+impl<T: Serialize + ?Sized> Encode for T {
+    fn encode(&self) -> Result<Payload, Error> {
+        match json::check_readable(self).and_then(|()| json::to_vec(self)) {
+            Ok(text) if text == b"null" => Ok(Payload::default()),
+            Ok(text) => Ok(Payload { content_type: JSON.to_owned(), data: text.into() }),
+            Err(error) => Err(Error::new(ErrorKind::Payload, format!("cannot encode the value: {error}"))),
+        }
+    }
+}
+
+impl<T: DeserializeOwned> Decode for T {
+    fn decode(payload: &Payload) -> Result<Self, Error> {
+        let invalid = |cause: &dyn std::fmt::Display| {
+            Error::new(ErrorKind::Payload, format!("expected a `{}`: {cause}", std::any::type_name::<T>()))
+        };
+        let media_type = payload.content_type.split(';').next().unwrap_or_default().trim();
+        let text: &[u8] = match media_type {
+            "" => b"null",
+            _ if media_type.eq_ignore_ascii_case(JSON) || media_type.ends_with("+json") => &payload.data,
+            _ => return Err(invalid(&format_args!("the payload is {media_type}; decode it as a `Payload`"))),
+        };
+        // Tracking the path is slow, so only a failure is decoded again with it.
+        serde_json::from_slice(text).map_err(|error| {
+            match serde_path_to_error::deserialize::<_, T>(&mut serde_json::Deserializer::from_slice(text)) {
+                Err(located) => invalid(&located),
+                Ok(_) => invalid(&error),
+            }
+        })
+    }
+}
+
+/// A duration as the cluster counts it: rounded up, and small enough to add to a time.
+pub(crate) fn milliseconds(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX).min(1 << 50)
+}

@@ -1,0 +1,76 @@
+//! The retry policy of a step.
+
+use std::error::Error as StdError;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::error::is_terminal;
+
+type Predicate = dyn Fn(&(dyn StdError + 'static)) -> bool + Send + Sync;
+
+/// When and how often a step is attempted again. The waits between attempts are durable timers.
+///
+/// The default retries every error but a [terminal](crate::Error::terminal) one: 10 attempts, with waits that double from
+/// 100 ms up to 60 s.
+#[derive(Clone)]
+#[must_use]
+pub struct Retry {
+    on: Option<Arc<Predicate>>,
+    attempts: u32,
+    initial: Duration,
+    max: Duration,
+    factor: f64,
+}
+
+impl Default for Retry {
+    fn default() -> Self {
+        Retry { on: None, attempts: 10, initial: Duration::from_millis(100), max: Duration::from_secs(60), factor: 2.0 }
+    }
+}
+
+impl Retry {
+    /// Retries only the errors that `predicate` accepts, as in `.on(|error| error.is::<std::io::Error>())`.
+    pub fn on(self, predicate: impl Fn(&(dyn StdError + 'static)) -> bool + Send + Sync + 'static) -> Self {
+        Retry { on: Some(Arc::new(predicate)), ..self }
+    }
+
+    /// The most attempts, including the first. `u32::MAX` is no limit in practice.
+    pub fn attempts(self, attempts: u32) -> Self {
+        Retry { attempts, ..self }
+    }
+
+    /// The wait after the first attempt.
+    pub fn initial(self, initial: Duration) -> Self {
+        Retry { initial, ..self }
+    }
+
+    /// The longest wait.
+    pub fn max(self, max: Duration) -> Self {
+        Retry { max, ..self }
+    }
+
+    /// Multiplies the wait after each attempt. Values below 1 count as 1.
+    pub fn factor(self, factor: f64) -> Self {
+        Retry { factor: factor.max(1.0), ..self }
+    }
+
+    /// Whether another attempt follows after number `attempt`, counted from 1, has failed with `error`.
+    pub(crate) fn allows(&self, error: &(dyn StdError + 'static), attempt: u32) -> bool {
+        attempt < self.attempts && !is_terminal(error) && self.on.as_ref().is_none_or(|on| on(error))
+    }
+
+    /// The wait after attempt number `attempt`.
+    pub(crate) fn delay(&self, attempt: u32) -> Duration {
+        let growth = self.factor.powf(f64::from(attempt - 1)).min(f64::MAX);
+        Duration::try_from_secs_f64(self.initial.as_secs_f64() * growth).map_or(self.max, |delay| delay.min(self.max))
+    }
+}
+
+impl fmt::Debug for Retry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("Retry");
+        fields.field("attempts", &self.attempts).field("initial", &self.initial).field("max", &self.max);
+        fields.field("factor", &self.factor).finish_non_exhaustive()
+    }
+}

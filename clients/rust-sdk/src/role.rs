@@ -1,0 +1,144 @@
+//! The code and settings of a role.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use serde_json::{Map, Value};
+
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::payload::{Decode, Encode, Payload, VALUE_BYTES, milliseconds};
+
+/// The inner error means that the return value cannot be saved, which matters only for the session's result.
+type Call = BoxFuture<'static, Result<Result<Payload, Error>>>;
+
+/// A function that can be a role: `async fn(Context) -> Result<T>`, or `async fn(Context, Input) -> Result<T>`.
+///
+/// `Input` is the session's input; if it does not decode, the session fails. A role that returns an error or panics is
+/// restarted with backoff, and pauses the session if it keeps failing. A [terminal](Error::terminal) error fails the
+/// session at once.
+pub trait RoleFn<Arguments>: Send + Sync + 'static {
+    #[doc(hidden)]
+    fn call(&self, context: Context, input: &Payload) -> Result<Call, Error>;
+}
+
+impl<F, Fut, T> RoleFn<()> for F
+where
+    F: Fn(Context) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<T>> + Send + 'static,
+    T: Encode + 'static,
+{
+    fn call(&self, context: Context, _: &Payload) -> Result<Call, Error> {
+        Ok(saving(self(context)))
+    }
+}
+
+impl<F, Fut, I, T> RoleFn<(I,)> for F
+where
+    F: Fn(Context, I) -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<T>> + Send + 'static,
+    I: Decode,
+    T: Encode + 'static,
+{
+    fn call(&self, context: Context, input: &Payload) -> Result<Call, Error> {
+        Ok(saving(self(context, input.decode()?)))
+    }
+}
+
+fn saving<T: Encode + 'static>(role: impl Future<Output = Result<T>> + Send + 'static) -> Call {
+    role.map_ok(|value| value.encode()?.within(VALUE_BYTES, "it")).boxed()
+}
+
+pub(crate) struct Role {
+    pub(crate) function: Box<Function>,
+    pub(crate) checkpoint_every: Option<u64>,
+    pub(crate) returns_result: bool,
+}
+
+type Function = dyn Fn(Context, &Payload) -> Result<Call, Error> + Send + Sync;
+
+/// The settings of a role, for [`App::role_with`](crate::App::role_with).
+///
+/// The cluster checks at deployment whether the values fit together.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct RoleSettings {
+    /// Keys of the manifest.
+    pub(crate) keys: Map<String, Value>,
+    pub(crate) checkpoint_every: Option<u64>,
+}
+
+impl RoleSettings {
+    /// The size of a family. A start may give another.
+    pub fn count(self, members: u32) -> Self {
+        self.set("count", members)
+    }
+
+    /// The size of the role's pool on each agent. Default: 1, and for a family its size, up to 8.
+    pub fn processes(self, processes: u32) -> Self {
+        self.set("processes", processes)
+    }
+
+    /// Gives each instance of the role its own process.
+    pub fn own_process(self) -> Self {
+        self.set("hosting", "process")
+    }
+
+    /// Queues further sessions while this many instances of the role exist.
+    pub fn max_concurrent(self, instances: u32) -> Self {
+        self.set("max_concurrent", instances)
+    }
+
+    /// Loaded processes that each agent keeps ready to take over the role.
+    pub fn standby(self, processes: u16) -> Self {
+        self.set("standby", processes)
+    }
+
+    /// An odd number of copies that run in separate processes and vote on the role's messages, outputs and choice of steps.
+    /// The values that a step's closure captures are not compared.
+    pub fn replicas(self, copies: u16) -> Self {
+        self.set("replicas", copies)
+    }
+
+    /// Replaces a process after this time.
+    pub fn restart_every(self, time: Duration) -> Self {
+        self.set("restart_every_ms", milliseconds(time))
+    }
+
+    /// Replaces a process after this many sessions.
+    pub fn restart_every_sessions(self, sessions: u64) -> Self {
+        self.set("restart_every_sessions", sessions)
+    }
+
+    /// Replaces a process that uses more memory than this.
+    pub fn restart_above(self, bytes: u64) -> Self {
+        self.set("restart_above_bytes", bytes)
+    }
+
+    /// The roles whose services this one uses outside the protocol. It is held while they restart.
+    pub fn relies_on(self, roles: &[&str]) -> Self {
+        self.set("relies_on", roles)
+    }
+
+    /// The time between checkpoints. Default: 1 s.
+    pub fn checkpoint_interval(self, interval: Duration) -> Self {
+        self.set("checkpoint_interval_ms", milliseconds(interval))
+    }
+
+    /// Each instance holds this much of a resource of its agent, such as `gpu`. Implies [`own_process`](Self::own_process).
+    pub fn resource(mut self, name: &str, amount: u32) -> Self {
+        self.keys.entry("resources").or_insert(Value::Null)[name] = amount.into();
+        self
+    }
+
+    /// Also saves at every n-th call of [`Context::checkpoint`], not only when the agent asks for it.
+    pub fn checkpoint_every(self, calls: u64) -> Self {
+        RoleSettings { checkpoint_every: Some(calls), ..self }
+    }
+
+    fn set(mut self, key: &str, value: impl Into<Value>) -> Self {
+        self.keys.insert(key.to_owned(), value.into());
+        self
+    }
+}

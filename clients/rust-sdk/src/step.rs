@@ -1,0 +1,133 @@
+//! The options of a step.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use crate::error::{Error, ErrorKind, Result, shortened};
+use crate::instance::Instance;
+use crate::instance::attempt::{self, Action, Options, Plan};
+use crate::instance::compensations::Undo;
+use crate::payload::{Decode, Encode, VALUE_BYTES};
+use crate::retry::Retry;
+
+/// A side effect, made by [`Context::step`](crate::Context::step). Awaiting it runs it.
+///
+/// If the future is dropped, the current attempt still finishes and registers its compensation.
+#[must_use = "a step runs only when it is awaited"]
+pub struct Step<T> {
+    instance: Arc<Instance>,
+    plan: Plan,
+    result: PhantomData<fn() -> T>,
+}
+
+impl<T: Encode + Decode + 'static> Step<T> {
+    pub(crate) fn new<F, Fut>(instance: &Arc<Instance>, name: &str, function: F) -> Self
+    where
+        F: Fn() -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T>> + Send + 'static,
+    {
+        // Keys follow the order of the calls, because `select!` may poll futures in a random order.
+        let key = instance.state_for("step").map(|mut state| state.requests.progress.key(format!("step/{name}")));
+        let (name, action) = (shortened(name, 200).to_owned(), action(function));
+        let plan = Plan { key: key.unwrap_or_default(), name, action, options: Options::default() };
+        Step { instance: Arc::clone(instance), plan, result: PhantomData }
+    }
+
+    /// Attempts the step again after an error. Default: one attempt.
+    pub fn retry(mut self, retry: Retry) -> Self {
+        self.plan.options.retry = Some(retry);
+        self
+    }
+
+    /// Drops an attempt that takes longer, and fails it with [`ErrorKind::StepTimeout`].
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.plan.options.timeout = Some(timeout);
+        self
+    }
+
+    /// If a crash interrupts the step, runs it again. Pass [`idempotency_key`] to the external system.
+    pub fn idempotent(mut self) -> Self {
+        self.plan.options.idempotent = true;
+        self
+    }
+
+    /// If a crash interrupts the step, calls `lookup` and uses its result.
+    pub fn unknown<F, Fut>(mut self, lookup: F) -> Self
+    where
+        F: Fn() -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.plan.options.unknown = Some(action(lookup));
+        self
+    }
+
+    /// Calls `undo` with the step's result if the session is later cancelled, times out or fails.
+    ///
+    /// Compensations run newest first, across all roles, and must be idempotent. A role that also calls
+    /// [`checkpoint`](crate::Context::checkpoint) must pass a function declared with
+    /// [`App::compensation`](crate::App::compensation).
+    pub fn compensate<F, Fut>(mut self, undo: F) -> Self
+    where
+        F: Fn(T) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result> + Send + 'static,
+    {
+        self.plan.options.undo = Some(Undo::new(undo));
+        self
+    }
+}
+
+impl<T: Decode + 'static> IntoFuture for Step<T> {
+    type Output = Result<T, Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let Step { instance, plan, .. } = self;
+        async move {
+            let answer = {
+                let state = &mut *instance.enter("step")?;
+                state.steps.begin(&mut state.requests, plan)
+            };
+            instance.answer(answer).await??.decode()
+        }
+        .boxed()
+    }
+}
+
+fn action<T, F, Fut>(function: F) -> Action
+where
+    T: Encode + Decode + 'static,
+    F: Fn() -> Fut + Send + Sync + 'static,
+    Fut: Future<Output = Result<T>> + Send + 'static,
+{
+    let save = |value: T| {
+        let payload = value.encode()?.within(VALUE_BYTES, "it")?;
+        payload.decode::<T>().map(drop).and(Ok(payload))
+    };
+    Arc::new(move || function().map(move |result| result.map(save)).boxed())
+}
+
+/// A UUID that identifies the running step, to pass to an external system.
+///
+/// It is the same in every attempt and after every crash, and differs between sessions, roles and steps.
+///
+/// # Errors
+/// [`ErrorKind::Usage`] outside the task of a step or compensation.
+pub fn idempotency_key() -> Result<String, Error> {
+    attempt::CURRENT.try_with(|attempt| attempt.idempotency_key.clone()).map_err(|_| outside_step("idempotency_key"))
+}
+
+/// The number of the running step's attempt, from 1.
+///
+/// # Errors
+/// [`ErrorKind::Usage`] outside the task of a step or compensation.
+pub fn attempt() -> Result<u32, Error> {
+    attempt::CURRENT.try_with(|attempt| attempt.number).map_err(|_| outside_step("attempt"))
+}
+
+fn outside_step(call: &str) -> Error {
+    Error::new(ErrorKind::Usage, format!("`{call}` is only available in the future that `Context::step` runs"))
+}

@@ -1,0 +1,109 @@
+//! Tests the client against the cluster that the environment names, on which the scenarios are deployed.
+
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt};
+use rekindle_sdk::client::{Client, Filter, Handle, SessionInfo, StartOptions, Status};
+use rekindle_sdk::{Error, ErrorKind, Result};
+use serde_json::{Value, json};
+
+use crate::job::Job;
+
+const APP: &str = "scenarios-rust";
+
+struct Sessions<'a> {
+    client: Client,
+    directory: &'a str,
+}
+
+impl Sessions<'_> {
+    async fn start(&self, id: &str, scenario: &str, value: Value) -> Result<Handle> {
+        let directory = std::path::Path::new(self.directory).join(id);
+        std::fs::create_dir_all(&directory)?;
+        let job = Job { scenario: scenario.to_owned(), directory, crash: "none".to_owned(), value };
+        let options = StartOptions::default().id(&format!("client:{id}")).label("test", "client");
+        Ok(self.client.start_with(APP, &job, options).await?)
+    }
+}
+
+async fn reaches(handle: &Handle, status: Status) -> Result<SessionInfo> {
+    loop {
+        let info = handle.status().await?;
+        if info.status == status {
+            return Ok(info);
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+fn kind<T>(result: Result<T, Error>) -> Option<ErrorKind> {
+    result.err().map(|error| error.kind())
+}
+
+pub(crate) async fn check(directory: &str) -> Result {
+    let sessions = Sessions { client: Client::from_env()?, directory };
+    // Spawning shows that the futures of the client are `Send`.
+    tokio::spawn(rejections(sessions.client.clone())).await??;
+    results(&sessions).await?;
+    control(&sessions).await?;
+
+    let all = Filter::default().app(APP).label("test", "client").page_size(2);
+    let ids = |filter| sessions.client.list(filter).map_ok(|info| info.id).try_collect::<Vec<_>>();
+    assert_eq!(ids(all.clone()).await?.len(), 5);
+    assert_eq!(ids(all.status(Status::Cancelled)).await?, ["client:cancel"]);
+    Ok(())
+}
+
+async fn rejections(client: Client) -> Result {
+    assert_eq!(kind(client.start("absent", &()).await), Some(ErrorKind::UnknownApp));
+    assert_eq!(kind(client.session("absent").result::<()>().await), Some(ErrorKind::UnknownSession));
+    assert_eq!(kind(client.start(APP, &f64::NAN).await), Some(ErrorKind::Payload));
+    let undecodable = client.start(APP, &json!({"scenario": 7})).await?.result::<()>().await.expect_err("it fails");
+    assert_eq!(undecodable.code(), "FAILED");
+    assert!(undecodable.to_string().contains("scenario: invalid type: integer `7`"), "{undecodable}");
+
+    assert_eq!(kind(Client::builder().endpoints("no-port").build()), Some(ErrorKind::Invalid));
+    let unreachable = Client::builder().endpoints("127.0.0.1:0").timeout(Duration::from_millis(50)).build()?;
+    assert_eq!(kind(unreachable.session("any").result::<()>().await), Some(ErrorKind::Unavailable));
+    Ok(())
+}
+
+async fn results(sessions: &Sessions<'_>) -> Result {
+    let handle = sessions.start("steps", "steps", Value::Null).await?;
+    assert_eq!(handle.outputs::<String>(None).try_collect::<Vec<_>>().await?, ["a", "b"]);
+    assert_eq!(handle.outputs_after::<String>(Some("main"), 1, false).try_collect::<Vec<_>>().await?, ["b"]);
+    assert_eq!(kind(handle.result::<u8>().await), Some(ErrorKind::Payload));
+    let again = sessions.start("steps", "steps", Value::Null).await?;
+    assert!(!again.created());
+    assert_eq!(again.result::<Vec<String>>().await?, ["a", "b"]);
+    assert_eq!(kind(again.cancel("late").await), Some(ErrorKind::SessionEnded));
+
+    let handle = sessions.start("streams", "streams", Value::Null).await?;
+    let values: Vec<_> = handle.stream::<String>(None).map_ok(|event| event.value).take(3).try_collect().await?;
+    assert_eq!(values, [Some("token".to_owned()), None, Some("token".to_owned())]);
+    std::fs::write(format!("{}/streams/finish", sessions.directory), "")?;
+    handle.result::<()>().await?;
+
+    let handle = sessions.start("signals", "signals", json!(5)).await?;
+    let question = reaches(&handle, Status::Waiting).await?.questions.pop().ok_or("no question")?;
+    assert_eq!(question.payload.decode::<u8>()?, 5);
+    handle.answer(&question, "answer", &true).await?;
+    assert!(handle.result::<bool>().await?);
+    Ok(())
+}
+
+async fn control(sessions: &Sessions<'_>) -> Result {
+    let handle = sessions.start("cancel", "saga", Value::Null).await?;
+    reaches(&handle, Status::Waiting).await?;
+    assert_eq!(kind(handle.resume().await), Some(ErrorKind::NotPaused));
+    handle.pause("a moment").await?;
+    assert_eq!(kind(handle.result_or_paused::<()>().await), Some(ErrorKind::Paused));
+    handle.resume().await?;
+    handle.cancel("changed my mind").await?;
+    assert_eq!(kind(handle.result::<()>().await), Some(ErrorKind::Cancelled));
+
+    let handle = sessions.start("terminate", "saga", Value::Null).await?;
+    handle.terminate("now").await?;
+    assert_eq!(kind(handle.result::<()>().await), Some(ErrorKind::Terminated));
+    Ok(())
+}
