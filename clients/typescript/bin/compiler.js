@@ -14,9 +14,11 @@ const INHERITED = /^(experimentalDecorators|emitDecoratorMetadata|useDefineForCl
  */
 function loadCompiler() {
   const programs = (process.env["PATH"] ?? "").split(path.delimiter).map((directory) => path.join(directory, "tsc"));
+  // `tsc` is a link into the package, or a script in the prefix where the package is installed.
+  const places = ["../../lib/typescript.js", "../../lib/node_modules/typescript/lib/typescript.js"];
   const beside = programs
     .filter(fs.existsSync)
-    .map((tsc) => path.join(fs.realpathSync(tsc), "../../lib/typescript.js"));
+    .flatMap((tsc) => places.map((it) => path.join(fs.realpathSync(tsc), it)));
   const found = findUpwards(process.cwd(), "node_modules/typescript/lib/typescript.js") ?? beside.find(fs.existsSync);
   if (found === undefined) {
     throw new Error(
