@@ -291,7 +291,7 @@ impl Program {
             sequences.look(global, &presence);
             match project(&presence) {
                 Ok(local) => locals.push(local),
-                Err(_) => too_large.push(self.too_many_states(global, role)),
+                Err(_) => too_large.push(Self::too_many_states(global, role)),
             }
         }
         none(sequences.findings(self, global))?;
@@ -320,16 +320,16 @@ impl Program {
         };
         let Some(check) = Implementability::of(self, global) else {
             // For crashes it is not defined, and whoever has crashed says nothing more.
-            return if global.uses(Feature::Crash) { Ok(()) } else { Err(vec![self.overtaken(global, role)]) };
+            return if global.uses(Feature::Crash) { Ok(()) } else { Err(vec![Self::overtaken(global, role)]) };
         };
         match check.answer() {
             Answer::Implementable(_) => Ok(()),
-            Answer::Not => Err(vec![self.overtaken(global, role)]),
+            Answer::Not => Err(vec![Self::overtaken(global, role)]),
             Answer::Undecided(role) => Err(vec![self.undecided(global, role)]),
         }
     }
 
-    fn overtaken(&self, global: &Global, role: Role) -> Diagnostic {
+    fn overtaken(global: &Global, role: Role) -> Diagnostic {
         let (text, span) = (global.role_name(role), global.roles[usize::from(role)].span);
         let message = format!("`{text}` may hear the end of one branch before messages that were sent to it earlier");
         Diagnostic::new(Code::OrphanMessage, span, message)
@@ -418,7 +418,7 @@ impl Program {
         Wording { program: self, global }.not_proved(&format!("more than {bound} steps to see what `{role}` may know"))
     }
 
-    pub(crate) fn too_many_states(&self, global: &Global, role: Role) -> Diagnostic {
+    pub(crate) fn too_many_states(global: &Global, role: Role) -> Diagnostic {
         let RoleInfo { name: text, span, .. } = &global.roles[usize::from(role)];
         Diagnostic::new(Code::TooLarge, *span, format!("the machine of `{text}` is too large"))
             .hint("use different labels for messages that begin different branches, and fewer parts in a `par`")

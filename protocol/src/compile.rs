@@ -100,7 +100,7 @@ impl Program {
         let (locals, global) = (self.machines(&mut valid)?, valid.global);
         let mut machines = Vec::with_capacity(locals.len());
         for (role, local) in global.role_ids().zip(locals) {
-            let local = self.deterministic(&global, role, local).map_err(|finding| self.report(vec![finding]))?;
+            let local = Self::deterministic(&global, role, local).map_err(|finding| self.report(vec![finding]))?;
             machines.push(self.machine(&global, &local));
         }
         let roles = global.roles.iter().map(|role| role.public.clone()).collect();

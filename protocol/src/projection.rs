@@ -58,13 +58,13 @@ impl Program {
             return Err(self.report(vec![finding.hint(format!("its roles are {roles}"))]));
         };
         let local = machines.swap_remove(usize::from(index));
-        let local = self.deterministic(&global, index, local).map_err(|finding| self.report(vec![finding]))?;
+        let local = Self::deterministic(&global, index, local).map_err(|finding| self.report(vec![finding]))?;
         Ok(self.projection(&global, index, &local))
     }
 
     /// The minimal deterministic machine of a role.
-    pub(crate) fn deterministic(&self, global: &Global, role: Role, local: Local) -> Result<Local, Diagnostic> {
-        let local = determinise(local).map_err(|_| self.too_many_states(global, role))?;
+    pub(crate) fn deterministic(global: &Global, role: Role, local: Local) -> Result<Local, Diagnostic> {
+        let local = determinise(local).map_err(|_| Self::too_many_states(global, role))?;
         Ok(minimise(&local))
     }
 

@@ -163,7 +163,9 @@ impl<'a> Walk<'a> {
             match &statement.kind {
                 StatementKind::Message { from, to, .. } => {
                     self.name(caller, positions, &[from.name]);
-                    to.iter().for_each(|receiver| self.name(caller, positions, &[receiver.name]));
+                    for receiver in to {
+                        self.name(caller, positions, &[receiver.name]);
+                    }
                 }
                 StatementKind::Connect { from, to, .. }
                 | StatementKind::Wrap { from, to }
@@ -180,7 +182,7 @@ impl<'a> Walk<'a> {
                 }
                 StatementKind::Par { blocks } => blocks.iter().for_each(|block| self.block(caller, positions, block)),
                 StatementKind::Rec { body, .. } | StatementKind::Each { body, .. } => {
-                    self.block(caller, positions, body)
+                    self.block(caller, positions, body);
                 }
                 StatementKind::Do { protocol, roles, .. } => {
                     if let Some(called) = self.calls.called(caller, protocol) {

@@ -119,7 +119,7 @@ impl<'a> Projector<'a> {
             nfa.mark(entry, Symbol::Fallback(self.fallbacks.len()));
             self.fallbacks.push(Fallback { trigger, path, span });
         }
-        nfa.deterministic().map_err(|_| self.program.too_many_states(self.global, self.role))
+        nfa.deterministic().map_err(|_| Program::too_many_states(self.global, self.role))
     }
 
     fn sequence(&mut self, nfa: &mut Nfa, nodes: &[NodeId], mut state: u32) -> Exit {

@@ -284,7 +284,8 @@ impl Inliner<'_> {
         &mut self,
         frame: &Frame,
         (chooser, span): (&RoleReference, Span),
-        (opens, triggers): (&[Span], &[Option<(Trigger, Span)>]),
+        opens: &[Span],
+        triggers: &[Option<(Trigger, Span)>],
         mut branches: Vec<Vec<NodeId>>,
         out: &mut Vec<NodeId>,
     ) -> Inlined<()> {
@@ -338,7 +339,7 @@ impl Inliner<'_> {
         match &statement.kind {
             StatementKind::Choice { at, blocks, opens, triggers } => self
                 .branches(frame, blocks, span)
-                .and_then(|branches| self.choice(frame, (at, span), (opens, triggers), branches, out)),
+                .and_then(|branches| self.choice(frame, (at, span), opens, triggers, branches, out)),
             StatementKind::Par { blocks } => {
                 self.parts(frame, blocks, span).and_then(|parts| self.par(parts, span, out))
             }

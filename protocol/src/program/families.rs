@@ -58,7 +58,9 @@ impl<'a> Checker<'a> {
                 }
                 StatementKind::Choice { at, blocks, .. } => {
                     self.single(at, "only one role can choose");
-                    blocks.iter().for_each(|block| self.block(block));
+                    for block in blocks {
+                        self.block(block);
+                    }
                 }
                 StatementKind::Par { blocks } => blocks.iter().for_each(|block| self.block(block)),
                 StatementKind::Rec { body, .. } => self.block(body),
@@ -76,7 +78,9 @@ impl<'a> Checker<'a> {
 
     fn message(&mut self, from: &RoleReference, quorum: Option<&Expression>, to: &[RoleReference]) {
         self.reference(from);
-        to.iter().for_each(|receiver| self.reference(receiver));
+        for receiver in to {
+            self.reference(receiver);
+        }
         let Some(quorum) = quorum else { return };
         self.expression(quorum);
         if !from.is_several() || to.iter().any(RoleReference::is_several) {

@@ -65,15 +65,12 @@ impl Lexer<'_> {
                     self.word(start);
                 }
                 b'"' => self.quoted(),
-                b'(' | b')' | b'{' | b'}' | b'<' | b'>' | b';' | b',' | b'.' | b':' | b'@' | b'[' | b']' => {
-                    self.at += 1;
-                    self.push(TokenKind::Mark(byte), start);
-                }
                 b'-' | b'=' | 0xe2 if self.arrow() > 0 => {
                     self.at += self.arrow();
                     self.push(TokenKind::Arrow, start);
                 }
-                b'+' | b'-' | b'*' | b'/' | b'%' => {
+                b'(' | b')' | b'{' | b'}' | b'<' | b'>' | b';' | b',' | b'.' | b':' | b'@' | b'[' | b']' | b'+'
+                | b'-' | b'*' | b'/' | b'%' => {
                     self.at += 1;
                     self.push(TokenKind::Mark(byte), start);
                 }

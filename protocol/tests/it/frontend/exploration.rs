@@ -66,10 +66,10 @@ impl<'a> Configuration<'a> {
                 unfinished = Some(&role.name);
             }
             if role.may_crash && !transitions.is_empty() {
-                let mut crashed = self.clone();
-                crashed.cursors[id.index()] = None;
-                crashed.channels.retain(|(_, to), _| *to != id);
-                crashes.push(crashed);
+                let mut after = self.clone();
+                after.cursors[id.index()] = None;
+                after.channels.retain(|(_, to), _| *to != id);
+                crashes.push(after);
             }
         }
         if successors.is_empty() && !blocked {
@@ -112,7 +112,9 @@ impl<'a> Configuration<'a> {
             Direction::Receive if action.label == CRASH => {}
             Direction::Receive => next.channels.entry((action.peer, id)).or_default().discards += 1,
         }
-        late.into_iter().for_each(|peer| next.channels.entry((peer, id)).or_default().discards += 1);
+        for peer in late {
+            next.channels.entry((peer, id)).or_default().discards += 1;
+        }
         next.channels.retain(|_, channel| {
             let gone = channel.discards.min(channel.labels.len());
             channel.labels.drain(..gone);
