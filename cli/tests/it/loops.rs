@@ -40,6 +40,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("agent/src/blobs/values.rs", "load_value", &[Retries("backoff.next_wait()")]),
     ("agent/src/blobs/values.rs", "save_value", &[Retries("backoff.next_wait()")]),
     ("proto/src/values.rs", "receive", &[For("the pieces of a value")]),
+    ("web/src/api/extract.rs", "read_body", &[For("the chunks of a body")]),
     ("node/src/services/apps/stores.rs", "announce_deletions", &[For("history to be deleted")]),
     ("node/src/services/apps/stores.rs", "serve", &[For("answers and listings of an agent")]),
     ("node/src/raft/network/transfer.rs", "transfer_history", &[For("each page to be stored")]),

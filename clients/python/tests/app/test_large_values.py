@@ -141,3 +141,16 @@ def test_dev_needs_no_configuration_for_the_cli_and_http(tmp_path):
         assert reply.json()["result"] == expected(TEXT * 3, 0)
         forged = {"input": "AA==", "input_content_type": "application/vnd.rekindle.blob"}
         assert "is reserved" in api.post("/apps/large/sessions", json=forged).text
+
+
+def test_a_parent_reads_the_large_result_of_a_child_whose_history_is_gone(cluster, client):
+    cluster.deploy(APP.with_name("nested.py"))
+    handle = client.start("nested", "parent", id="nested")
+    until(lambda: handle.status().questions)
+    [child] = client.list(labels={"parent": "nested"})
+    client.session(child.id).delete()
+    # The child's input stays with the parent's history, and its result while the parent may replay.
+    cluster.restart_agent()
+    handle.signal("person", "note", "")
+    assert handle.result(TIMEOUT, or_paused=True) == DATA[::-1]
+    delete(cluster, handle)
