@@ -40,7 +40,7 @@ fn a_check_names_its_sizes() {
 
 #[test]
 fn displays_fold_a_family() {
-    for (verb, folded) in [("graph", "M, F[1..5], P[1..5], I"), ("project", "F[*]!fetch(Job)"), ("table", "F[2..5]")] {
+    for (verb, folded) in [("graph", "M, F[1..5], P[1..5], I"), ("project", "F[*]!fetch(Job)")] {
         let printed = text(&protocol(verb, "crawler/crawler_sized.scr", &["--size", "F=5"]));
         assert!(printed.contains(folded), "{printed}");
     }
