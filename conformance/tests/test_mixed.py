@@ -7,17 +7,14 @@ import numpy
 import pytest
 from conftest import APPS, LANGUAGES, Session, result
 
-# The language of `main`, `left` and `right`.
-RING = ["python", "typescript", "python"]
 
-
-@pytest.fixture(scope="module")
-def mixed(cluster, tmp_path_factory):
-    """An app that only includes the others."""
+def deploy_mixed(cluster, tmp_path_factory, *languages):
+    """Deploys an app that only includes `main`, `left` and `right`, in these languages."""
     cluster.deploy(LANGUAGES["typescript"].format("scenarios"))
     directory = shutil.copytree(APPS, tmp_path_factory.mktemp("mixed") / "apps")
-    lines = ["import rekindle", "app = rekindle.App('mixed', protocol='apps/scenarios.scr')", "app.external('person')"]
-    for role, language in zip(["main", "left", "right"], RING):
+    name = "-".join(languages)
+    lines = ["import rekindle", f"app = rekindle.App({name!r}, 'apps/scenarios.scr')", "app.external('person')"]
+    for role, language in zip(["main", "left", "right"], languages):
         file = LANGUAGES[language].format("scenarios").replace(str(APPS), "apps")
         lines.append(f"app.include({json.dumps(file)}, [{role!r}])")
     file = directory.parent / "mixed.py"
@@ -25,6 +22,11 @@ def mixed(cluster, tmp_path_factory):
     cluster.deploy(str(file))
     shutil.rmtree(directory)
     return str(file)
+
+
+@pytest.fixture(scope="module")
+def mixed(cluster, tmp_path_factory):
+    return deploy_mixed(cluster, tmp_path_factory, "python", "typescript", "rust")
 
 
 def test_each_language_replays_alone(cluster, mixed, crash, tmp_path):
@@ -35,7 +37,8 @@ def test_each_language_replays_alone(cluster, mixed, crash, tmp_path):
     assert sorted(role for it in handle.status().recoveries for role in it.restarted) == ["left", "main", "right"]
 
 
-def test_bytes_and_arrays_pass_through_every_language(cluster, mixed, tmp_path):
+def test_python_and_typescript_exchange_bytes_and_arrays(cluster, tmp_path_factory, tmp_path):
+    mixed = deploy_mixed(cluster, tmp_path_factory, "python", "typescript", "python")
     arrays = [numpy.arange(3.0), numpy.arange(6, dtype="i2").reshape(2, 3), numpy.array([True])]
     values = [b"\0\xff", {"nested": b"x", "limit": float("-inf")}, *arrays]
     returned = result(Session(cluster, mixed, tmp_path).start("messages", value=values))
