@@ -28,7 +28,7 @@ export class ShopEnd extends typed.End {
   protected declare readonly $state: "ShopEnd";
 }
 
-/** Wraps the code of `shop` for `app.role`. */
+/** Wraps the code of this role for `app.role`. */
 export const shop = typed.role(ShopStart);
 
 export class BankStart extends typed.State {
@@ -57,5 +57,5 @@ export class BankEnd extends typed.End {
   protected declare readonly $state: "BankEnd";
 }
 
-/** Wraps the code of `bank` for `app.role`. */
+/** Wraps the code of this role for `app.role`. */
 export const bank = typed.role(BankStart);
