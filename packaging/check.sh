@@ -69,7 +69,7 @@ export CC=${CC:-clang} CXX=${CXX:-$root/scripts/rocksdb-c++}
 
 check_pip_git() {
     python3 -m venv "$work/venv"
-    MATURIN_PEP517_ARGS=$(cargo_flags) "$work/venv/bin/pip" install --quiet "git+file://$root@$(git -C "$root" rev-parse HEAD)"
+    MATURIN_PEP517_ARGS=$(cargo_flags) "$work/venv/bin/pip" install --quiet --no-cache-dir "git+file://$root@$(git -C "$root" rev-parse HEAD)"
     on_host "$work/venv/bin"
 }
 
