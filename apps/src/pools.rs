@@ -221,7 +221,7 @@ impl Pools {
         else {
             return;
         };
-        let (group, instances) = (*group, Vec::from_iter(instances.iter().copied()));
+        let (group, instances) = (*group, instances.iter().copied().collect::<Vec<_>>());
         if instances.is_empty() {
             self.kill(id);
         } else {
@@ -369,6 +369,8 @@ impl Pools {
             let id = self.spawn(revision, role);
             self.revisions.entry(revision).and_modify(|it| it.spares.insert(role, id));
         }
-        surplus.into_iter().for_each(|id| self.kill(id));
+        for id in surplus {
+            self.kill(id);
+        }
     }
 }

@@ -129,21 +129,20 @@ impl Voter {
     pub(crate) fn accept(&mut self, seat: usize, mut header: FromWorker, body: Bytes) {
         let is_voting = self.seats[seat].voter().is_some();
         let Some(replica) = self.seats[seat].replica_mut() else { return };
-        match header {
-            FromWorker::Complete { .. } | FromWorker::Stream { step: Some(_), .. } => {
-                if self.steps.accept(seat, &mut header) {
-                    let cost = credit_cost(&header, &body);
-                    replica.streamed += cost;
-                    self.streamed += cost;
-                    if cost > 0 {
-                        self.transcript.release();
-                    }
-                    self.actions.push(Action::Accept(header, body));
-                }
+        if self.steps.accept(seat, &mut header) {
+            let cost = credit_cost(&header, &body);
+            replica.streamed += cost;
+            self.streamed += cost;
+            if cost > 0 {
+                self.transcript.release();
             }
+            return self.actions.push(Action::Accept(header, body));
+        }
+        match header {
             FromWorker::Log { .. } if self.steps.runs_in(seat) => self.actions.push(Action::Accept(header, body)),
-            header if is_voting => replica.accept(header, body),
-            _ => {}
+            _ if !is_voting
+                || matches!(header, FromWorker::Complete { .. } | FromWorker::Stream { step: Some(_), .. }) => {}
+            header => replica.accept(header, body),
         }
     }
 
@@ -326,7 +325,7 @@ impl Voter {
             }
             FromWorker::Done { compensations: false, .. } => self.stage = Stage::Returned,
             FromWorker::Step { request, begin, compensates, .. } => {
-                self.steps.request(*request, *begin, compensates.is_some())
+                self.steps.request(*request, *begin, compensates.is_some());
             }
             FromWorker::Checkpoint { content_type, .. } => {
                 let restore = ToWorker::Restore { content_type: content_type.clone().unwrap_or_default() };
