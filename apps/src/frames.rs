@@ -70,6 +70,8 @@ pub enum ToWorker {
         ready: bool,
         #[serde(default, skip_serializing_if = "is_default")]
         last: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        ended: bool,
     },
     Run {
         request: u64,

@@ -132,6 +132,7 @@ impl Session {
             borders: Vec::new(),
             needs: BTreeMap::new(),
             checkpoint_bytes: 0,
+            requested: assignment.children,
             steps,
             result: Payload::default(),
         };
@@ -227,6 +228,10 @@ impl Session {
     }
 
     fn pass_on(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
+        // Nothing may follow the last record, such as the outcome of a step that outlived its role.
+        if matches!(self.stage, Stage::Closed) {
+            return;
+        }
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         if let Err(violation) = role.accept(track, &mut self.context, header, body) {
             self.fail(id, Failure::Violation(violation));

@@ -74,7 +74,8 @@ fn advance_base(track: &mut Track, checkpoint: &Checkpoint, context: &mut Contex
 pub(super) fn commit(roles: &mut [(&mut Track, &mut Option<Candidate>)], context: &mut Context) {
     // A larger state goes to the blob store, or pauses the session for lack of one.
     let inline_bytes = if context.channels.has_blob_store { limits::INLINE_BYTES } else { limits::VALUE_BYTES };
-    let mut room = JOINT_BYTES;
+    // Checkpoints that are still queued may share the entry too.
+    let mut room = JOINT_BYTES.saturating_sub(context.reporter.queued_bytes());
     let mut fits = |candidate: &Candidate| {
         let bytes = Some(candidate.checkpoint.state.data.len()).filter(|bytes| *bytes <= inline_bytes);
         room.checked_sub(bytes.unwrap_or(0)).map(|left| room = left).is_some()

@@ -1,6 +1,6 @@
 //! What the roles of a session share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rekindle_protocol::image::{Direction, RoleId};
@@ -46,6 +46,8 @@ pub(super) struct Context {
     pub(super) needs: BTreeMap<RoleId, Need>,
     /// The size of the last checkpoints of all roles, as far as they were made on this agent.
     pub(super) checkpoint_bytes: usize,
+    /// The keys of children that earlier assignments have requested.
+    pub(super) requested: BTreeSet<(RoleId, String)>,
     /// Step outcomes so far.
     pub(super) steps: u64,
     /// What the result role returned.

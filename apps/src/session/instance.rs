@@ -83,6 +83,7 @@ pub(super) struct Sleep {
     pub(super) key: String,
     /// `None` once the cluster has been told, or if another request tells it.
     pub(super) cause: Option<Cause>,
+    pub(super) is_child: bool,
 }
 
 /// What ends a [`Sleep`].

@@ -167,6 +167,7 @@ impl Receiver<'_> {
             taken: self.track.progress.taken,
             more,
             ready,
+            ended: receive.take == Take::Available && (last || cursor.transitions_with(machine, from).next().is_none()),
             last: last && receive.take == Take::Available,
         };
         if !more {

@@ -53,7 +53,12 @@ pub(super) fn accept(
             instance.receives.push(Receive::new(&context.network, request, from.as_deref(), take)?);
         }
         FromWorker::Sleep { request, key, ms } => {
-            instance.sleeps.push(Sleep { request, key, cause: Some(Cause::Timer { duration_ms: ms }) });
+            instance.sleeps.push(Sleep {
+                request,
+                key,
+                cause: Some(Cause::Timer { duration_ms: ms }),
+                is_child: false,
+            });
         }
         FromWorker::Step { request, key, name, attempt, begin, compensates } => {
             let attempt = Attempt { key, name, number: attempt };
@@ -67,7 +72,12 @@ pub(super) fn accept(
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
             let mut cause = Some(Cause::Child(Box::new(child)));
             let waits = waits.into_iter().flatten().rev();
-            instance.sleeps.extend(waits.map(|(request, key)| Sleep { request, key, cause: cause.take() }));
+            instance.sleeps.extend(waits.map(|(request, key)| Sleep {
+                request,
+                key,
+                cause: cause.take(),
+                is_child: true,
+            }));
         }
         _ => {}
     }

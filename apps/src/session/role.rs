@@ -271,7 +271,8 @@ impl Role {
 
     /// The runtime ends the role's round: the instance is aborted at once, whatever it is doing.
     pub(super) fn abandon_round(&mut self, track: &Track, context: &mut Context) {
-        for Sleep { key, .. } in self.instance.sleeps.drain(..) {
+        // The role may still want the result of a child that it started in an earlier round.
+        for Sleep { key, .. } in self.instance.sleeps.drain(..).filter(|sleep| !sleep.is_child) {
             context.reporter.push(Record::DropTimer { role: track.role, key });
         }
         self.steps.abandon(track.role, &self.instance, context);

@@ -347,6 +347,9 @@ impl Runner<'_> {
         let role = self.track.role;
         for sleep in &mut self.instance.sleeps {
             let Some(cause) = sleep.cause.take() else { continue };
+            if sleep.is_child && self.context.requested.contains(&(role, sleep.key.clone())) {
+                continue;
+            }
             self.context.reporter.push_now(match cause {
                 Cause::Timer { duration_ms } => Record::SetTimer { role, key: sleep.key.clone(), duration_ms },
                 Cause::Child(request) => Record::Child { role, request },

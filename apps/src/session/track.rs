@@ -141,7 +141,9 @@ impl Track {
         let Some(node) = self.progress.cursor.node().filter(|_| !self.heads.is_empty()) else {
             return true;
         };
-        self.heads.iter().any(|(head, _)| *head == node || !machine.reaches(node, *head, None))
+        (0..).map(StateId).zip(&machine.nodes).all(|(choice, at)| {
+            at.fallbacks.iter().all(|it| machine.node(it.to).is_final() || !machine.reaches(node, choice, Some(it.to)))
+        })
     }
 
     /// Moves past the recorded event, or past this new one.

@@ -35,14 +35,16 @@ const TRAIN: &str = "global protocol Train(role ps, role trainer[N]) {
 
 fn train(ctx: Ctx) -> Body {
     Box::pin(async move {
-        while ctx.role != "ps" {
-            ctx.checkpoint(0);
-            let weights = ctx.receive("ps").await;
-            if weights.label == "stop" {
-                return Ok(Value::Null);
+        if ctx.role != "ps" {
+            loop {
+                ctx.checkpoint(0);
+                let weights = ctx.receive("ps").await;
+                if weights.label == "stop" {
+                    return Ok(Value::Null);
+                }
+                ctx.output(ctx.step().await);
+                ctx.send("ps", "grad", number(&weights.value) * index(&ctx.role));
             }
-            ctx.output(ctx.step().await);
-            ctx.send("ps", "grad", number(&weights.value) * index(&ctx.role));
         }
         for step in number(&ctx.restored)..number(&ctx.input) {
             ctx.checkpoint(step);
@@ -115,30 +117,34 @@ fn score(ctx: Ctx) -> Body {
         if ctx.role == "reader" {
             read(&ctx).await;
         }
-        while ctx.role == "writer" {
-            ctx.checkpoint(0);
-            for message in ctx.take("worker", Take::Available).await {
-                if message.label != "stop" {
-                    ctx.output(message.value);
-                }
-                if message.last {
-                    return Ok(Value::Null);
+        if ctx.role == "writer" {
+            loop {
+                ctx.checkpoint(0);
+                for message in ctx.take("worker", Take::Available).await {
+                    if message.label != "stop" {
+                        ctx.output(message.value);
+                    }
+                    if message.last {
+                        return Ok(Value::Null);
+                    }
                 }
             }
         }
-        while ctx.role != "reader" {
-            ctx.checkpoint(0);
-            let item = ctx.receive("reader").await;
-            if item.label == "stop" {
-                ctx.send("writer", "stop", 0);
-                break;
+        if ctx.role != "reader" {
+            loop {
+                ctx.checkpoint(0);
+                let item = ctx.receive("reader").await;
+                if item.label == "stop" {
+                    ctx.send("writer", "stop", 0);
+                    break;
+                }
+                let key = ctx.step().await;
+                if POISON.contains(&number(&item.value)) {
+                    return Err(format!("poison at {key}"));
+                }
+                ctx.send("writer", "row", json!({"item": item.value, "key": key}));
+                ctx.send("reader", "ready", 0);
             }
-            let key = ctx.step().await;
-            if POISON.contains(&number(&item.value)) {
-                return Err(format!("poison at {key}"));
-            }
-            ctx.send("writer", "row", json!({"item": item.value, "key": key}));
-            ctx.send("reader", "ready", 0);
         }
         Ok(Value::Null)
     })
@@ -262,6 +268,34 @@ fn a_person_s_answer_counts_only_before_the_deadline_of_its_question() {
     assert_eq!(winners.len(), 2, "{winners:?}");
 }
 
+const PAY: &str = "global protocol Pay(role shop, role bank) {
+  charge() from shop to bank;
+  choice at bank { paid() from bank to shop; } or after 100ms { expired() from bank to shop; }
+}";
+
+fn pay(ctx: Ctx) -> Body {
+    Box::pin(async move {
+        if ctx.role == "shop" {
+            ctx.send("bank", "charge", 0);
+            return Ok(ctx.receive("bank").await.label.into());
+        }
+        ctx.receive("shop").await;
+        for _ in 0..3 {
+            ctx.step().await;
+        }
+        ctx.send("shop", "paid", 0);
+        Ok(Value::Null)
+    })
+}
+
+#[test]
+fn a_session_completes_although_a_step_outlives_the_deadline_of_its_role() {
+    for_seeds(&patient(spec_of(PAY, &[], &[])), pay, &Value::Null, |run| {
+        run.finish(|_| ());
+        assert!(run.result() == "paid" || run.result() == "expired");
+    });
+}
+
 const VOTE: &str = "global protocol Vote(role chair, role voter[N], role judge on demand) {
   rec Round {
     choice at chair { ask(int) from chair to voter[*]; vote(int) from 2 of voter[*] to chair; continue Round; }
@@ -275,13 +309,15 @@ fn vote(ctx: Ctx) -> Body {
         if ctx.role == "judge" {
             ctx.output(ctx.receive("chair").await.label);
         }
-        while ctx.role.starts_with("voter") {
-            ctx.checkpoint(0);
-            let ask = ctx.receive("chair").await;
-            if ask.label != "ask" {
-                break;
+        if ctx.role.starts_with("voter") {
+            loop {
+                ctx.checkpoint(0);
+                let ask = ctx.receive("chair").await;
+                if ask.label != "ask" {
+                    break;
+                }
+                ctx.send("chair", "vote", ask.value);
             }
-            ctx.send("chair", "vote", ask.value);
         }
         if ctx.role == "chair" {
             for round in number(&ctx.restored)..20 {

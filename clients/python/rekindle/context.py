@@ -264,7 +264,8 @@ class Context:
     ) -> tuple[Answer | None, Answer | None, Any]:
         instance = self._enter(call)
         if not isinstance(app, str):
-            app, type = app.name, app.first_role.result_type if type is None else type
+            type = app.first_role.result_type if type is None else type
+            app = app.name
         timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
         return *children.request(instance, app, input, key, timeout_ms, *waits), type
 

@@ -42,7 +42,8 @@ async def dispatch(
         )
     progress = instance.progress
     # A role resumes from its first line, so it may save here only if it knows how to come back.
-    may_save = state is not ... or not progress.has_called_agent
+    is_first = not progress.has_called_agent and (progress.dispatching is not None or not progress.checkpoint_calls)
+    may_save = state is not ... or is_first
     if (saved := progress.resume_dispatch()) is not None:
         position = _Position(deque(saved[0]), *saved[1:])
     else:
@@ -52,9 +53,13 @@ async def dispatch(
     replies: list[tuple[int, Message[Any]]] = []
     while True:
         while position.free:
+            requests = instance.requests_made
             member, item = position.free.popleft(), await anext(source, _END)
+            # A source that runs steps cannot be skipped forward, because that would run them again.
+            may_save &= instance.requests_made == requests
             if item is _END:
                 await ctx.send(member, pool["stop"])
+                position.holding.pop(member, None)
                 position.active -= 1
             else:
                 await ctx.send(member, pool["item"], item)
@@ -69,6 +74,8 @@ async def dispatch(
                 replies.append((position.holding[sender], message))
             if header.get("ready"):
                 position.free.append(sender)
+            elif header.get("ended") and position.holding.pop(sender, None) is not None:
+                position.active -= 1
         if may_save and not replies:
             progress.dispatching = (list(position.free), position.active, position.taken, position.holding)
             try:

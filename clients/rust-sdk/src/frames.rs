@@ -65,6 +65,7 @@ pub(crate) struct Delivery {
     pub(crate) taken: u64,
     pub(crate) more: bool,
     pub(crate) ready: bool,
+    pub(crate) ended: bool,
     pub(crate) last: bool,
 }
 

@@ -41,6 +41,10 @@ impl AppSession {
         self.children.iter().filter(|child| child.generation.is_none()).count()
     }
 
+    pub(super) fn awaited_children(&self) -> impl Iterator<Item = (RoleId, String)> {
+        self.children.iter().flat_map(|child| child.request.keys().map(|key| (child.role, key.clone())))
+    }
+
     /// A replaying role repeats the requests that are still unanswered.
     pub(super) fn request_child(&mut self, role: RoleId, request: &ChildRequest) {
         let is_known = self.children.iter().any(|child| child.role == role && child.request.id == request.id)

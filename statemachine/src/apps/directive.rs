@@ -79,6 +79,8 @@ pub struct Assignment {
     pub started: EntryTime,
     pub input: Payload,
     pub journals: Vec<Journal>,
+    /// The keys under which roles wait for unfinished children.
+    pub children: BTreeSet<(RoleId, String)>,
     /// Step outcomes so far.
     pub steps: u64,
     /// Reports of this epoch that are applied.
@@ -134,6 +136,7 @@ impl From<&AppSession> for Assignment {
             started: session.not_before,
             input: session.input.clone(),
             journals: session.roles.iter().map(|role| role.journal.clone()).collect(),
+            children: session.awaited_children().collect(),
             steps: session.steps,
             sequence: session.sequence,
             recoveries: session.recovered,

@@ -33,6 +33,9 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
     let stop = context.change(report.session, |session, spec, effects| {
         session.sequence = report.sequence;
         report.records.iter().for_each(|record| apply_record(session, spec, record, now, effects));
+        if report.records.iter().any(|record| matches!(record, Record::Checkpoint { .. })) {
+            session.measure();
+        }
         session.stop.clone()
     })?;
     match (report.records.last(), stop) {
@@ -168,7 +171,6 @@ fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpo
     }
     journal.stored.retain(|stored| stored.index > checkpoint.progress.received.get(stored.from));
     journal.checkpoint = Some(Box::new(checkpoint.clone()));
-    session.measure();
 }
 
 fn phase_after(session: &mut AppSession, release: &Release) -> Phase {

@@ -80,6 +80,52 @@ def test_dispatch_finds_its_labels_and_returns_replies_in_order(items):
     assert testing.run(app, crash="everywhere") == [item**2 for item in range(items)]
 
 
+@pytest.mark.parametrize("paginated", [False, True])
+def test_dispatch_keeps_the_role_s_own_checkpoint_and_repeats_no_step_of_its_source(paginated):
+    app = app_of("Map")
+
+    async def pages(ctx):
+        for page in range(2):
+            for item in await ctx.step("page", list, range(2 * page, 2 * page + 2), idempotent=True):
+                yield item
+
+    @app.role("master", checkpoint_every=1)
+    async def master(ctx):
+        items = pages(ctx)
+        if not paginated:
+            items = ctx.restored or await ctx.step("list", list, range(4), idempotent=True)
+            await ctx.checkpoint(items)
+        await ctx.dispatch("mapper", items)
+
+    @app.role("mapper", count=1)
+    async def mapper(ctx):
+        while True:
+            await ctx.send("master", "want")
+            if (task := await ctx.receive("master", int)).label == "enough":
+                return
+            await ctx.output(task.payload)
+            await ctx.send("master", "answer")
+
+    assert testing.simulate(app, crash="master").outputs["mapper[1]"] == [0, 1, 2, 3]
+
+
+def test_dispatch_continues_without_a_member_that_has_ended_its_lane():
+    app = app_of("Quit")
+
+    @app.role("reader")
+    async def reader(ctx):
+        return [reply.payload for reply in await ctx.dispatch("worker", range(5), int)]
+
+    @app.role("worker", count=2)
+    async def worker(ctx):
+        while (item := await ctx.receive("reader", int)).label == "item":
+            if item.payload == 1:
+                return await ctx.send("reader", "quit")
+            await ctx.send("reader", "done", item.payload)
+
+    assert testing.run(app) == [0, 2, 3, 4]
+
+
 def paying():
     app = app_of("Pay")
     app.external("manager")

@@ -81,7 +81,7 @@ impl<'a> Family<'a> {
     /// [`ErrorKind::Usage`] if the protocol does not make the family a pool of this role.
     pub async fn dispatch<T: Encode>(self, items: impl IntoIterator<Item = T>) -> Result<Vec<Message>, Error> {
         // A role resumes from its first line, so it may save here only if it comes back by itself.
-        let is_first = !self.context.instance.state_for("dispatch")?.requests.progress.has_called_agent();
+        let is_first = self.context.instance.state_for("dispatch")?.requests.progress.is_at_first_call();
         self.feed(items, is_first.then_some(&())).await
     }
 
@@ -116,6 +116,7 @@ impl<'a> Family<'a> {
             while let Some(member) = position.free.pop_front() {
                 let Some(item) = items.next().map(|item| item.encode()).transpose()? else {
                     context.send(&member, &pool.stop, &()).await?;
+                    position.holding.remove(&member);
                     position.active -= 1;
                     continue;
                 };
@@ -129,8 +130,11 @@ impl<'a> Family<'a> {
             }
             for message in self.batch("dispatch", Take::Available).await? {
                 position.free.extend(message.ready.then(|| message.sender.clone()));
-                let item = position.holding.get(&message.sender).filter(|_| !message.payload.content_type.is_empty());
-                replies.extend(item.map(|item| (*item, message)));
+                let item = position.holding.get(&message.sender).copied();
+                if message.ended && position.holding.remove(&message.sender).is_some() {
+                    position.active -= 1;
+                }
+                replies.extend(item.filter(|_| !message.payload.content_type.is_empty()).map(|item| (item, message)));
             }
             if let Some(state) = state.filter(|_| replies.is_empty()) {
                 context.save(state, Some(&position)).await?;

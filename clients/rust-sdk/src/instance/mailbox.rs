@@ -21,6 +21,8 @@ pub struct Message {
     pub payload: Payload,
     /// The receiver may now send to the sender.
     pub(crate) ready: bool,
+    /// The sender's lane has ended.
+    pub(crate) ended: bool,
     /// The lanes of the sender's family have ended.
     pub(crate) last: bool,
 }
@@ -154,8 +156,8 @@ impl Mailbox {
     }
 
     pub(crate) fn deliver(&mut self, delivery: Delivery, payload: Payload) {
-        let Delivery { request, from: sender, label, more, ready, last, .. } = delivery;
-        let message = Message { sender, label, payload, ready, last };
+        let Delivery { request, from: sender, label, more, ready, ended, last, .. } = delivery;
+        let message = Message { sender, label, payload, ready, ended, last };
         if let Some(batch) = self.batches.get_mut(&request) {
             batch.messages.push(message);
             if let Some(complete) = batch.complete.take_if(|_| !more) {

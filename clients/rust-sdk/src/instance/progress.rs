@@ -55,8 +55,9 @@ impl Progress {
         self.position.clone()
     }
 
-    pub(crate) fn has_called_agent(&self) -> bool {
-        self.called_agent
+    /// Whether a role that resumes from its first line comes here without a call or a checkpoint of its own.
+    pub(crate) fn is_at_first_call(&self) -> bool {
+        !self.called_agent && (self.position.dispatching.is_some() || self.position.checkpoint_calls == 0)
     }
 
     pub(crate) fn note_taken(&mut self, taken: u64) {

@@ -29,6 +29,7 @@ export interface MessageFrame {
   taken?: number;
   more?: boolean;
   ready?: boolean;
+  ended?: boolean;
   last?: boolean;
 }
 

@@ -9,6 +9,8 @@ export interface Delivery {
   readonly payload: Payload;
   /** The role may now send to the sender. */
   readonly ready?: boolean;
+  /** The sender's lane has ended. */
+  readonly ended?: boolean;
   /** The lanes of the sender's family have ended. */
   readonly last?: boolean;
 }
@@ -68,8 +70,8 @@ export class Mailbox {
   }
 
   /** Handles a `message` frame. */
-  deliver({ request, from: sender, label, more, ready, last }: MessageFrame, payload: Payload): void {
-    const delivery = { sender, label, payload, ready, last };
+  deliver({ request, from: sender, label, more, ready, ended, last }: MessageFrame, payload: Payload): void {
+    const delivery = { sender, label, payload, ready, ended, last };
     const batch = this.#batches.get(request);
     batch?.deliveries.push(delivery);
     if (batch !== undefined && !more) {

@@ -33,15 +33,20 @@ export async function dispatch(
   }
   const { progress } = instance;
   // A role resumes from its first line, so it may save here only if it knows how to come back.
-  const maySave = "state" in options || !progress.hasCalledAgent;
+  const { dispatching, checkpointCalls } = progress.position;
+  let maySave = "state" in options || (!progress.hasCalledAgent && (dispatching !== undefined || checkpointCalls === 0));
   const free = pool.asks_first ? [] : Array.from({ length: size }, (_, index) => `${family}[${index + 1}]`);
   const position: Dispatching = progress.resumeDispatch() ?? { free, active: size, sent: 0, holding: new Map() };
   const source = skipping(items, position.sent);
   const replies: { item: number; delivery: Delivery }[] = [];
   for (;;) {
     for (const member of position.free.splice(0)) {
+      const keys = progress.keysMade;
       const next = await source.next();
+      // A source that runs steps cannot be skipped forward, because that would run them again.
+      maySave &&= progress.keysMade === keys;
       await ctx.send(member, next.done ? pool.stop : pool.item, next.value);
+      position.holding.delete(member);
       if (next.done) position.active -= 1;
       else position.holding.set(member, position.sent++);
     }
@@ -50,6 +55,7 @@ export async function dispatch(
       const item = position.holding.get(delivery.sender);
       if (item !== undefined && delivery.payload.contentType !== "") replies.push({ item, delivery });
       if (delivery.ready) position.free.push(delivery.sender);
+      else if (delivery.ended && position.holding.delete(delivery.sender)) position.active -= 1;
     }
     if (maySave && replies.length === 0) {
       progress.position.dispatching = position;

@@ -26,6 +26,8 @@ export interface Position {
 
 export class Progress {
   position: Position = { checkpointCalls: 0, loopComesFirst: false, draws: 0, taken: 0 };
+  /** Steps, timers and calls of this instance so far. */
+  keysMade = 0;
   readonly #occurrences = new Map<string, number>();
   #calledAgent = false;
   /** Set from a restore until the role has caught up with the checkpoint. */
@@ -46,6 +48,7 @@ export class Progress {
     const short = Buffer.byteLength(name) > MAX_NAME_BYTES ? this.#digest(name).toString("hex") : name;
     // A hidden round has used the keys that the next one would have.
     const { checkpointCalls, taken } = this.position;
+    this.keysMade += 1;
     return `${checkpointCalls}${taken === 0 ? "" : `.${taken}`}/${short}/${occurrence}`;
   }
 
