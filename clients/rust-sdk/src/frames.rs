@@ -58,6 +58,7 @@ pub(crate) struct Pool {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "the keys of the frame")]
 pub(crate) struct Delivery {
     pub(crate) request: u64,
     pub(crate) from: String,
