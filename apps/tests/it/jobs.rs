@@ -3,6 +3,7 @@
 mod run;
 mod sdk;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use rand::Rng;
@@ -239,6 +240,49 @@ fn exactly_one_branch_wins_a_race_and_all_roles_agree() {
         winners.extend(run.outputs("shop").iter().map(Value::to_string));
     });
     assert_eq!(winners.len(), 3, "{winners:?}");
+}
+
+const CLOSE_RACE: &str = "global protocol Race(role shop, role manager) {
+  rec Round {
+    choice at shop {
+      ask() from shop to manager;
+      choice at manager { approve() from manager to shop; continue Round; }
+      or after 10ms { expired() from manager to shop; continue Round; }
+    } or { stop() from shop to manager; }
+  }
+}";
+
+thread_local! {
+    /// The rounds and branches on which the shop has run a step.
+    static ACTED_ON: RefCell<BTreeSet<(u64, String)>> = RefCell::default();
+}
+
+fn close_race(ctx: Ctx) -> Body {
+    Box::pin(async move {
+        if ctx.role == "manager" {
+            while ctx.receive("shop").await.label == "ask" {
+                ctx.send("shop", "approve", 0);
+            }
+            return Ok(Value::Null);
+        }
+        for round in 0..number(&ctx.input) {
+            ctx.send("manager", "ask", 0);
+            let label = ctx.receive("manager").await.label;
+            ctx.step_with(|| _ = ACTED_ON.with_borrow_mut(|acted| acted.insert((round, label)))).await;
+        }
+        ctx.send("manager", "stop", 0);
+        Ok(Value::Null)
+    })
+}
+
+#[test]
+fn no_step_acts_on_a_message_that_a_deadline_replaces_later() {
+    for_seeds(&patient(spec_of(CLOSE_RACE, &[], &[])), close_race, &json!(25), |run| {
+        run.kills_workers = false;
+        run.finish(|_| ());
+        let acted = ACTED_ON.take();
+        assert_eq!(acted.len(), 25, "{acted:?}");
+    });
 }
 
 const APPROVAL: &str = "global protocol Approval(role shop, role manager on demand) {

@@ -123,12 +123,18 @@ impl Ctx {
 
     /// An idempotent step whose result is its key.
     pub(super) async fn step(&self) -> Value {
+        self.step_with(|| ()).await
+    }
+
+    /// The same, with a side effect each time it runs.
+    pub(super) async fn step_with(&self, effect: impl FnOnce()) -> Value {
         let (request, key) = self.request();
         let (name, result) = ("step".to_owned(), json!(format!("{}/{key}", self.role)));
         self.emit(FromWorker::Step { request, key, name, attempt: 1, begin: false, compensates: None }, &Value::Null);
         if let (ToWorker::Result { .. }, recorded) = self.answer().await {
             return recorded;
         }
+        effect();
         self.emit(
             FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type: content_type() },
             &result,
