@@ -44,7 +44,7 @@ pub(crate) use self::session::{Many, ResumeFrom, Session, SessionLogs, SessionOu
 pub(crate) use self::sizes::Sizes;
 pub(crate) use self::tls::{Tls, TlsCreate};
 
-/// Restarts just what must be restarted when one of several cooperating processes crashes.
+/// A durable execution engine for cooperating processes: after a crash, it restarts only the affected ones.
 #[derive(Parser, Debug)]
 #[command(name = "rekindle", version = env!("REKINDLE_VERSION"), term_width = 100, arg_required_else_help = true)]
 pub(crate) struct Cli {
@@ -52,7 +52,7 @@ pub(crate) struct Cli {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// What counts for each flag of a `config` command, and who says so.
+    /// The effective value and source of each flag of a `config` command.
     #[arg(skip)]
     pub(crate) settings: Vec<Setting>,
 }
@@ -60,7 +60,7 @@ pub(crate) struct Cli {
 /// Flags of every command.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Global {
-    /// Addresses of cluster nodes, host:port, separated by commas; any of them will do
+    /// Addresses of one or more cluster nodes, as a comma-separated list of host:port
     #[arg(
         long,
         global = true,
@@ -72,48 +72,48 @@ pub(crate) struct Global {
     /// Output format; `svg` is for `protocol graph` and `analyze`, `dot` for `protocol graph` and `project`
     #[arg(short, long, global = true, env = "REKINDLE_OUTPUT", value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
-    /// How long to try to reach the cluster and get an answer
+    /// Timeout for connecting to the cluster and receiving a response
     #[arg(long, global = true, env = "REKINDLE_TIMEOUT", default_value = "10s", value_parser = rekindle_files::parse_duration)]
     pub(crate) timeout: Duration,
-    /// File with a token, which says who asks a cluster that has a secret; see `cluster token create`
+    /// File with a token that authenticates the client to a cluster that has a secret; see `cluster token create`
     #[arg(long, global = true, env = variables::TOKEN_FILE, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// File with the secret of the cluster, the same for all its nodes and agents; see `cluster secret`. Whoever has
-    /// it needs no token
+    /// File with the cluster secret, which all nodes and agents share; see `cluster secret`. A client with the secret needs no
+    /// token
     #[arg(long, global = true, env = variables::SECRET_FILE, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) tls: TlsFlags,
-    /// Colour in text output; `auto` looks at the terminal and at `NO_COLOR`
+    /// Colour in text output; `auto` checks for a terminal and respects `NO_COLOR`
     #[arg(long, global = true, value_enum, default_value_t = Colour::Auto)]
     pub(crate) color: Colour,
-    /// Log filter, for example `info` or `rekindle_node=debug`; the log goes to standard error. The consensus' library says
-    /// errors only, unless its name, `openraft`, is in the filter
+    /// Log filter, such as `info` or `rekindle_node=debug`; logs go to standard error. The Raft library logs only errors unless
+    /// the filter names `openraft`
     #[arg(long, global = true, env = "REKINDLE_LOG", default_value = "warn", value_parser = log_filter::parse)]
     pub(crate) log: String,
-    /// Format of the log; with `json` every line on standard error is an object, worker logs too
+    /// Log format; with `json`, every line on standard error is a JSON object, including worker logs
     #[arg(long, global = true, env = "REKINDLE_LOG_FORMAT", value_enum, default_value_t = LogFormat::Text)]
     pub(crate) log_format: LogFormat,
 }
 
-/// Connections over TLS, with a certificate of our own.
+/// Flags for mutual TLS.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct TlsFlags {
-    /// Speak TLS, with the certificates in this directory: `ca.pem`, `cert.pem` and `key.pem`; see `tls create`
+    /// Use TLS with `ca.pem`, `cert.pem` and `key.pem` from this directory; see `tls create`
     #[arg(long, global = true, env = variables::TLS_DIR, value_name = "DIR")]
     pub(crate) tls_dir: Option<PathBuf>,
     /// The trusted CA certificates, instead of `ca.pem` in --tls-dir
     #[arg(long, global = true, env = variables::TLS_CA, value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// Our certificate, instead of `cert.pem` in --tls-dir
+    /// The certificate of this process, instead of `cert.pem` in --tls-dir
     #[arg(long, global = true, env = variables::TLS_CERT, value_name = "FILE")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// The key to our certificate, readable by its owner only, instead of `key.pem` in --tls-dir
+    /// The certificate's private key, readable only by its owner, instead of `key.pem` in --tls-dir
     #[arg(long, global = true, env = variables::TLS_KEY, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
 }
 
-/// The verbs.
+/// The subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
     /// Watch a job survive two crashes and the loss of the cluster's leader; needs only this binary
@@ -132,68 +132,68 @@ pub(crate) enum Command {
     /// The revision has a copy of the app's directory, without hidden files, virtual environments, keys, and the files that
     /// .gitignore or .rekindleignore list.
     Deploy(apps::Deploy),
-    /// Deployed apps
+    /// Manage deployed apps
     #[command(subcommand)]
     App(apps::App),
     /// Crash roles at each of their events, and compare the results with a run without a crash
     ///
-    /// Its messages are compared, and its outputs if the session ends. It really runs, once for each event: give it a stand-in for
-    /// whatever it does outside. It is not killed inside a step.
+    /// The test compares the role's messages, and its outputs if the session ends. The real code runs once for each event, so
+    /// replace external systems with test doubles. No crash is injected inside a step.
     Test(test::Test),
-    /// The other roles of `test`
+    /// Helper processes of `test`
     #[command(subcommand, hide = true)]
     StandIn(test::StandIn),
-    /// Nodes of the cluster
+    /// Run cluster nodes
     #[command(subcommand)]
     Node(Node),
-    /// Agents, one per host
+    /// Run and manage agents, which start the workers on each host
     #[command(subcommand)]
     Agent(Agent),
-    /// The cluster as a whole
+    /// Manage the cluster: membership, backups, secrets and tokens
     #[command(subcommand)]
     Cluster(Cluster),
-    /// Say whether every node of --endpoints serves, or whether an agent holds its lease: for health checks
+    /// Health check: test that every node in --endpoints is serving, or that an agent holds its lease
     Health {
-        /// Name of an agent to ask the cluster about, instead of the nodes
+        /// Check this agent instead of the nodes
         #[arg(long)]
         agent: Option<String>,
     },
-    /// Certificates for connections over TLS
+    /// Create TLS certificates
     #[command(subcommand)]
     Tls(Tls),
-    /// Protocols: what they say, and what a failure would cost
+    /// Check, analyse and register protocols
     #[command(subcommand)]
     Protocol(Protocol),
-    /// Sessions: running instances of a protocol
+    /// Start, inspect and control sessions, the running instances of a protocol
     #[command(subcommand)]
     Session(Session),
-    /// Recoveries of a session
+    /// Inspect the recoveries of sessions
     #[command(subcommand)]
     Recovery(Recovery),
-    /// For finding out what is wrong with a cluster
+    /// Collect diagnostics from a cluster
     #[command(subcommand)]
     Debug(DebugCommand),
-    /// Measurements on this machine
+    /// Run benchmarks on this machine
     #[command(subcommand)]
     Bench(Bench),
-    /// The worker of a role that somebody outside plays
+    /// The worker of an external role
     #[command(hide = true)]
     Outside {
-        /// What it does
+        /// The behaviour of the worker
         part: String,
     },
-    /// The process beside an agent that starts its workers
+    /// The helper process that starts an agent's workers
     #[command(hide = true)]
     Keeper,
     /// Print a completion script for a shell
     Completions {
-        /// Which shell
+        /// The shell to generate the script for
         shell: clap_complete::Shell,
     },
 }
 
 impl Command {
-    /// In which formats the command can print.
+    /// The output formats that the command supports.
     pub(crate) fn formats(&self) -> &'static [Format] {
         match self {
             Command::Protocol(Protocol::Graph(_)) => &[Format::Text, Format::Json, Format::Svg, Format::Dot],
@@ -204,15 +204,16 @@ impl Command {
     }
 }
 
-/// Flags that are written down.
+/// The configuration file flag.
 #[derive(Args, Debug)]
 pub(crate) struct ConfigFile {
-    /// TOML file with flags, each under its name with `_` for `-`. The environment counts before it, flags before both
+    /// TOML configuration file; its keys are flag names with `_` for `-`. Environment variables override the file, and flags
+    /// override both
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 }
 
-/// How a process can be watched.
+/// Monitoring flags.
 #[derive(Args, Debug)]
 pub(crate) struct Monitoring {
     /// Address for `/metrics` (Prometheus), `/livez` and `/readyz`, over HTTP
@@ -220,10 +221,11 @@ pub(crate) struct Monitoring {
     pub(crate) metrics: Option<SocketAddr>,
 }
 
-/// Whom nodes and agents believe.
+/// Security flags of nodes and agents.
 #[derive(Args, Debug)]
 pub(crate) struct Trust {
-    /// Listen where other machines can reach it without TLS, or without a secret. A secret that is given is still asked for
+    /// Allow listening on an address that other machines can reach without TLS or without a secret. A configured secret is still
+    /// enforced
     #[arg(long)]
     pub(crate) insecure: bool,
 }

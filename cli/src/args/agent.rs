@@ -15,7 +15,7 @@ use super::{ConfigFile, Monitoring, Trust};
 pub(crate) enum Agent {
     /// Run the agent of this host
     Start(AgentStart),
-    /// Check what `agent start` with the same flags would run with, and print it, and where each value comes from
+    /// Validate the configuration that `agent start` would use with these flags, and print each value and its source
     Config(AgentStart),
     /// List agents
     List {
@@ -25,35 +25,35 @@ pub(crate) enum Agent {
     },
     /// Show an agent and the roles that it runs
     Show {
-        /// Its name
+        /// Name of the agent
         name: String,
         /// Accept a possibly stale answer from any node
         #[arg(long)]
         stale: bool,
     },
-    /// Give an agent no more roles; it keeps those that it has
+    /// Stop placing new roles on an agent; its current roles keep running
     Cordon {
-        /// Its name
+        /// Name of the agent
         name: String,
     },
-    /// Give an agent roles again
+    /// Allow new roles to be placed on an agent again
     Uncordon {
-        /// Its name
+        /// Name of the agent
         name: String,
     },
-    /// Let all roles leave an agent, each as soon as nothing is lost by it, and give it no others
+    /// Cordon an agent and move its roles to other agents, each as soon as it can move without losing work
     Drain {
-        /// Its name
+        /// Name of the agent
         name: String,
     },
-    /// Give up an agent that does not come back, and what is on its disk
+    /// Declare an agent and the data on its disk permanently lost
     ///
-    /// Roles of sessions with retention `durable` wait for the agent that has their messages on its disk. This
-    /// makes them go on elsewhere, from where they can without it.
+    /// In sessions with retention `durable`, roles wait for the agent that stores their messages. This command resumes them on
+    /// other agents, from a point that does not need that agent's data.
     Lost {
-        /// Its name
+        /// Name of the agent
         name: String,
-        /// Also if it is alive: its workers are killed
+        /// Proceed even if the agent is alive; its workers are killed
         #[arg(long)]
         force: bool,
     },
@@ -67,34 +67,34 @@ pub(crate) struct AgentStart {
     /// Name of this agent, unique in the cluster
     #[arg(long)]
     pub(crate) name: String,
-    /// Address on which other agents reach this one
+    /// Address to listen on for connections from other agents
     #[arg(long)]
     pub(crate) listen: SocketAddr,
-    /// host:port to tell other agents, if it is not the one listened on
+    /// The host:port that other agents connect to, if it differs from --listen
     #[arg(long)]
     pub(crate) advertise: Option<String>,
-    /// Directory for what must outlive this process: without it workers left behind by a crash of it cannot be found, what they
-    /// said is lost with it, and no session with retention `durable` runs here
+    /// Directory for the agent's persistent data. Without it, the agent cannot find orphaned workers after a crash, loses worker
+    /// logs when it exits, and runs no session with retention `durable`
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Where checkpoints go that are larger than 64 KiB: `file:///DIR`, which hosts may share, or `s3://BUCKET/PREFIX`, with
-    /// credentials from the AWS_… variables; needs --data-dir
+    /// Blob store for checkpoints over 64 KiB and for large values of apps: `file:///DIR`, which hosts may share, or
+    /// `s3://BUCKET/PREFIX`, with credentials from the AWS_… variables; requires --data-dir
     #[arg(long, value_name = "URL", requires = "data_dir")]
     pub(crate) blobs: Option<String>,
-    /// What this host has, such as `gpu` or `zone=a`; deployment files choose hosts by it. May be given several times
+    /// A label for this host, such as `gpu` or `zone=a`, which placement rules select hosts by; may be repeated
     #[arg(long = "label", value_name = "LABEL")]
     pub(crate) labels: Vec<String>,
-    /// Run only the sessions of this namespace: with `ci`, those whose names begin with `ci-`. May be given several times
+    /// Run only the sessions of this namespace: with `ci`, those whose names begin with `ci-`; may be repeated
     #[arg(long = "namespace", value_name = "NAMESPACE")]
     pub(crate) namespaces: Vec<String>,
-    /// How many roles it is given at most, but for those that can run nowhere else
+    /// Maximum number of roles on this agent; roles that can run nowhere else may exceed it
     #[arg(long, value_name = "ROLES")]
     pub(crate) capacity: Option<NonZeroU32>,
     /// A counted resource that roles of apps may request, such as `gpu=4`; may be repeated. GPUs are assigned through
     /// `CUDA_VISIBLE_DEVICES`
     #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
     pub(crate) resources: Vec<(String, u32)>,
-    /// How long roles may take to leave for other agents when this one is to end (SIGTERM)
+    /// Time allowed for moving roles to other agents at shutdown (SIGTERM)
     #[arg(long, default_value = "5s", value_parser = rekindle_files::parse_duration)]
     pub(crate) drain: Duration,
     #[command(flatten)]

@@ -92,7 +92,7 @@ pub(crate) struct SessionFilter {
     /// Only sessions that started within this time, such as 2h, or since this UTC time, such as 2030-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = since_ms)]
     pub(crate) since: Option<u64>,
-    /// The most app sessions to list, newest first [default: 100]
+    /// Maximum number of app sessions to list, newest first [default: 100]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: Option<u32>,
     /// Continue a listing from its `next_page_token`
@@ -112,14 +112,14 @@ pub(crate) enum AppSession {
     Stream {
         /// Id of the session
         session: String,
-        /// Only of this role
+        /// Only the output of this role
         #[arg(long)]
         role: Option<String>,
         /// Start after this `cursor`, which `-o json` prints
         #[arg(long, value_name = "CURSOR", default_value_t = 0)]
         after: u64,
     },
-    /// Pause a session until `session resume`
+    /// Pause a session of an app or a deployment file until `session resume`
     Pause(Stop),
     /// Stop an app session at once, without cleanup or compensations
     Terminate(Stop),

@@ -9,61 +9,61 @@ use clap::{Args, Subcommand, ValueEnum};
 pub(crate) enum Cluster {
     /// Show nodes, leader, log, and agents
     Status {
-        /// Ask just one node, also one that does not know a leader
+        /// Read the local, possibly stale view of one node; works without a leader
         #[arg(long)]
         stale: bool,
     },
-    /// List the nodes of the cluster: where they are, and which of them vote
+    /// List the cluster's nodes with their addresses and voting status
     Members {
-        /// Ask just one node, also one that does not know a leader
+        /// Read the local, possibly stale view of one node; works without a leader
         #[arg(long)]
         stale: bool,
     },
-    /// Make a place for a new node, say how to start it, and wait until it votes
+    /// Add a node to the cluster, print how to start it, and wait until it becomes a voter
     Add {
-        /// Where the other nodes will reach it, host:port
+        /// The host:port at which the other nodes will reach the new node
         endpoint: String,
         #[command(flatten)]
         newcomer: Newcomer,
     },
-    /// Give a node its vote as soon as it has the log, without waiting for it to keep up for a while
+    /// Make a node a voter as soon as it has caught up with the log, without the usual stabilisation period
     Promote {
-        /// Its number
+        /// Id of the node
         node: u64,
     },
-    /// Take a node out for good. If it runs, it ends by itself
+    /// Remove a node permanently. If it is running, it shuts down
     Remove {
-        /// Its number
+        /// Id of the node
         node: u64,
     },
-    /// Take a node out that is gone, or has lost its disk, make a place for a new one, and wait until that votes
+    /// Replace a node that has failed or lost its disk, and wait until the new node becomes a voter
     Replace {
-        /// Its number; the new node gets another one
+        /// Id of the node to replace; the new node gets a different id
         node: u64,
-        /// Where the other nodes will reach the new node, host:port; without it, where the old one was
+        /// The host:port at which the other nodes will reach the new node; by default the old node's address
         #[arg(long, value_name = "ENDPOINT")]
         at: Option<String>,
         #[command(flatten)]
         newcomer: Newcomer,
     },
-    /// Let another node lead
+    /// Transfer leadership to another node
     TransferLeader {
-        /// The number of the node that is to lead; without it, whichever is fit
+        /// Id of the new leader; by default any eligible node
         #[arg(value_name = "NODE")]
         to: Option<u64>,
     },
-    /// Show the feature level, and what a higher one waits for: see docs/guides/nodes.md
+    /// Show the cluster's feature level and what blocks a higher one; see docs/guides/nodes.md
     Level {
-        /// Raise it now, without waiting for a time of calm. No release can be run from then on that does not speak it
+        /// Raise the level now, without the waiting period. Releases that do not support the new level can no longer run
         #[arg(long)]
         raise: bool,
     },
-    /// The whole state of a cluster in a file, and a new cluster that begins with it
+    /// Back up the cluster's state to a file, or restore a new cluster from one
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Make a secret for a new cluster, by which its nodes and agents know each other
+    /// Generate the secret with which the nodes and agents of a new cluster authenticate each other
     Secret {
-        /// The file to write it to, readable by its owner only; it must not exist
+        /// The file to create, readable only by its owner; it must not exist
         file: PathBuf,
     },
     /// Replace the secret in --secret-file while the cluster runs
@@ -73,7 +73,7 @@ pub(crate) enum Cluster {
     ///
     /// Stop that node first. Without --accept-data-loss this only prints what may be lost.
     Rebuild(Rebuild),
-    /// Tokens, by which clients show what they may do
+    /// Manage the access tokens of clients
     #[command(subcommand)]
     Token(TokenCommand),
 }
@@ -97,16 +97,16 @@ pub(crate) struct Rebuild {
     /// Data directory of the surviving node. It keeps its data, but no node starts on it afterwards
     #[arg(long, value_name = "DIR")]
     pub(crate) from: PathBuf,
-    /// Directory of the new node
+    /// Data directory of the new node
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
-    /// Where others will reach the new node, host:port
+    /// The host:port at which the new node will be reachable
     #[arg(long, value_name = "ENDPOINT")]
     pub(crate) at: String,
-    /// A blob store of the agents, in which large checkpoints are copied for the new cluster; can be repeated
+    /// A blob store of the agents, in which large checkpoints and values are copied for the new cluster; may be repeated
     #[arg(long, value_name = "URL")]
     pub(crate) blobs: Vec<String>,
-    /// Rebuild, although changes that only the lost nodes had are undone
+    /// Rebuild even though changes stored only on the lost nodes are discarded
     #[arg(long)]
     pub(crate) accept_data_loss: bool,
 }
@@ -116,38 +116,39 @@ pub(crate) struct Rebuild {
 pub(crate) enum SnapshotCommand {
     /// Write the state of the cluster to a file, readable by its owner only
     ///
-    /// Large checkpoints are copied from the agents' blob stores into the same file, so this host needs access to those stores.
+    /// Large checkpoints and large values of apps are copied from the agents' blob stores into the same file, so this host needs
+    /// access to those stores.
     Save {
-        /// The file. What is there stays until the new one is whole
+        /// The snapshot file. An existing file is replaced only when the new one is complete
         file: PathBuf,
-        /// A blob store to read instead of those that the agents report; can be repeated
+        /// A blob store to read instead of those that the agents report; may be repeated
         #[arg(long, value_name = "URL")]
         blobs: Vec<String>,
-        /// Write the file even if a blob store is unreachable, without the checkpoints in that store
+        /// Write the file even if a blob store is unreachable, without the checkpoints and values in that store
         #[arg(long)]
         allow_incomplete: bool,
     },
-    /// Read a whole file, and say what is in it and whether anything in it has changed
+    /// Verify the integrity of a snapshot file and summarise its contents
     Verify {
-        /// The file
+        /// The snapshot file
         file: PathBuf,
     },
-    /// Make the data directory of a node that begins a new cluster with what is in a file
+    /// Restore a snapshot into a data directory for the first node of a new cluster
     ///
-    /// Nodes and agents of the old cluster have no part in the new one, which gets an identity of its own.
+    /// The new cluster has its own identity, so it does not accept nodes or agents of the old one.
     Restore {
-        /// The file
+        /// The snapshot file
         file: PathBuf,
-        /// Directory of the new node
+        /// Data directory of the new node
         #[arg(long)]
         data_dir: PathBuf,
-        /// Where others will reach the new node, host:port
+        /// The host:port at which the new node will be reachable
         #[arg(long, value_name = "ENDPOINT")]
         at: String,
-        /// The blob store of the new agents, to which large checkpoints are written; by default the stores that they came from
+        /// The blob store of the new agents, to which large checkpoints and values are written; by default their original stores
         #[arg(long, value_name = "URL")]
         blobs: Option<String>,
-        /// Name of the new cluster; without it, that of the old one
+        /// Name of the new cluster; by default the name of the old one
         #[arg(long)]
         cluster: Option<String>,
     },
@@ -156,43 +157,43 @@ pub(crate) enum SnapshotCommand {
 /// `cluster token`
 #[derive(Subcommand, Debug)]
 pub(crate) enum TokenCommand {
-    /// Make a token. The cluster keeps a digest of it: whoever loses the file needs another one
+    /// Create a token. The cluster stores only its digest, so a lost token cannot be recovered
     Create {
-        /// What to call it
+        /// Name of the token
         name: String,
-        /// The file to write it to, readable by its owner only; it must not exist
+        /// The file to create, readable only by its owner; it must not exist
         file: PathBuf,
         /// The permission that the token grants
         #[arg(long = "permission", alias = "right", value_name = "PERMISSION", default_value = "read", value_enum)]
         right: Right,
-        /// Limit it to sessions whose names have this prefix
+        /// Restrict the token to sessions whose names have this prefix
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         sessions: String,
     },
-    /// List tokens, and what they are for
+    /// List tokens and their permissions
     List,
     /// Revoke a token at once; open watches that use it end too
     Revoke {
-        /// Its name
+        /// Name of the token
         name: String,
     },
 }
 
-/// What the bearer of a token may do. Each includes those before it.
+/// The permission of a token. Each includes those before it.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Right {
-    /// See sessions, protocols, nodes, agents, and what workers say.
+    /// View sessions, protocols, nodes, agents and worker logs.
     Read,
-    /// Register protocols and command sessions: have any program run.
+    /// Also register protocols and control sessions, which allows running any program.
     Operate,
-    /// Command nodes and agents, and make tokens.
+    /// Also manage nodes and agents, and create tokens.
     Admin,
 }
 
-/// Of a node that is to come.
+/// Flags for adding a node.
 #[derive(Args, Debug)]
 pub(crate) struct Newcomer {
-    /// Do not wait until the new node votes
+    /// Do not wait until the new node becomes a voter
     #[arg(long)]
     pub(crate) no_wait: bool,
 }

@@ -7,24 +7,24 @@ use clap::{Args, Subcommand};
 /// `debug`
 #[derive(Subcommand, Debug)]
 pub(crate) enum DebugCommand {
-    /// Write what the cluster says of itself into one archive, to be sent along with a question
+    /// Collect the cluster's diagnostics into one archive, to attach to a bug report or support request
     ///
-    /// Status and metrics of each node, protocols, sessions with their roles and recoveries. It works without a leader, too: what cannot
-    /// be had is listed in the archive. Commands, environments, messages, saved states and secrets are not in it; the last words of
-    /// failed workers are.
+    /// The archive contains each node's status and metrics, the protocols, and the sessions with their roles and recoveries. The
+    /// command also works without a leader; the archive lists any data that was unavailable. It excludes commands, environments,
+    /// messages, checkpoints and secrets, but includes the stderr tail of failed workers.
     Bundle(Bundle),
 }
 
 /// `debug bundle`
 #[derive(Args, Debug)]
 pub(crate) struct Bundle {
-    /// The archive, which must not be there yet
+    /// The archive to create; it must not exist
     #[arg(default_value = "rekindle-bundle.tar.gz")]
     pub(crate) file: PathBuf,
-    /// Of how many sessions it has more than a line: those that are paused, stuck or failed first, then the newest
+    /// Number of sessions to include in detail: paused, stuck or failed ones first, then the newest. The others get one line each
     #[arg(long, default_value_t = 100, value_name = "N")]
     pub(crate) sessions: usize,
-    /// Also the last N lines that each of their workers said
+    /// Also include the last N log lines of each worker of those sessions
     #[arg(long, value_name = "N")]
     pub(crate) logs: Option<u64>,
 }

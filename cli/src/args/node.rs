@@ -16,11 +16,11 @@ use crate::traces;
 /// `node`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Node {
-    /// Run a node. A node that was killed restarts by the same command
+    /// Run a node. Use the same command to restart it
     Start(NodeStart),
-    /// Run a further node of a cluster, with the token that `tls create` has written. It restarts by the same command
+    /// Run an additional node with the join token that `tls create` wrote. Use the same command to restart it
     Join(NodeJoin),
-    /// Check what `node start` with the same flags would run with, and print it, and where each value comes from
+    /// Validate the configuration that `node start` would use with these flags, and print each value and its source
     Config(NodeStart),
 }
 
@@ -28,13 +28,13 @@ pub(crate) enum Node {
 #[derive(Args, Debug)]
 #[command(mut_args(beside_a_token))]
 pub(crate) struct NodeJoin {
-    /// File that says where the cluster is, unless --join does, and has its secret and certificates
+    /// Join token file, with the cluster's secret, certificates and addresses; --join overrides the addresses
     pub(crate) token: PathBuf,
     #[command(flatten)]
     pub(crate) start: NodeStart,
 }
 
-/// A token stands for `--join`.
+/// A join token replaces `--join`.
 fn beside_a_token(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "id" | "peers" | "cluster" => flag.required_unless_present("token").conflicts_with("token").hide(true),
@@ -48,57 +48,58 @@ fn beside_a_token(flag: Arg) -> Arg {
 pub(crate) struct NodeStart {
     #[command(flatten)]
     pub(crate) file: ConfigFile,
-    /// Number of this node, of a cluster that begins with it
+    /// Id of this node, if it is one of the cluster's initial nodes
     #[arg(long, required_unless_present = "join", conflicts_with = "join")]
     pub(crate) id: Option<u64>,
-    /// Address to listen on; without it the one that --peers gives this node
+    /// Address to listen on; by default this node's address in --peers
     #[arg(long, required_unless_present = "peers")]
     pub(crate) listen: Option<SocketAddr>,
     /// Directory of this node's log and snapshots
     #[arg(long)]
     pub(crate) data_dir: PathBuf,
-    /// All nodes that the cluster begins with, this one too, as ID=HOST:PORT separated by commas; the same on every node
+    /// The cluster's initial nodes, including this one, as a comma-separated list of ID=HOST:PORT; must be the same on every node
     #[arg(long, value_delimiter = ',', value_parser = peer, required_unless_present = "join", conflicts_with = "join")]
     pub(crate) peers: Vec<(u64, String)>,
-    /// Join the cluster of these nodes, host:port separated by commas; any of them will do. Also starts a node again
-    /// that has joined, or that is to live at another address from now on
+    /// Join an existing cluster through any of these nodes, a comma-separated list of host:port. Also restarts a node that has
+    /// already joined, or moves a node to a new address
     #[arg(long, value_delimiter = ',', value_name = "ENDPOINTS")]
     pub(crate) join: Vec<String>,
-    /// Where the other nodes reach this one, host:port, with --join; without it, the address that it listens on
+    /// With --join: the host:port at which the other nodes reach this one; by default the listen address
     #[arg(long, value_name = "ENDPOINT", requires = "join")]
     pub(crate) advertise: Option<String>,
-    /// Name of the cluster, if it is not `rekindle`; nodes of other clusters are refused. With --join the cluster says it
+    /// Name of the cluster, by default `rekindle`; nodes of other clusters are rejected. With --join, the name comes from the
+    /// cluster
     #[arg(long, conflicts_with = "join")]
     pub(crate) cluster: Option<String>,
-    /// How long a node that was added must have kept up with the log before it gets a vote
+    /// How long a new node must keep up with the log before it becomes a voter
     #[arg(long, default_value = "10s", value_parser = rekindle_files::parse_duration)]
     pub(crate) vote_after: Duration,
-    /// How long all nodes and agents must have spoken a higher feature level before it is raised. Until then the release
-    /// before can be run again
+    /// How long all nodes and agents must support a higher feature level before the cluster raises it. Until then, you can roll
+    /// back to the previous release
     #[arg(long, default_value = "10m", value_parser = rekindle_files::parse_duration)]
     pub(crate) raise_after: Duration,
-    /// Speak no feature level above this one: the cluster raises none as long as one node says so
+    /// Highest feature level that this node offers; a limit on one node keeps the whole cluster from exceeding it
     #[arg(long, value_name = "LEVEL", value_parser = level)]
     pub(crate) highest_level: Option<u32>,
-    /// Take no new work with less than this free on the disk, for example 1GiB; without it, a sixteenth of the disk, at most 128MiB
+    /// Reject new work when free disk space falls below this size, such as 1GiB; by default 1/16 of the disk, at most 128MiB
     #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size)]
     pub(crate) keep_free: Option<u64>,
-    /// How long an agent may be silent before its roles count as failed
+    /// Duration of an agent's lease; if it expires without renewal, the agent's roles count as failed
     #[arg(long, default_value = "3s", value_parser = rekindle_files::parse_duration)]
     pub(crate) lease_ttl: Duration,
     /// Time between heartbeats of the leader
     #[arg(long, default_value = "40ms", value_parser = rekindle_files::parse_duration)]
     pub(crate) heartbeat: Duration,
-    /// Shortest time without a heartbeat after which a node stands for election; the longest is 1.5 times that
+    /// Minimum time without a heartbeat before a node starts an election; the maximum is 1.5 times this value
     #[arg(long, default_value = "120ms", value_parser = rekindle_files::parse_duration)]
     pub(crate) election_timeout: Duration,
     #[command(flatten)]
     pub(crate) monitoring: Monitoring,
-    /// Send a trace of each recovery to this collector of OpenTelemetry, by OTLP over HTTP, such as `http://localhost:4318`.
-    /// Without it `OTEL_EXPORTER_OTLP_ENDPOINT` is used; the other standard `OTEL_*` variables apply either way
+    /// Send a trace of each recovery to this OpenTelemetry collector (OTLP over HTTP), such as `http://localhost:4318`. The
+    /// default is `OTEL_EXPORTER_OTLP_ENDPOINT`; the other standard `OTEL_*` variables always apply
     #[arg(long, value_name = "URL", value_parser = traces::collector)]
     pub(crate) otlp: Option<String>,
-    /// Requests a second that are answered for each token; more are told to come again
+    /// Rate limit for each token, in requests per second; excess requests are rejected and can be retried
     #[arg(long, value_name = "N", default_value_t = NodeConfig::TOKEN_RATE)]
     pub(crate) token_rate: NonZeroU32,
     /// Reject new sessions while the history of finished ones takes more than this on each node's disk
@@ -109,7 +110,7 @@ pub(crate) struct NodeStart {
     pub(crate) web: Option<SocketAddr>,
     #[command(flatten)]
     pub(crate) trust: Trust,
-    /// Take the listening socket from standard input, and die with the parent process, which has this id
+    /// Take the listening socket from standard input, and exit when the parent process with this id exits
     #[arg(long, hide = true, value_name = "PID")]
     pub(crate) embedded_in: Option<i32>,
 }

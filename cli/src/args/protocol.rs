@@ -11,39 +11,39 @@ use super::Sizes;
 /// `protocol`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Protocol {
-    /// Check protocol files and say all that is wrong with them
+    /// Check protocol files and report all errors and warnings
     Check(ProtocolCheck),
     /// Draw a protocol, valid or not: a sequence chart (-o svg), a digraph (-o dot), a listing (-o text), a tree (-o json)
     Graph(ProtocolFile),
-    /// Print the machine of a role, with -o dot for Graphviz
+    /// Print the state machine of a role; use -o dot for Graphviz
     Project(ProtocolProject),
     /// Print the recovery table: what a crash can cost, for each role and state
     Table(ProtocolTable),
-    /// Say what a crash would cost on average, beside restarting all, and what would help most; with -o svg as a heat map
+    /// Estimate the average cost of a crash compared with restarting all roles, and suggest improvements; -o svg draws a heat map
     Analyze(ProtocolAnalyze),
     /// Print the recovery line of a run, from a JSON description of it
     Plan {
-        /// The run
+        /// The JSON description of the run
         file: PathBuf,
         #[command(flatten)]
         sizes: Sizes,
     },
-    /// Write an API for the workers of a role, with which a type checker refuses whatever the protocol does not allow
+    /// Generate a typed API for a role's workers, so that a type checker rejects protocol violations
     Codegen(ProtocolCodegen),
     /// Explain an error code: the rule, a bad example, a good one, and why it matters
     Explain {
-        /// For example S012
+        /// The error code, such as S012
         code: String,
     },
-    /// Make a protocol known to the cluster
+    /// Register a protocol with the cluster
     Register(ProtocolFile),
-    /// List the protocols that the cluster knows
+    /// List the registered protocols
     List {
         /// Accept a possibly stale answer from any node
         #[arg(long)]
         stale: bool,
     },
-    /// Make the cluster forget a protocol that no session uses
+    /// Delete a registered protocol that no session uses
     Delete {
         /// Id of the protocol, as `protocol list` prints it
         protocol_id: String,
@@ -55,10 +55,10 @@ pub(crate) enum Protocol {
 pub(crate) struct ProtocolFile {
     /// The Scribble module
     pub(crate) file: PathBuf,
-    /// Which global protocol of the module
+    /// Name of the global protocol to use from the module
     #[arg(long)]
     pub(crate) protocol: Option<String>,
-    /// Directory in which imported modules are looked up; may be given several times
+    /// Directory to search for imported modules; may be repeated
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
     #[command(flatten)]
@@ -78,29 +78,29 @@ pub(crate) struct ProtocolCheck {
     /// Scribble modules
     #[arg(required_unless_present = "corpus")]
     pub(crate) files: Vec<PathBuf>,
-    /// Directory in which imported modules are looked up; may be given several times
+    /// Directory to search for imported modules; may be repeated
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) sizes: Sizes,
-    /// Take choices to be fair: skip the check against one that always goes the same way
+    /// Assume that choices are fair: skip the check for a choice that always takes the same branch
     #[arg(long)]
     pub(crate) fair: bool,
-    /// Ask the complete check about whatever is unsafe as long as branches that begin alike are kept apart, and where roles
-    /// act before they can know of a choice or learn of it from different peers
+    /// Use the complete check for protocols that the default checks reject: those that are unsafe while branches with the same
+    /// beginning are kept separate, and those in which roles act before they can know of a choice or learn of it from different
+    /// peers
     #[arg(long, conflicts_with = "corpus")]
     pub(crate) complete: bool,
-    /// Take modules as scribble-java does: they are called like their files, and payload types are declared. With --corpus
-    /// always
+    /// Apply scribble-java's rules: module names must match file names, and payload types must be declared. Implied by --corpus
     #[arg(long)]
     pub(crate) strict: bool,
-    /// What is an error though it is not one by itself
+    /// Treat these diagnostics as errors
     #[arg(long, value_name = "WHAT")]
     pub(crate) deny: Option<Deny>,
     /// Check every case of a corpus against its known verdict
     #[arg(long, value_name = "MANIFEST", conflicts_with = "files")]
     pub(crate) corpus: Option<PathBuf>,
-    /// Fail only on disagreements that this list does not have
+    /// Fail only on mismatches that are not in this list
     #[arg(long, value_name = "LIST", requires = "corpus")]
     pub(crate) baseline: Option<PathBuf>,
 }
@@ -110,7 +110,7 @@ pub(crate) struct ProtocolCheck {
 pub(crate) struct ProtocolProject {
     #[command(flatten)]
     pub(crate) source: ProtocolFile,
-    /// Which role; without it all of them, in JSON as one object with a key for each
+    /// The role to print; by default all roles, in JSON as one object keyed by role
     #[arg(long)]
     pub(crate) role: Option<String>,
 }
@@ -120,10 +120,10 @@ pub(crate) struct ProtocolProject {
 pub(crate) struct ProtocolTable {
     /// A Scribble module, or a deployment file (.toml)
     pub(crate) file: PathBuf,
-    /// Which global protocol of the module
+    /// Name of the global protocol to use from the module
     #[arg(long)]
     pub(crate) protocol: Option<String>,
-    /// Directory in which imported modules are looked up; may be given several times
+    /// Directory to search for imported modules; may be repeated
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
     #[command(flatten)]
@@ -131,10 +131,10 @@ pub(crate) struct ProtocolTable {
     /// Recovery mode of all roles
     #[arg(long, value_parser = mode)]
     pub(crate) mode: Option<Mode>,
-    /// Recovery mode of one role, ROLE=MODE; may be given several times
+    /// Recovery mode of one role; may be repeated
     #[arg(long, value_parser = role_mode, value_name = "ROLE=MODE")]
     pub(crate) role: Vec<(String, Mode)>,
-    /// What agents keep of messages
+    /// How agents retain messages for recovery
     #[arg(long, value_parser = retention)]
     pub(crate) retention: Option<Retention>,
 }
@@ -144,7 +144,8 @@ pub(crate) struct ProtocolTable {
 pub(crate) struct ProtocolAnalyze {
     #[command(flatten)]
     pub(crate) of: ProtocolTable,
-    /// Count time and not events: what `run -o json` or `session watch -o json` printed of a session of this protocol
+    /// Measure cost in time instead of events, using the output of `run -o json` or `session watch -o json` for a session of this
+    /// protocol
     #[arg(long, value_name = "RUN.json")]
     pub(crate) weights: Option<PathBuf>,
 }
@@ -154,10 +155,10 @@ pub(crate) struct ProtocolAnalyze {
 pub(crate) struct ProtocolCodegen {
     /// A deployment file (.toml), or a Scribble module
     pub(crate) file: PathBuf,
-    /// Which role; required with `--lang python` and `--lang rust`
+    /// The role to generate code for; required with `--lang python` and `--lang rust`
     #[arg(long, required_if_eq_any = [("lang", "python"), ("lang", "rust")])]
     pub(crate) role: Option<String>,
-    /// Python for mypy, Rust, or typed states for all roles of an app
+    /// Target language: Python for mypy or Rust for one role, or typed states for all roles of a Python or TypeScript app
     #[arg(long)]
     pub(crate) lang: CodeLanguage,
     /// With `--lang python-app` or `typescript`: the module that defines the payload types
@@ -166,13 +167,14 @@ pub(crate) struct ProtocolCodegen {
     /// Write a file named after protocol and role into this directory, not to standard output
     #[arg(short, long, value_name = "DIR")]
     pub(crate) directory: Option<PathBuf>,
-    /// How the role recovers, which says where its processes may begin; a deployment file says it itself [default: checkpoint]
+    /// Recovery mode of the role, which determines the states in which its workers may start; a deployment file sets its own
+    /// [default: checkpoint]
     #[arg(long, value_parser = mode)]
     pub(crate) mode: Option<Mode>,
-    /// Which global protocol of the module
+    /// Name of the global protocol to use from the module
     #[arg(long)]
     pub(crate) protocol: Option<String>,
-    /// Directory in which imported modules are looked up; may be given several times
+    /// Directory to search for imported modules; may be repeated
     #[arg(short = 'I', long = "include")]
     pub(crate) include: Vec<PathBuf>,
     #[command(flatten)]

@@ -14,14 +14,14 @@ pub(crate) enum Recovery {
     },
     /// Show the failures and recoveries of all sessions as they happen
     Watch(Many),
-    /// Show one recovery: who failed, who went back to where, the times
+    /// Show one recovery: the failed roles, where each role rolled back to, and the timings
     Show {
         /// Id of the session
         session: String,
         /// Number of the recovery
         number: u32,
     },
-    /// Say for each role why it was restarted or left alone, and what it would have cost to restart others
+    /// Explain why each role was restarted or unaffected, and what restarting other roles would have cost
     Explain {
         /// Id of the session
         session: String,

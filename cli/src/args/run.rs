@@ -19,16 +19,17 @@ pub(crate) struct Run {
     /// The input of an app's session, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
-    /// Kill the worker of ROLE (SIGKILL) after N events; may be given several times. Deployment files only
+    /// Kill the worker of ROLE (SIGKILL) after N events; may be repeated. Deployment files only
     #[arg(long, value_name = "ROLE@N", value_parser = crash)]
     pub(crate) crash: Vec<Crash>,
-    /// Kill the leader of the cluster (SIGKILL) in the moment of the first crash
+    /// Kill the cluster's leader (SIGKILL) at the time of the first crash
     #[arg(long, requires = "crash")]
     pub(crate) kill_leader: bool,
-    /// Keep the data of nodes and the agent in this directory; without it they go to a temporary one
+    /// Keep the data of the nodes and the agent in this directory; by default in a temporary one
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Where checkpoints go that are larger than 64 KiB, as for `agent start`; without it they go to the directory of the data
+    /// Blob store for checkpoints over 64 KiB and for large values of apps, as for `agent start`; by default in the data
+    /// directory
     #[arg(long, value_name = "URL")]
     pub(crate) blobs: Option<String>,
     #[command(flatten)]
@@ -36,28 +37,28 @@ pub(crate) struct Run {
     /// A counted resource for an app's roles, as for `agent start`. Without any, their requests are ignored
     #[arg(long = "resource", value_name = "NAME=COUNT", value_parser = rekindle_statemachine::apps::resources::parse)]
     pub(crate) resources: Vec<(String, u32)>,
-    /// Id of the session; random without it
+    /// Id of the session; random by default
     #[arg(long)]
     pub(crate) session: Option<String>,
-    /// Environment variable for every worker, before those of the file; may be given several times. It is stored and
-    /// shown: a secret goes into `secrets` of the file
+    /// Environment variable for every worker, overriding those in the file; may be repeated. The value is stored and displayed,
+    /// so put secrets in the file's `secrets` instead
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) env: Vec<(String, String)>,
     #[command(flatten)]
     pub(crate) sizes: Sizes,
-    /// Begin where another session of the protocol stood: a file that `session snapshot` wrote
+    /// Start from a file that `session snapshot` wrote for another session of the same protocol
     #[arg(long, value_name = "SNAPSHOT")]
     pub(crate) from: Option<PathBuf>,
-    /// Only lines, as without a terminal: no table of the roles below them
+    /// Print plain lines without the live table of roles, as when the output is not a terminal
     #[arg(long)]
     pub(crate) plain: bool,
-    /// Show the session in a browser, also after its end, until Ctrl-C. The address is printed; with --web=ADDRESS it is that one
+    /// Serve the web UI until Ctrl-C, even after the session ends, and print its address; --web=ADDRESS sets the address
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, require_equals = true, default_missing_value = ANY_PORT,
           value_parser = own_address)]
     pub(crate) web: Option<SocketAddr>,
 }
 
-/// Whose a connection is can be told within this machine only.
+/// Accepts only loopback addresses, because the user behind a connection can be identified only on this machine.
 pub(super) fn own_address(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text.parse().map_err(|_| format!("`{text}` is no address, such as 127.0.0.1:7180"))?;
     if address.ip().is_loopback() {

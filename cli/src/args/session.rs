@@ -8,7 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::apps::{AppSession, AppStart, SessionFilter};
 use super::{Sizes, variable};
 
-/// From where a paused session goes on.
+/// The point from which a paused session resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ResumeFrom {
     /// The recovery line
@@ -27,28 +27,28 @@ pub(crate) enum Session {
         file: Option<PathBuf>,
         #[command(flatten)]
         app: Box<AppStart>,
-        /// Id of the session; random without it
+        /// Id of the session; random by default
         #[arg(long)]
         session: Option<String>,
-        /// Stay, show what happens, and exit as the session ends or pauses
+        /// Show the session's events until it ends or pauses
         #[arg(long)]
         watch: bool,
-        /// With --watch only lines, as without a terminal: no table of the roles below them
+        /// With --watch: print plain lines without the live table of roles, as when the output is not a terminal
         #[arg(long, requires = "watch")]
         plain: bool,
-        /// Environment variable for every worker, before those of the file; may be given several times. It is stored and
-        /// shown: a secret goes into `secrets` of the file
+        /// Environment variable for every worker, overriding those in the file; may be repeated. The value is stored and
+        /// displayed, so put secrets in the file's `secrets` instead
         #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
         env: Vec<(String, String)>,
         #[command(flatten)]
         sizes: Sizes,
-        /// Time until the deadline, such as `30s`. Workers are told the deadline; the session does not end at it
+        /// Time until the deadline, such as `30s`. Workers receive the deadline, but it does not end the session
         #[arg(long = "deadline", alias = "within", value_name = "TIME", value_parser = rekindle_files::parse_duration)]
         within: Option<Duration>,
-        /// Begin where another session of the protocol stood: a file that `session snapshot` wrote
+        /// Start from a file that `session snapshot` wrote for another session of the same protocol
         #[arg(long, value_name = "SNAPSHOT")]
         from: Option<PathBuf>,
-        /// The blob store of the agents, as for `agent start`: large states of the snapshot are copied there
+        /// The agents' blob store, as for `agent start`; the snapshot's large checkpoints are copied to it
         #[arg(long, value_name = "URL", requires = "from")]
         blobs: Option<String>,
     },
@@ -60,7 +60,7 @@ pub(crate) enum Session {
         #[command(flatten)]
         filter: SessionFilter,
     },
-    /// Show one session: its roles, and its recoveries in short
+    /// Show a session, its roles and a summary of its recoveries
     Show {
         /// Id of the session
         session: String,
@@ -68,64 +68,66 @@ pub(crate) enum Session {
         #[arg(long)]
         stale: bool,
     },
-    /// Show what happens in a session from its start, until it ends or pauses; or in many sessions, from now on
+    /// Show one session's events from its start until it ends or pauses, or follow new events of many sessions
     Watch {
         /// Id of the session
         #[arg(required_unless_present_any = ["all", "prefix"], conflicts_with_all = ["all", "prefix", "after"])]
         session: Option<String>,
-        /// All sessions
+        /// Watch all sessions
         #[arg(long, conflicts_with = "prefix")]
         all: bool,
         #[command(flatten)]
         many: Many,
-        /// Only lines, as without a terminal: no table of the roles below them
+        /// Print plain lines without the live table of roles, as when the output is not a terminal
         #[arg(long)]
         plain: bool,
     },
-    /// Show what the workers of a session wrote to their standard error, and their lines for the log
+    /// Show the logs of a session's workers: their standard error and log messages
     ///
-    /// Of each role the newest process, all of them by time. The agents keep it until the session is forgotten.
+    /// Shows the newest process of each role, merged in time order. Agents keep the logs until the session is deleted.
     Logs(SessionLogs),
-    /// Have all roles save their state at the same border, and wait until the session can go on from there whatever fails
+    /// Checkpoint all roles at the same border, and wait until the session can resume from there after any failure
     Checkpoint {
         /// Id of the session
         session: String,
-        /// Only this role, and those that it talks to, directly or through others
+        /// Only this role and the roles that it communicates with, directly or indirectly
         #[arg(long)]
         role: Option<String>,
     },
-    /// Write to a file where a session can go on whatever fails, with the states that its roles saved there
+    /// Export a session's stable line, with its roles' checkpoints, to a file
     ///
-    /// Nobody is stopped or asked: it is where the session stood at the last border at which all of them saved.
-    /// `session checkpoint` before it makes that a recent one. `session start --from` begins another session there, on this
+    /// No worker is stopped or contacted: the snapshot is the session's state at the last border at which all roles checkpointed.
+    /// Run `session checkpoint` first to get a recent one. `session start --from` starts a new session from the file, on this
     /// cluster or another one.
     Snapshot {
         /// Id of the session
         session: String,
-        /// Where to write it
+        /// The snapshot file to write
         file: PathBuf,
-        /// The blob store of the agents, as for `agent start`: states that are there are copied to the directory `FILE.states`
+        /// The agents' blob store, as for `agent start`; the session's checkpoints in it are copied to the directory
+        /// `FILE.states`
         #[arg(long, value_name = "URL")]
         blobs: Option<String>,
     },
-    /// Print what roles have emitted, once no failure can undo it
+    /// Print the outputs that roles have emitted, once no failure can roll them back
     ///
-    /// Each output once and in its order, also if this command is started again with `--after`.
+    /// Each output is printed exactly once and in order, even if you restart this command with `--after`.
     Output(SessionOutput),
-    /// Print what a role has published last: how far it is, for example
+    /// Print the value that a role last published, such as its progress
     ///
-    /// Its worker is not asked, and not disturbed. A recovery may undo what that tells of; what is to last is in `session output`.
+    /// The query does not contact or interrupt the worker. A recovery may roll back the work that the value reports; use
+    /// `session output` for durable results.
     Query {
         /// Id of the session
         session: String,
-        /// Which role
+        /// Name of the role
         #[arg(long)]
         role: String,
     },
     /// Send a message as an external role, one whose `command` is `["rekindle", "external"]`
     ///
-    /// The cluster keeps the signal until the role has sent it, exactly once whatever fails. `session logs --role` shows what the
-    /// role receives.
+    /// The cluster stores the signal until the role has sent it, exactly once even after failures. `session logs --role` shows
+    /// the messages that the role receives.
     #[command(aliases = ["say", "send"])]
     Signal {
         /// Id of the session
@@ -136,8 +138,8 @@ pub(crate) enum Session {
         /// The receiver; not needed if only one role can receive this message
         #[arg(long)]
         to: Option<String>,
-        /// Only if the role has sent so many messages before, `sent` in `session show -o json`: what you answer is then what you have
-        /// seen. Else it answers what is there now, or with --to waits for its turn
+        /// Send only if the role has sent exactly this many messages (`sent` in `session show -o json`), so that you answer the
+        /// request that you saw. Otherwise the signal answers the current request or, with --to, waits for its turn
         #[arg(long, value_name = "NUMBER")]
         after: Option<u64>,
         /// For an app session: only as the answer to this open question, which `session show` prints
@@ -145,7 +147,7 @@ pub(crate) enum Session {
         question: Option<u64>,
         /// Label of the message
         label: String,
-        /// Its payload, as JSON
+        /// Payload of the message, as JSON
         #[arg(default_value = "null")]
         payload: String,
     },
@@ -153,48 +155,48 @@ pub(crate) enum Session {
     Resume {
         /// Id of the session
         session: String,
-        /// From where: `line` does nothing again that need not be, `stable` sends all roles back to the stable line
+        /// Where to resume: `line` repeats only the necessary work, `stable` rolls all roles back to the stable line
         #[arg(long, value_enum, default_value_t = ResumeFrom::Line)]
         from: ResumeFrom,
-        /// Only this role goes without what it has saved since the stable line, and others back as far as they must for that
+        /// Discard only this role's checkpoints since the stable line; other roles roll back as far as that requires
         #[arg(long, conflicts_with = "from")]
         role: Option<String>,
-        /// Only if it is this session of the name, as `session show -o json` says; of another one nothing is changed
+        /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
-    /// Restart a role, with time to end: after a change of its program, or when it misbehaves
+    /// Restart a role gracefully, for example after its program changed or when it misbehaves
     ///
-    /// It goes on to the next place from which nothing is done twice. Who says it again does not want to wait for that.
+    /// The role first runs to the next point from which no work is repeated. Run the command again to restart it without waiting.
     Restart {
         /// Id of the session
         session: String,
-        /// Which role
+        /// Name of the role
         #[arg(long)]
         role: String,
-        /// Only if it is this session of the name, as `session show -o json` says; of another one nothing is changed
+        /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
-    /// Have a role go to another agent, at the next border from which it can go on: nothing is done twice
+    /// Move a role to another agent at the next border from which it can resume, without repeating work
     Move {
         /// Id of the session
         session: String,
-        /// Which role
+        /// Name of the role
         #[arg(long)]
         role: String,
-        /// Where to; any other one that takes it if not given
+        /// The target agent; by default any other eligible agent
         #[arg(long, value_name = "AGENT")]
         to: Option<String>,
-        /// Only if it is this session of the name, as `session show -o json` says; of another one nothing is changed
+        /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
-    /// End a session and stop its workers
+    /// Cancel a session and stop its workers
     Cancel {
         /// Id of the session
         session: String,
-        /// Only if it is this session of the name, as `session show -o json` says; of another one nothing is changed
+        /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
@@ -202,7 +204,7 @@ pub(crate) enum Session {
     Delete {
         /// Id of the session
         session: String,
-        /// Only if it is this session of the name, as `session show -o json` says; of another one nothing is changed
+        /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,
     },
@@ -213,10 +215,10 @@ pub(crate) enum Session {
 /// Which of many sessions are watched, and from when.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Many {
-    /// The sessions whose names have this prefix
+    /// Watch the sessions whose names have this prefix
     #[arg(long)]
     pub(crate) prefix: Option<String>,
-    /// Begin after this revision, which stands in front of each line and in `session list -o json`
+    /// Start after this revision, which is printed at the start of each line and by `session list -o json`
     #[arg(long, value_name = "REVISION")]
     pub(crate) after: Option<u64>,
 }
@@ -226,16 +228,16 @@ pub(crate) struct Many {
 pub(crate) struct SessionLogs {
     /// Id of the session
     pub(crate) session: String,
-    /// Only of this role; may be given several times
+    /// Only the logs of this role; may be repeated
     #[arg(long)]
     pub(crate) role: Vec<String>,
-    /// Of the process before the newest one: what it said before it failed
+    /// Show the logs of the previous process, for example to see why it failed
     #[arg(long, conflicts_with = "follow")]
     pub(crate) previous: bool,
-    /// Continue until the session ends, wherever its roles are started anew
+    /// Follow the logs until the session ends, across restarts on any agent
     #[arg(short, long)]
     pub(crate) follow: bool,
-    /// Begin with the last N lines of each process
+    /// Start with the last N lines of each process
     #[arg(long, value_name = "N")]
     pub(crate) tail: Option<u64>,
 }
@@ -245,13 +247,13 @@ pub(crate) struct SessionLogs {
 pub(crate) struct SessionOutput {
     /// Id of the session
     pub(crate) session: String,
-    /// Only what this role has emitted
+    /// Only the outputs of this role
     #[arg(long)]
     pub(crate) role: Option<String>,
-    /// Begin after this one of the role: the `number` of the last output that is known, as `-o json` says it
+    /// Start after this output of the role: the `number` that `-o json` printed for the last output you received
     #[arg(long, value_name = "NUMBER", default_value_t = 0, requires = "role")]
     pub(crate) after: u64,
-    /// Continue until the session has ended
+    /// Follow new outputs until the session ends
     #[arg(short, long)]
     pub(crate) follow: bool,
 }

@@ -19,7 +19,7 @@ pub(crate) struct Demo {
     #[arg(long, value_name = "ADDRESS", num_args = 0..=1, require_equals = true, default_missing_value = "127.0.0.1:0",
           value_parser = own_address)]
     pub(crate) web: Option<SocketAddr>,
-    /// Be one of the demo's workers
+    /// Run as one of the demo's workers
     #[arg(long, hide = true)]
     pub(crate) worker: bool,
 }

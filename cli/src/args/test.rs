@@ -23,14 +23,14 @@ pub(crate) struct Test {
     /// The app file of a child session; may be repeated
     #[arg(long, value_name = "FILE")]
     pub(crate) app: Vec<String>,
-    /// Kill it after this many events only; may be given several times. Without it after each
+    /// Crash the role only after this many events; may be repeated. By default, a crash is tested after each event
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at: Vec<u64>,
-    /// Play so many events of the role, if the session does not end before
+    /// Maximum number of the role's events to run, if the session does not end earlier
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(crate) events: u64,
-    /// Environment variable for every worker, before those of the file; may be given several times. It is stored and
-    /// shown: a secret goes into `secrets` of the file
+    /// Environment variable for every worker, overriding those in the file; may be repeated. The value is stored and displayed,
+    /// so put secrets in the file's `secrets` instead
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) env: Vec<(String, String)>,
     #[command(flatten)]
@@ -47,19 +47,19 @@ impl Test {
 /// `stand-in`
 #[derive(Subcommand, Debug)]
 pub(crate) enum StandIn {
-    /// Run a worker, and write down what it says and hears
+    /// Run a worker and record the messages that it sends and receives
     Record {
-        /// The directory to write it to
+        /// The directory for the recording
         folder: PathBuf,
-        /// The worker
+        /// The worker's command
         #[arg(last = true, required = true)]
         command: Vec<String>,
     },
-    /// Say again what was written down
+    /// Replay a recording
     Play {
-        /// The directory in which that is, and to which goes what is said and heard this time
+        /// The directory of the recording, in which the messages of this replay are also recorded
         folder: PathBuf,
-        /// The session had come to its end
+        /// The recorded session ran to completion
         #[arg(long)]
         ends: bool,
     },
