@@ -184,21 +184,11 @@ impl Agent {
         let hook = config.hook;
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(ClusterSecret::follow_file(config.secret.clone())));
+        let (log, limits) = (Arc::clone(&config.log), config.limits);
+        let apps = Apps::new(keeper.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory);
         let host = Arc::new(Host {
-            apps: Apps::new(
-                keeper.clone(),
-                Arc::clone(&config.log),
-                config.limits.clone(),
-                config.data_dir.as_deref(),
-                inventory,
-            )
-            .with_blobs(blobs.clone()),
-            setup: Setup {
-                me: config.id.clone(),
-                limits: config.limits,
-                faults: config.faults,
-                blobs: blobs.is_some(),
-            },
+            apps: apps.with_blobs(blobs.clone()),
+            setup: Setup { me: config.id.clone(), limits, faults: config.faults, blobs: blobs.is_some() },
             sayings: signals::answer(cluster.clone(), &tasks, &stop).map_err(StartError::Listen)?.into(),
             log: config.log,
             archive,

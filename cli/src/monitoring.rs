@@ -44,8 +44,9 @@ pub(crate) fn serve(listener: Option<TcpListener>, observed: impl Observed, tran
     let Some(listener) = listener else { return Ok(()) };
     let door = Door::new(listener)?;
     let observed: Arc<dyn Observed> = Arc::new(observed);
+    let scrape = move |State(observed): State<Arc<dyn Observed>>| std::future::ready(metrics(&*observed, &transport));
     let routes = Router::new()
-        .route("/metrics", get(move |State(observed)| metrics(observed, transport.clone())))
+        .route("/metrics", get(scrape))
         .route("/livez", get(|| async { "it runs\n" }))
         .route("/readyz", get(ready))
         .with_state(observed);
@@ -57,10 +58,10 @@ pub(crate) fn serve(listener: Option<TcpListener>, observed: impl Observed, tran
     Ok(())
 }
 
-async fn metrics(observed: Arc<dyn Observed>, transport: Transport) -> impl IntoResponse {
+fn metrics(observed: &dyn Observed, transport: &Transport) -> impl IntoResponse + use<> {
     let mut text = observed.metrics();
     text.truncate(text.trim_end_matches(END).len());
-    text.push_str(&certificate_expiry(&transport));
+    text.push_str(&certificate_expiry(transport));
     text.push_str("# HELP rekindle_log_lines_dropped Lines for standard error that nobody read in time.\n");
     text.push_str("# TYPE rekindle_log_lines_dropped counter\n");
     text.push_str(&format!("rekindle_log_lines_dropped_total {}\n{END}", stderr_log::dropped()));

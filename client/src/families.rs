@@ -19,7 +19,7 @@ pub fn fold_rows(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<Vec<String>
             folded.push((row, BTreeSet::new()));
             continue;
         };
-        row[0] = family.to_owned();
+        family.clone_into(&mut row[0]);
         let equal = places.entry(row.clone()).or_default();
         if !equal.iter().any(|at| folded[*at].1.insert(index)) {
             equal.push(folded.len());

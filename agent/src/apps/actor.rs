@@ -194,7 +194,7 @@ impl Actor {
         for effect in effects {
             match effect {
                 Effect::Write(process, frame) => {
-                    writes.entry(process).or_default().extend(self.values.frame(process, frame))
+                    writes.entry(process).or_default().extend(self.values.frame(process, frame));
                 }
                 Effect::Spawn { process, revision, spec, role } => {
                     let new = || Arc::new(CodeDir::new(spec, Arc::clone(&self.environment.code)));

@@ -115,7 +115,7 @@ impl Attendant {
         // If the worker stops reading, the reader still has to pass on what the worker wrote.
         let writing = async {
             drop(socket::write(writer, outgoing, &self.bodies).await);
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         let mut ended = launched.ended;
         let exchange = async {

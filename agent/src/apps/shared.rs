@@ -28,8 +28,8 @@ pub(super) struct SharedBodies {
 impl SharedBodies {
     /// The receiver yields each buffer when its last user has dropped it.
     pub(super) fn new() -> (Arc<Self>, mpsc::UnboundedReceiver<BufferId>) {
-        let (released, releases) = mpsc::unbounded_channel();
-        (Arc::new(SharedBodies { files: Mutex::default(), released }), releases)
+        let (released, receiver) = mpsc::unbounded_channel();
+        (Arc::new(SharedBodies { files: Mutex::default(), released }), receiver)
     }
 
     fn files(&self) -> MutexGuard<'_, HashMap<usize, Arc<OwnedFd>>> {

@@ -204,9 +204,9 @@ async fn write_large(socket: &mut WriteHalf<'_>, body: &Bytes, file: Option<Arc<
     if let Some(file) = file {
         let stream: &UnixStream = socket.as_ref();
         while sent < body.len() {
-            let send = || Ok(rustix::fs::sendfile(stream, &*file, Some(&mut (sent as u64)), body.len() - sent)?);
+            let transfer = || Ok(rustix::fs::sendfile(stream, &*file, Some(&mut (sent as u64)), body.len() - sent)?);
             // Where the system does not allow it, the rest is copied.
-            let Ok(count @ 1..) = stream.async_io(Interest::WRITABLE, send).await else { break };
+            let Ok(count @ 1..) = stream.async_io(Interest::WRITABLE, transfer).await else { break };
             sent += count;
         }
     }

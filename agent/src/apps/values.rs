@@ -186,8 +186,8 @@ async fn save(store: Option<&Store>, report: &mut Report) -> Result<(), String> 
         let store = store.ok_or_else(|| without_store(what, value.data.len()))?;
         let name = Name::Reported { session, epoch, sequence, lifetime, nonce: rand::random() };
         saves.push(async move {
-            let saved = store.blobs.save_value(name, value).await;
-            saved.map(|reference| *value = reference).map_err(|why| format!("{what} was not saved: {why}"))
+            let outcome = store.blobs.save_value(name, value).await;
+            outcome.map(|reference| *value = reference).map_err(|why| format!("{what} was not saved: {why}"))
         });
     }
     try_join_all(saves).await.map(drop)

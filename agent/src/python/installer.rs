@@ -42,12 +42,12 @@ impl Interpreter {
         let environment = cache.entry(name, is_intact, |environment, lock| {
             progress(&format!("installing the dependencies of {}", dependencies.file()));
             let mut installer = Installer { dependencies, environment, variables: variables.clone(), lock, progress };
-            let installed = match find_uv(&self.base, variables) {
+            let outcome = match find_uv(&self.base, variables) {
                 Some(uv) => installer.uv(&uv, &self.base, cache),
                 None => installer.pip(&self.base, cache),
             };
             // Installers do not sync, and the cache outlives a power failure.
-            installed.and_then(|()| sync(environment))
+            outcome.and_then(|()| sync(environment))
         });
         let environment = environment.map_err(|error| {
             io::Error::other(format!("cannot install the dependencies of {}: {error}", dependencies.file()))

@@ -36,7 +36,11 @@ fn every_mutant_is_caught() {
         Mutant::FencingOff => 500,
         Mutant::AcknowledgedBeforeHeld | Mutant::StepForgottenEarly | Mutant::EventBeforeOutput => 2_000,
         Mutant::AnswerToAnyQuestion | Mutant::NoCheckpointBeforeLimit => 1_000,
-        Mutant::AbortedInstanceHeard | Mutant::TimerFiresTwice | Mutant::IdRunsTwice => unreachable!("not among these"),
+        Mutant::AbortedInstanceHeard
+        | Mutant::TimerFiresTwice
+        | Mutant::IdRunsTwice
+        | Mutant::StandbyActsEarly
+        | Mutant::MinorityDelivered => unreachable!("not among these"),
     };
     let missed: Vec<Mutant> = Mutant::ALL.into_iter().filter(|it| caught(*it, seeds(*it)).is_none()).collect();
     assert_eq!(missed, []);

@@ -214,7 +214,9 @@ impl Metrics {
 
     pub(super) fn happened(&self, events: &[Happened]) {
         if self.0.leads.load(Ordering::Relaxed) {
-            events.iter().for_each(|event| self.0.sessions.happened(event));
+            for event in events {
+                self.0.sessions.happened(event);
+            }
         }
     }
 

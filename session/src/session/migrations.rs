@@ -54,7 +54,9 @@ impl Migrations {
 
     pub(super) fn drain(&mut self, draining: bool, roles: &mut Roles) {
         self.draining = draining;
-        roles.values_mut().for_each(|role| allow_again(role, Departure::Impossible));
+        for role in roles.values_mut() {
+            allow_again(role, Departure::Impossible);
+        }
     }
 
     /// Sets the roles that are to move. Returns those that are new among them.

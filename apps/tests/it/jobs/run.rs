@@ -66,7 +66,9 @@ impl Run {
                 0..600 => self.work(),
                 600..720 => self.report(),
                 720..900 => {
-                    self.directives.pop_front().into_iter().for_each(|it| self.engine.obey(it, self.cluster.now))
+                    if let Some(directive) = self.directives.pop_front() {
+                        self.engine.obey(directive, self.cluster.now);
+                    }
                 }
                 900..940 => self.cluster.now.0 += self.random.random_range(1..60),
                 940..985 => self.wake(),

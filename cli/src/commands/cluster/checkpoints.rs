@@ -178,7 +178,7 @@ pub(super) async fn restore(path: &Path, included: &[&Included<'_>], identity: &
         file.seek(SeekFrom::Start(*offset))?;
         match stored {
             StoredBlob::Checkpoint { session, role, blob } => {
-                store.put_from(&owner(identity, session, *role), blob, file).await?
+                store.put_from(&owner(identity, session, *role), blob, file).await?;
             }
             StoredBlob::Value(reference) => store.put_value(reference, file).await?,
         }

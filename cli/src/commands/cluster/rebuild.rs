@@ -81,8 +81,9 @@ fn warning(survivor: &Survivor) -> String {
     let Contents { index, saved_at_ms, .. } = survivor.cluster().from;
     let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(saved_at_ms));
     let list = |names: Vec<String>| if names.is_empty() { "none".to_owned() } else { shown(&names.join(", ")) };
-    let lost = survivor.voters.iter().filter(|(id, _)| *id != node).map(|(id, endpoint)| format!("{id} ({endpoint})"));
-    let (nodes, agents) = (list(lost.collect()), list(survivor.agents.clone()));
+    let others =
+        survivor.voters.iter().filter(|(id, _)| *id != node).map(|(id, endpoint)| format!("{id} ({endpoint})"));
+    let (nodes, agents) = (list(others.collect()), list(survivor.agents.clone()));
     format!(
         "warning: the log of node {node} ends at entry {index}, written at {time}. Whatever the other nodes committed later is lost:\n  \
          * sessions that started later are unknown, and their ids can run again; signals, cancellations and deployments are undone\n  \
