@@ -19,7 +19,8 @@ pub fn fold_rows(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<Vec<String>
             folded.push((row, BTreeSet::new()));
             continue;
         };
-        family.clone_into(&mut row[0]);
+        let length = family.len();
+        row[0].truncate(length);
         let equal = places.entry(row.clone()).or_default();
         if !equal.iter().any(|at| folded[*at].1.insert(index)) {
             equal.push(folded.len());
