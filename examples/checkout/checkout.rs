@@ -46,5 +46,9 @@ fn charge_card(order: Order) -> Result<Option<Receipt>> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    App::new("checkout", "examples/checkout/checkout.scr").role("shop", shop).role("bank", bank).run().await
+    App::new("checkout", concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/checkout/checkout.scr"))
+        .role("shop", shop)
+        .role("bank", bank)
+        .run()
+        .await
 }
