@@ -1,4 +1,4 @@
-//! `--config`: the files and the units of `docs/guides/nodes.md` are good, and what counts is said.
+//! `--config`: the files of `docs/guides/nodes.md` and the systemd units are good, and what counts is said.
 
 use std::fs;
 
@@ -28,9 +28,11 @@ fn the_files_of_the_page_are_good() {
         assert_eq!(from("secret_file").expect("it is there"), "environment");
         assert_eq!(from("timeout").expect("it is there"), "default");
     }
-    let units = blocks("ini");
-    assert!(units.iter().any(|unit| unit.contains("rekindle node start --config /etc/rekindle/node.toml")));
-    assert!(units.iter().any(|unit| unit.contains("rekindle agent start --config /etc/rekindle/agent.toml")));
+    for noun in ["node", "agent"] {
+        let unit =
+            fs::read_to_string(root().join(format!("packaging/systemd/rekindle-{noun}.service"))).expect("a unit");
+        assert!(unit.contains(&format!("rekindle {noun} start --config /etc/rekindle/{noun}.toml")));
+    }
 }
 
 #[test]
