@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::layers::{check, uses};
 
 /// From the bottom to the top. Submodules that are not listed belong to the layer of their parent.
-const LAYERS: [&str; 25] = [
+const LAYERS: [&str; 27] = [
     "blocking",
     "inbox",
     "session::shutdown",
@@ -23,6 +23,8 @@ const LAYERS: [&str; 25] = [
     "store",
     "worker::signals",
     "worker",
+    "cache",
+    "python",
     "apps",
     "session::host",
     "session::routes",

@@ -79,7 +79,8 @@ fn a_revision_lives_until_its_last_session_has_finished() {
     assert_eq!(cluster.deploy(changed), Ok(AppReply::Deployed { revision: 2, created: true }));
     cluster.start(start("b")).expect("started");
     assert_eq!(["a", "b"].map(|name| cluster.get(name).expect("known").0.revision), [1, 2]);
-    assert!(matches!(cluster.control("a", Action::Upgrade), Err(Refusal::Invalid(why)) if why.contains("is running")));
+    assert_eq!(cluster.control("a", Action::Upgrade), Ok(AppReply::Done));
+    assert_eq!(cluster.get("a").expect("known").0.revision, 1, "a running session moves at its next border");
     report(&mut cluster, "a", vec![finish()]);
     assert_eq!(cluster.machine.apps().revisions().map(|(_, it)| it.number).collect::<Vec<_>>(), [2]);
     cluster.apply(AppCommand::DeleteApp { app: APP.into() }).expect("deleted");
