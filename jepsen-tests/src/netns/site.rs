@@ -17,6 +17,7 @@ use crate::run::{Contact, Options};
 
 const NODE_PORT: u16 = 7100;
 const AGENT_PORT: u16 = 7200;
+pub(super) const AGENT_METRICS_PORT: u16 = 7290;
 /// Where Debian puts it.
 pub const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 
@@ -176,7 +177,7 @@ impl Site {
             let disk = NodeDisk::new(agent_kind, mounts, &name)?;
             let data = disk.data().to_string_lossy().into_owned();
             let listen = format!("10.77.0.{}:{AGENT_PORT}", 100 + number);
-            let endpoints = endpoints.join(",");
+            let (endpoints, metrics) = (endpoints.join(","), format!("10.77.0.{}:{AGENT_METRICS_PORT}", 100 + number));
             let arguments = [
                 "agent",
                 "start",
@@ -188,6 +189,8 @@ impl Site {
                 &data,
                 "--endpoints",
                 &endpoints,
+                "--metrics",
+                &metrics,
                 "--secret-file",
                 &secret_file,
                 "--insecure",

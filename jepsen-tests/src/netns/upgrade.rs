@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rekindle_proto::v1::{Agent, CordonAgentRequest, Duty, GetStatusRequest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use super::site::{Member, Site};
+use super::site::{AGENT_METRICS_PORT, Member, Site};
 use crate::history::nanos;
 use crate::run::note_bite;
 use crate::verdict::Bite;
@@ -114,8 +116,20 @@ async fn replace_agent(site: &Site, agent: &Member, build: &Build) -> Result<()>
     ended(agent).await?;
     agent.run_with(build);
     agent.start()?;
+    // The lease of the previous process may still be valid, so `live` does not show that this one has registered.
+    within(&format!("{name} is not ready"), async || Ok(is_ready(agent).await.unwrap_or(false).then_some(()))).await?;
     becomes("is not back", |agent| agent.live).await?;
     Ok(is_to(Duty::Open).await?)
+}
+
+async fn is_ready(agent: &Member) -> Result<bool> {
+    let endpoint = agent.endpoint();
+    let (host, _) = endpoint.rsplit_once(':').context("an endpoint has a port")?;
+    let mut stream = TcpStream::connect((host, AGENT_METRICS_PORT)).await?;
+    stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n\r\n").await?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await?;
+    Ok(answer.starts_with("HTTP/1.1 200"))
 }
 
 /// Waits until a node has what the leader had.
