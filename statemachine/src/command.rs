@@ -70,7 +70,7 @@ tagged::tagged! {
             /// start.
             from: Vec<SavedRole>,
         } = 1,
-        /// Stops a session for good.
+        /// Stops a session permanently.
         CancelSession { session: SessionId, generation: Generation } = 2,
         /// Forgets a session that has ended, and frees its name.
         DeleteSession { session: SessionId, generation: Generation } = 10,
@@ -80,14 +80,14 @@ tagged::tagged! {
         LoseAgent { agent: AgentId } = 14,
         /// An operator holds every role of a session until `ResumeSession`.
         PauseSession { session: SessionId, reason: String } = 41,
-        /// An operator lets a paused session go on.
+        /// Resumes a paused session.
         ResumeSession {
             session: SessionId,
             generation: Generation,
             /// From where.
             from: ResumeFrom,
         } = 15,
-        /// An operator has a role started anew, from where nothing of its work is done twice; at once if it is to be already.
+        /// Restarts a role at a position where no work is repeated; at once if a restart is already pending.
         RestartRole { session: SessionId, generation: Generation, role: RoleId } = 16,
         /// An operator says whether an agent is given roles.
         CordonAgent {
@@ -178,7 +178,7 @@ tagged::tagged! {
         /// Goes on with what the coming or going of agents left to do, because it concerned more sessions than one entry may
         /// take the time for. The leader proposes it as long as [`is_behind`](crate::StateMachine::is_behind) says so.
         CatchUp = 13,
-        /// How long leases run. Only the first one counts: whoever leads next is to wait as long.
+        /// The lease duration. Only the first one counts, so that later leaders wait as long.
         SetLease {
             /// In milliseconds.
             ttl_ms: u64,

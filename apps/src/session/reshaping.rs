@@ -36,7 +36,7 @@ pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &
                 behind[peer.index()] = true;
             }
         }
-        // Its checkpoint cannot be committed, so holding it would stop the session for good.
+        // Its checkpoint cannot be committed, so holding it would block the session permanently.
         behind[slot.track.role.index()] |= slot.candidate.as_ref().is_some_and(|it| it.is_stuck(context.now));
     }
     let held = slots.iter_mut().zip(behind).filter(|(slot, behind)| *behind && slot.is_held());

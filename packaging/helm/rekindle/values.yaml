@@ -18,7 +18,7 @@ log: info
 nodes:
   # To change it after the installation, also set `join`.
   replicas: 3
-  # Nodes join the existing cluster instead of founding one. Set it, for good, to add a node or to replace a lost volume.
+  # Nodes join the existing cluster instead of bootstrapping one. Set it to add a node or to replace a lost volume, and leave it set.
   join: false
   storage:
     size: 20Gi

@@ -228,7 +228,7 @@ impl Session {
         }
     }
 
-    /// The cluster has rejected a report for good.
+    /// The cluster has rejected a report permanently.
     pub fn refused(&mut self, id: RoleId, incarnation: Incarnation, rejection: &Rejection, now: Instant) {
         if let Some(mut scope) = self.current(id, incarnation) {
             reports::refused(&mut scope, rejection, now);

@@ -24,7 +24,7 @@ pub struct RoleNow {
     pub state: String,
     /// What that state allows, `peer!label` or `peer?label`.
     pub next: Vec<String>,
-    /// As a sentence without its subject; empty if it can go on.
+    /// As a sentence without its subject; empty if it can continue.
     pub waits_for: String,
     /// For how long it has.
     pub waits: Duration,
@@ -66,7 +66,7 @@ pub(super) fn role(config: &Config, id: RoleId, role: &Role, interruption: Optio
     }
 }
 
-/// As a sentence without its subject; nothing if the role can go on.
+/// As a sentence without its subject; nothing if the role can continue.
 fn waits_for(config: &Config, id: RoleId, role: &Role) -> String {
     let waits = match (&role.stage, role.wait) {
         (Stage::Starting, _) => "is being started",

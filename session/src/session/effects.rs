@@ -126,7 +126,7 @@ pub struct Launch {
     pub process: ProcessSpec,
     /// The first line that it reads, but for what is in the blob store.
     pub start: Start,
-    /// The state that it goes on from, if that is there.
+    /// The checkpoint from which it resumes, if available.
     pub saved: Option<Blob>,
     /// Of the code that did what stands, as far as it is known.
     pub version: Option<Version>,
@@ -160,7 +160,7 @@ pub struct Report {
 pub enum Wanted {
     /// The session, whatever it is: it is that of the checkpoint at this position.
     Stored(u64),
-    /// The session, if the cluster refuses the report for good: then the role cannot go on.
+    /// The session, if the cluster rejects the report permanently: the role cannot continue.
     IfRefused,
     /// Nobody: there is nothing left to do.
     Never,

@@ -16,7 +16,7 @@ tagged! {
     /// A report about one role. `generation` names the session, and `incarnation` the role's process.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum AgentReport {
-        /// A role failed, as seen by its local supervisor.
+        /// A role failed, as seen by its agent.
         ReportFailure {
             session: SessionId,
             generation: Generation,
@@ -102,7 +102,7 @@ tagged! {
             /// Its completed events. It does no more.
             history: History,
         } = 18,
-        /// Something about a role that whoever looks after the session should know before it becomes a failure.
+        /// A warning about a role, for the operator, before it becomes a failure.
         Warn {
             session: SessionId,
             generation: Generation,

@@ -30,7 +30,7 @@ pub struct Saying {
     pub payload: Vec<u8>,
 }
 
-/// From where a paused session goes on.
+/// Where a paused session resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ResumeFrom {
     /// From the recovery line: nothing is done again that need not be.

@@ -43,7 +43,7 @@ impl StateMachine {
     fn awaited_by(&self, session: &Session) -> Vec<Awaited> {
         let (open, what, since, roles): (_, _, _, Vec<_>) = match &session.phase {
             Phase::Gathering(open) => (&open.opening, Owed::Positions, open.opening.opened, open.awaited().collect()),
-            // Whoever waits for an operator owes nothing.
+            // No acknowledgement is pending while the session waits for an operator.
             Phase::Restoring(_) if session.paused.is_some() => return Vec::new(),
             Phase::Restoring(open) => {
                 let missing = session.numbered_roles().map(|(role, _)| role);

@@ -123,7 +123,7 @@ impl Attempts {
         self.persist(request, rpc).await
     }
 
-    /// Attempts the call until it succeeds or fails for good.
+    /// Attempts the call until it succeeds or fails permanently.
     pub(super) async fn persist<Q: Clone, R, Fut>(
         &mut self,
         request: &Q,

@@ -13,7 +13,7 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ $nodes.replicas }}
-  # No node is ready before all founding nodes run.
+  # No node is ready before all initial nodes run.
   podManagementPolicy: Parallel
   # A restarted node catches up before a rolling update stops the next one.
   minReadySeconds: 10

@@ -50,7 +50,7 @@ pub(in crate::session) fn leaves(scope: &mut Scope, is_to_leave: bool, now: Inst
         Mode::Checkpoint if fresh && role.monitor.is_at_border() => true,
         // Its state is being stored: it goes from there.
         Mode::Checkpoint if role.checkpoints.last() == Some(position) && !role.checkpoints.lack_room() => {
-            // Whatever it waited for would not let it go on: it is part of no deadlock, and does not stall.
+            // It waits only for the checkpoint, so it counts as neither deadlocked nor stalled.
             if matches!(role.wait, None | Some(Wait::Message | Wait::Room)) {
                 role.wait = Some(Wait::Stored);
             }
