@@ -58,9 +58,9 @@ fn every_code_is_explained_and_found_by_its_text() {
 
 #[test]
 fn the_page_lists_every_code() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/scribble.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/errors.md")).unwrap();
     for code in Code::ALL {
-        assert!(page.contains(&format!("| {} | `{}` |", code.as_str(), code.kind())), "{}", code.as_str());
+        assert!(page.contains(&format!("## {}\n\nKind: `{}`", code.as_str(), code.kind())), "{}", code.as_str());
     }
 }
 
