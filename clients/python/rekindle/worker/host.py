@@ -7,16 +7,14 @@ import contextvars
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
 from functools import cached_property
-from typing import Any
 
 from ..app import App
 from ..codecs.envelope import Body, Part
-from . import introspection
+from . import introspection, tasks
 from .connection import Header
 from .idle import IdleSweeper
 from .instance import Instance
 from .loading import Loader
-from .scope import current_instance
 
 Write = Callable[[int, str, Sequence[Part]], None]
 
@@ -41,7 +39,8 @@ class Host:
         self._checkpoints: dict[int, tuple[str, Body]] = {}
         self._failures: dict[int, str] = {}
         self._settling: dict[Instance, int] = {}
-        loop.set_task_factory(_create_task)
+        loop.set_task_factory(tasks.create)
+        tasks.order_as_completed()
 
     @cached_property
     def threads(self) -> Executor:
@@ -98,11 +97,3 @@ class Host:
                 self._settling[instance] = 0
         if self._settling:
             self.loop.call_soon(self._deliver, context=self.context)
-
-
-def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-    task = asyncio.Task(coroutine, loop=loop, **options)
-    instance = current_instance.get()
-    if instance is not None:
-        instance.adopt(task)
-    return task

@@ -13,7 +13,7 @@ import threading
 
 from ..errors import UsageError
 from ..loader import load
-from . import buffers, debugger, logs
+from . import buffers, debugger, logs, tasks
 from .connection import Connection
 from .host import Host
 
@@ -29,6 +29,8 @@ def serve(file: str) -> None:
     # The runtime inspects the standard loop, so an event loop policy of the app does not apply.
     loop = asyncio.SelectorEventLoop()
     asyncio.set_event_loop(loop)
+    # The app may import the function by name.
+    tasks.order_as_completed()
     app = load(file)
     logs.install(loop)
     connection = Connection(stream, loop)

@@ -7,6 +7,7 @@ repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
+from zlib import crc32
 
 from .. import codecs
 from ..codecs import Body, Encoded, exact
@@ -35,6 +36,7 @@ class Progress:
         self._start = start
         self._occurrences: dict[str, int] = {}
         self._uuids = 0
+        self._tasks = 0
         self._random: Random | None = None
         self._called_agent = False
         self._loop_comes_first = False
@@ -52,6 +54,12 @@ class Progress:
         # A hidden round has used the keys that the next one would have.
         round = f"{self.checkpoint_calls}.{self.taken}" if self.taken else self.checkpoint_calls
         return f"{round}/{name}/{occurrence}"
+
+    def task_hash(self) -> int:
+        """Returns the hash of the role's next task. It differs between roles, because asyncio has a set of all tasks."""
+        self._tasks += 1
+        owner = crc32(f"{self._start['session']}/{self._start['role']}".encode())
+        return hash((owner, self.checkpoint_calls, self._tasks))
 
     @property
     def has_called_agent(self) -> bool:
@@ -91,6 +99,7 @@ class Progress:
 
         Returns False if it repeats the call that saved the restored checkpoint.
         """
+        self._tasks = 0
         if self._saved_draws is not None:
             self._load_draws(*self._saved_draws)
             self._saved_draws = None

@@ -357,3 +357,26 @@ def test_an_input_that_does_not_decode_fails_the_session_once(make_app):
 
     with pytest.raises(rekindle.SessionFailed, match=r"input of role `a`.*`\[1\]`: expected int"):
         run(app, [1, "x"])
+
+
+def test_as_completed_gives_each_step_its_own_result_on_replay(solo):
+    async def role(ctx):
+        async def square(number):
+            return number, await ctx.step("s", pow, number, 2, idempotent=True)
+
+        return [await next_one for next_one in asyncio.as_completed([square(number) for number in range(8)])]
+
+    assert sorted(run(solo(role), crash="everywhere")) == [[number, number**2] for number in range(8)]
+
+
+def test_a_set_of_tasks_has_the_same_order_on_replay(solo):
+    async def role(ctx):
+        finished = ctx.restored or []
+        while len(finished) < 16:
+            await ctx.checkpoint(finished)
+            tasks = [asyncio.create_task(ctx.step("s", abs, number, idempotent=True)) for number in range(8)]
+            done, _ = await asyncio.wait(tasks)
+            finished += [task.result() for task in done]
+        return finished
+
+    assert sorted(run(solo(role), crash="everywhere")) == sorted([*range(8)] * 2)
