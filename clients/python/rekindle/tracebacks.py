@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 import os
-from traceback import TracebackException
+from traceback import TracebackException, format_tb
+
+from .errors import summary
 
 _HIDDEN_PREFIXES = (os.path.dirname(__file__) + os.sep, "<frozen importlib.")
 
 
 def user_traceback(error: BaseException) -> str:
     """Formats `error` and its chain without the frames of this package and of the import system."""
-    root = TracebackException.from_exception(error)
+    try:
+        return _format(TracebackException.from_exception(error))
+    except Exception:
+        # Formatting reads attributes, which runs the exception's own code. The failure must be reported regardless.
+        return "".join(format_tb(error.__traceback__)) + summary(error) + "\n"
+
+
+def _format(root: TracebackException) -> str:
     pending = [root]
     while pending:
         exception = pending.pop()

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import collections
 import dataclasses
+import io
 import json
 import types
 from collections.abc import Callable, Iterable
@@ -181,6 +182,8 @@ def _encoder(cls: type) -> Encoder:
         return lambda value, writer: writer.array(value, "numpy-scalar")
     if names & TEXT_TYPES and any(name.startswith(f"{package}.") for name in TEXT_TYPES):
         return _call(lambda value: [str(value)])
+    if package == "http" and cls.__name__ == "HTTPMessage":
+        return _tagged("headers", lambda value: (name_of(cls), list(value.raw_items())))
     if "zoneinfo.ZoneInfo" in names:
         return _call(lambda value: [value.key])
     if "pydantic_core.TzInfo" in names:
@@ -222,7 +225,19 @@ def _build_exception(name: str, arguments: list[Any], attributes: dict[str, Any]
         error = cls.__new__(cls, *arguments)
     base.__init__(error, *arguments)
     vars(error).update(attributes)
+    if "urllib.HTTPError" in lineage(cls):
+        # It is also a file, and without one it raises KeyError for any missing attribute. The body is not recorded.
+        fields = (attributes.get(field) for field in ("url", "code", "msg", "hdrs"))
+        resolve("urllib.error:HTTPError").__init__(error, *fields, io.BytesIO())
+        error.close()
     return error
+
+
+def _headers(name: str, items: list[tuple[str, str]]) -> Any:
+    headers = resolve(name)()
+    for item in items:
+        headers.set_raw(*item)
+    return headers
 
 
 _KINDS: dict[str, Callable[..., Any]] = {
@@ -230,6 +245,7 @@ _KINDS: dict[str, Callable[..., Any]] = {
     "call": lambda name, arguments: resolve(name)(*arguments),
     "dict": dict,
     "exception": _build_exception,
+    "headers": _headers,
     "moment": lambda name, text, zone, fold: resolve(name).fromisoformat(text).replace(tzinfo=zone, fold=fold),
     "name": resolve,
     "namedtuple": lambda name, items: tuple.__new__(resolve(name), items),

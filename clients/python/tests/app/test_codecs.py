@@ -2,6 +2,8 @@ import collections
 import dataclasses
 import enum
 import functools
+import http.client
+import io
 import json
 import math
 import threading
@@ -269,8 +271,13 @@ def test_an_exception_keeps_its_type_and_arguments(error):
     assert getattr(copy, "code", None) == getattr(error, "code", None)
 
 
-def test_an_http_error_keeps_its_status():
-    assert recorded(urllib.error.HTTPError("http://example.org", 404, "Not Found", {}, None)).code == 404
+def test_an_http_error_keeps_its_status_and_headers():
+    headers = http.client.parse_headers(io.BytesIO(b"Retry-After: 5\r\n\r\n"))
+    copy = recorded(urllib.error.HTTPError("http://example.org", 503, "Busy", headers, io.BytesIO(b"body")))
+    assert (copy.code, copy.url, copy.headers["retry-after"]) == (503, "http://example.org", "5")
+    assert not hasattr(copy, "response")
+    with pytest.raises(ValueError, match="closed file"):
+        copy.read()
 
 
 @pytest.mark.parametrize("error", [ValueError(object()), StopIteration(), SystemExit(1), ValueError("x" * (5 << 20))])

@@ -5,6 +5,7 @@ import itertools
 import sys
 import threading
 from datetime import timedelta
+from urllib.error import HTTPError
 
 import pytest
 
@@ -380,3 +381,20 @@ def test_a_set_of_tasks_has_the_same_order_on_replay(solo):
         return finished
 
     assert sorted(run(solo(role), crash="everywhere")) == sorted([*range(8)] * 2)
+
+
+class Unprintable(Exception):
+    def __getattr__(self, name):
+        raise KeyError(name)
+
+
+@pytest.mark.parametrize("error", [HTTPError("http://localhost", 503, "Busy", {}, None), Unprintable()], ids=["http", "custom"])
+def test_an_exception_that_breaks_its_traceback_still_fails_the_role(solo, error):
+    def fail():
+        raise error
+
+    async def role(ctx):
+        await ctx.step("s", fail)
+
+    with pytest.raises(rekindle.SessionPaused, match=type(error).__name__):
+        run(solo(role, max_restarts=1))
