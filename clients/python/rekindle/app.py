@@ -116,7 +116,9 @@ class App:
             raise AppError(f"{name!r} is not an app name: use 1 to 64 letters, digits, `-`, `_` or `.`")
         self.name = name
         source = sys._getframe(1).f_globals.get("__file__")
-        directory = os.path.dirname(os.path.abspath(source)) if source else os.getcwd()
+        self.source: str | None = os.path.abspath(source) if source else None
+        """The file that created the app."""
+        directory = os.path.dirname(self.source) if self.source else os.getcwd()
         self.protocol = os.path.normpath(os.path.join(directory, protocol or f"{name}.scr"))
         self.roles: dict[str, Role] = {}
         self.externals: list[str] = []

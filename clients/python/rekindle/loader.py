@@ -40,6 +40,8 @@ def load(file: str) -> App:
     apps = {value: variable for variable, value in vars(module).items() if isinstance(value, App)}
     if not apps:
         raise AppError(f'{file} has no app: add `app = rekindle.App("name", protocol="name.scr")` at module level')
+    # The file may import other apps, to run them as child sessions.
+    apps = {app: variable for app, variable in apps.items() if app.source == path} or apps
     if len(apps) > 1:
         raise AppError(f"{file} has several apps ({', '.join(apps.values())}): put each in its own file")
     return next(iter(apps))

@@ -132,3 +132,10 @@ def test_durations(duration):
 def test_invalid_durations(duration):
     with pytest.raises(ValueError, match="not a duration"):
         rekindle.App("a", timeout=duration)
+
+
+def test_an_app_file_may_import_the_app_of_a_child(command, tmp_path):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app" / "child.py").write_text("import rekindle\napp = rekindle.App('child')")
+    described = command("describe", "app/demo.py", source="from child import app as child\n" + APP)
+    assert json.loads(described.stdout)["name"] == "demo"
