@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import dataclasses
+import inspect
 import json
 import reprlib
 import types
@@ -316,10 +317,13 @@ def _pydantic(annotation: Any) -> Decoder:
     from pydantic import TypeAdapter, ValidationError
 
     adapter = TypeAdapter(annotation)
+    # A field whose aliases differ is written under its name. pydantic reads that from version 2.11 on.
+    reads_names = "by_name" in inspect.signature(adapter.validate_python).parameters
+    options: dict[str, Any] = {"by_name": True} if reads_names else {}
 
     def decode(value: Any) -> Any:
         try:
-            return adapter.validate_python(value, strict=False)
+            return adapter.validate_python(value, strict=False, **options)
         except ValidationError as error:
             problems = (
                 f"`{'.'.join(map(str, e['loc'])) or _name(annotation)}`: {e['msg']}" for e in error.errors()[:5]

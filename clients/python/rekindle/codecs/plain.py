@@ -139,7 +139,8 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
         fields = [field.name for field in dataclasses.fields(cls)]
         return lambda value, _: {name: getattr(value, name) for name in fields}
     if "pydantic.BaseModel" in names:
-        return lambda value, _: value.model_dump(by_alias=True, round_trip=True)
+        by_alias = not _has_write_only_alias(getattr(cls, "__pydantic_core_schema__", None))
+        return lambda value, _: value.model_dump(by_alias=by_alias, round_trip=True)
     if issubclass(cls, bytes | bytearray | memoryview):
         return lambda value, writer: writer.buffer("bytes", bytes(value))
     if "numpy.ndarray" in names and "numpy.MaskedArray" not in names:
@@ -164,6 +165,18 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
 
         return lambda value, _: to_jsonable_python(value)
     raise unsupported(cls)
+
+
+def _has_write_only_alias(schema: Any) -> bool:
+    """Whether a pydantic schema writes some field under a name that its validation would not read."""
+    if isinstance(schema, list | tuple):
+        return any(map(_has_write_only_alias, schema))
+    if not isinstance(schema, dict):
+        return False
+    written, read = schema.get("serialization_alias"), schema.get("validation_alias")
+    if isinstance(written, str) and written != read and not (isinstance(read, list) and [written] in read):
+        return True
+    return any(map(_has_write_only_alias, schema.values()))
 
 
 def unsupported(cls: type) -> PayloadError:

@@ -284,3 +284,20 @@ def test_an_http_error_keeps_its_status_and_headers():
 def test_other_exceptions_become_step_errors(error):
     copy = recorded(error)
     assert type(copy) is rekindle.StepError and type(error).__name__ in str(copy)
+
+
+class Written(pydantic.BaseModel):
+    user_id: int = pydantic.Field(0, serialization_alias="userId")
+
+
+class Read(pydantic.BaseModel):
+    user_id: int = pydantic.Field(0, validation_alias="userId")
+
+
+class Nested(pydantic.BaseModel):
+    all_users: list[Written] = pydantic.Field(alias="allUsers")
+
+
+@pytest.mark.parametrize("value", [Written(user_id=7), Read(userId=7), Nested(allUsers=[Written(user_id=7)])])
+def test_a_field_with_an_alias_for_one_direction_keeps_its_value(value):
+    assert through_plain(value, type(value)) == value
