@@ -24,4 +24,6 @@ def decode(content_type: str, body: Body, annotation: Any = None) -> Any:
         PayloadError: The payload is malformed or does not match the annotation.
     """
     value = plain.parse(content_type, body)
-    return value if annotation is None else annotated.convert(value, annotation)
+    if annotation is None:
+        return value
+    return annotated.convert(value, annotation, body if content_type == JSON else None)

@@ -11,6 +11,7 @@ import types
 import typing
 from collections import abc
 from collections.abc import Callable
+from contextvars import ContextVar
 from datetime import date, time, timedelta
 from enum import Enum
 from functools import cache, lru_cache
@@ -18,6 +19,7 @@ from typing import Any, get_args, get_origin
 
 from ..durations import seconds
 from ..errors import PayloadError, summary
+from .envelope import Body
 from .plain import TEXT_TYPES, lineage
 
 Decoder = Callable[[Any], Any]
@@ -40,8 +42,45 @@ class _Mismatch(Exception):
         self.path = ""
 
 
-def convert(value: Any, annotation: Any) -> Any:
-    """Converts parsed JSON to `annotation`, or raises a `PayloadError` that names the offending field."""
+class _NeedsDigits(Exception):
+    """A JSON number is to become a `Decimal`, and the parser has rounded it to a float."""
+
+
+_digits: ContextVar[dict[int, tuple[float, str]] | None] = ContextVar("rekindle_digits", default=None)
+"""The floats of the value that is being converted, by identity, with their text. Empty if there is no text."""
+
+
+def convert(value: Any, annotation: Any, source: Body | None = None) -> Any:
+    """Converts parsed JSON to `annotation`, or raises a `PayloadError` that names the offending field.
+
+    `source` is the JSON text. It is parsed a second time only if the digits of a number are needed.
+    """
+    try:
+        return _convert(value, annotation)
+    except _NeedsDigits:
+        digits: dict[int, tuple[float, str]] = {}
+
+    def parse_float(text: str) -> float:
+        number = float(text)
+        digits[id(number)] = (number, text)
+        return number
+
+    token = _digits.set(digits)
+    try:
+        return _convert(value if source is None else json.loads(source, parse_float=parse_float), annotation)
+    finally:
+        _digits.reset(token)
+
+
+def _as_written(value: Any) -> str:
+    if type(value) is not float:
+        return str(value)
+    if (digits := _digits.get()) is None:
+        raise _NeedsDigits
+    return digits[id(value)][1] if id(value) in digits else str(value)
+
+
+def _convert(value: Any, annotation: Any) -> Any:
     try:
         return _decoder(annotation, False)(value)
     except _Mismatch as mismatch:
@@ -136,7 +175,7 @@ def _scalar(cls: Any, strict: bool) -> Decoder:
         accepted, build = (int, float, str), lambda value: timedelta(seconds=seconds(value))
     elif names & TEXT_TYPES:
         numeric = not strict and hasattr(cls, "__abs__")
-        accepted, build = (str, int, float) if numeric else (str,), lambda value: cls(str(value))
+        accepted, build = (str, int, float) if numeric else (str,), lambda value: cls(_as_written(value))
     elif issubclass(cls, bytes | bytearray):
         accepted, build = (
             (bytes,) if strict else (bytes, str),

@@ -301,3 +301,10 @@ class Nested(pydantic.BaseModel):
 @pytest.mark.parametrize("value", [Written(user_id=7), Read(userId=7), Nested(allUsers=[Written(user_id=7)])])
 def test_a_field_with_an_alias_for_one_direction_keeps_its_value(value):
     assert through_plain(value, type(value)) == value
+
+
+def test_a_json_number_keeps_its_digits_as_a_decimal():
+    text = b"[9.90, 9.9, 12345678901234567890.123456789, 9.90]"
+    *amounts, other = codecs.decode(codecs.JSON, text, tuple[Decimal, Decimal, Decimal | None, Any])
+    assert list(map(str, amounts)) == ["9.90", "9.9", "12345678901234567890.123456789"]
+    assert type(other) is float
