@@ -357,6 +357,8 @@ class Context:
     async def sleep(self, duration: Duration | datetime) -> None:
         """Waits for a duration, or until an aware `datetime`. The cluster holds the timer, so it survives crashes."""
         instance = self._enter("sleep")
+        if isinstance(duration, datetime) and duration.utcoffset() is None:
+            raise UsageError(f"`ctx.sleep` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
         try:
             await self._start_timer(duration - self.now() if isinstance(duration, datetime) else duration)
         except asyncio.CancelledError:

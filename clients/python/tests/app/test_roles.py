@@ -398,3 +398,11 @@ def test_an_exception_that_breaks_its_traceback_still_fails_the_role(solo, error
 
     with pytest.raises(rekindle.SessionPaused, match=type(error).__name__):
         run(solo(role, max_restarts=1))
+
+
+def test_sleeping_until_a_naive_time_asks_for_a_zone(solo):
+    async def role(ctx):
+        with pytest.raises(rekindle.UsageError, match="needs a time zone"):
+            await ctx.sleep(ctx.now().replace(tzinfo=None))
+
+    run(solo(role))
