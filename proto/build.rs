@@ -13,7 +13,7 @@ const FILES: [&str; 6] = [
 ];
 
 /// Log entries, snapshots and messages of workers: shared, not copied, on their way to the wire.
-const SHARED_BYTES: [&str; 7] = [
+const SHARED_BYTES: [&str; 9] = [
     ".rekindle.v1.BatchPiece",
     ".rekindle.v1.Payload",
     ".rekindle.v1.DeployRequest",
@@ -21,6 +21,8 @@ const SHARED_BYTES: [&str; 7] = [
     ".rekindle.v1.SnapshotChunk",
     ".rekindle.v1.Envelope.payload",
     ".rekindle.v1.SavedPiece",
+    ".rekindle.v1.WorkerInput",
+    ".rekindle.v1.WorkerOutput",
 ];
 
 /// Many times the size of the other commands of a stream.

@@ -21,6 +21,7 @@ use rekindle_net::server::slots::Guest;
 use rekindle_net::transport::{Approach, Secured, Transport};
 use rekindle_proto::client::Client;
 use rekindle_proto::v1::channels_server::ChannelsServer;
+use rekindle_proto::v1::remote_workers_server::RemoteWorkersServer;
 use rekindle_session::{CrashAt, Limits, Setup};
 use rekindle_statemachine::agents::check_agent;
 use rekindle_statemachine::apps::resources::Resources;
@@ -32,7 +33,7 @@ use tokio_util::task::TaskTracker;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
-use crate::apps::{Apps, Inventory};
+use crate::apps::{Apps, Inventory, WorkerService};
 use crate::blobs::{Blobs, Janitor};
 use crate::channel::carrier::{Carriers, MESSAGE_LIMIT};
 use crate::error::{AgentError, StartError};
@@ -185,7 +186,8 @@ impl Agent {
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(ClusterSecret::follow_file(config.secret.clone())));
         let (log, limits) = (Arc::clone(&config.log), config.limits);
-        let apps = Apps::new(keeper.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory);
+        let apps =
+            Apps::new(keeper.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory, approach.clone());
         let host = Arc::new(Host {
             apps: apps.with_blobs(blobs.clone()),
             setup: Setup { me: config.id.clone(), limits, faults: config.faults, blobs: blobs.is_some() },
@@ -209,7 +211,7 @@ impl Agent {
         let sessions = Sessions::new(host);
 
         let incoming = transport.secured(listener, config.connections.connections);
-        let service = ChannelService::new(sessions.clone());
+        let service = (ChannelService::new(sessions.clone()), sessions.apps().worker_service());
         tasks.spawn(serve(service, Guard::new(config.secret), incoming, stop.clone(), Arc::clone(&failure)));
 
         let setup = LinkSetup {
@@ -426,7 +428,7 @@ fn open_data_dir(folder: &Path) -> Result<(File, Records), StartError> {
 
 /// Takes messages of other agents until this one stops, which it does if that fails.
 async fn serve(
-    service: ChannelService,
+    (service, workers): (ChannelService, WorkerService),
     guard: Guard,
     incoming: impl Stream<Item = io::Result<Secured<Connection>>> + Send + 'static,
     stop: CancellationToken,
@@ -440,7 +442,8 @@ async fn serve(
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
         .max_concurrent_streams(STREAMS)
         .layer(arriving)
-        .add_service(InterceptedService::new(service, guard));
+        .add_service(InterceptedService::new(service, guard.clone()))
+        .add_service(InterceptedService::new(RemoteWorkersServer::new(workers), guard));
     let serving = server.serve_with_incoming(incoming);
     // Streams of other agents are cut, not finished: they are made to be.
     if let Some(Err(error)) = stop.run_until_cancelled(serving).await {

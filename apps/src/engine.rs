@@ -1,6 +1,7 @@
 //! All application sessions of one agent, and the instances that connect their roles to worker processes.
 
 mod copies;
+mod remote;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +14,11 @@ use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::{Release, Report};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::Hosting;
+use rekindle_statemachine::apps::spread::Delegation;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 use self::copies::Copies;
+use self::remote::{Location, NO_PROCESS, Spread};
 use crate::frames::{Frame, FromWorker, InstanceId, Restart, RestartKind, ToWorker};
 use crate::pools::{Change, Group, Pools, ProcessId};
 use crate::session::{Failure, Output, Session};
@@ -37,6 +40,8 @@ pub enum Effect {
         spec: Arc<RevisionSpec>,
         /// Indexes the spec's roles. A general spare has none.
         role: Option<usize>,
+        /// Set if it runs on another agent. Call [`Engine::unreachable`] if the stream to it breaks.
+        remote: Option<Box<(Generation, Delegation)>>,
     },
     Kill(ProcessId),
     /// Call [`Engine::measured`] for the process, which has this id on its host.
@@ -74,6 +79,7 @@ struct Hosted {
     roles: Vec<Placement>,
     /// Of the replicated roles, in place of an instance.
     copies: BTreeMap<RoleId, Copies>,
+    spread: Spread,
     deadline: Option<EntryTime>,
 }
 
@@ -123,12 +129,18 @@ impl Engine {
         self.pools.count()
     }
 
+    pub fn spec(&self, revision: RevisionId) -> Option<&Arc<RevisionSpec>> {
+        self.pools.spec(revision)
+    }
+
     pub fn obey(&mut self, directive: ToAgent, now: EntryTime) {
         match directive {
             ToAgent::Revision(id, spec) => self.pools.add_revision(id, spec),
             ToAgent::Revisions(live) => self.pools.retain_revisions(&live),
             ToAgent::Assign(assignment) => self.assign(*assignment, now),
-            ToAgent::Notify { session, epoch, notices } => self.change(session, epoch, |it| it.notify(notices)),
+            ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
+            // Workers for the sessions of other agents do not pass through the engine.
+            ToAgent::Delegation(..) => {}
             ToAgent::Acknowledge { session, epoch, sequence } => {
                 self.change(session, epoch, |it| it.acknowledge(sequence));
             }
@@ -145,6 +157,7 @@ impl Engine {
                 self.effects.push(Effect::Tell(ToLeader::Draining(self.draining)));
                 let unanswered = self.sessions.values().filter_map(|hosted| hosted.session.report_in_flight());
                 self.effects.extend(unanswered.map(|report| Effect::Tell(ToLeader::Report(report.clone()))));
+                self.effects.extend(self.sessions.iter().flat_map(|(session, it)| it.spread.closing(*session)));
             }
         }
     }
@@ -153,10 +166,11 @@ impl Engine {
     fn assign(&mut self, assignment: Assignment, now: EntryTime) {
         let Assignment { generation, epoch, revision, .. } = assignment;
         if self.sessions.get(&generation).is_some_and(|hosted| hosted.epoch >= epoch) {
-            return self.change(generation, epoch, |session| session.notify(assignment.notices));
+            return self.notify((generation, epoch), assignment.notices, now);
         }
         self.remove(generation, now);
         let Some(spec) = self.pools.spec(revision).cloned() else { return };
+        let (version, layout) = (assignment.notices.version, assignment.notices.layout.clone());
         let mut session = Session::new(assignment, Arc::clone(&spec), now);
         if self.has_blob_store {
             session.use_blob_store();
@@ -165,8 +179,10 @@ impl Engine {
             session.release(Release::Moved);
         }
         let roles = vec![Placement::default(); session.network().roles.len()];
-        let copies = BTreeMap::new();
-        self.sessions.insert(generation, Hosted { session, epoch, revision, spec, roles, copies, deadline: None });
+        let (copies, spread) = (BTreeMap::new(), Spread::default());
+        self.sessions
+            .insert(generation, Hosted { session, epoch, revision, spec, roles, copies, spread, deadline: None });
+        self.follow_layout((generation, epoch), version, layout, now);
         self.dirty.insert(generation);
     }
 
@@ -212,10 +228,14 @@ impl Engine {
         for instance in hosted.roles.iter().map(|role| role.instance).chain(copies).flatten() {
             self.abort(instance, hosted.spec.abort_timeout_ms, now);
         }
+        self.abandon(generation, hosted.spread, now);
     }
 
     fn abort(&mut self, id: InstanceId, timeout_ms: u64, now: EntryTime) {
         let Some(placed) = self.instances.get_mut(&id).filter(|placed| placed.abort_deadline.is_none()) else { return };
+        if placed.process == NO_PROCESS {
+            return self.lose(id, None, now);
+        }
         let deadline = EntryTime(now.0.saturating_add(timeout_ms));
         placed.abort_deadline = Some(deadline);
         self.abort_deadlines.insert((deadline, id));
@@ -223,8 +243,11 @@ impl Engine {
     }
 
     fn write(&mut self, instance: InstanceId, header: ToWorker, body: Bytes) {
-        if let Some(placed) = self.instances.get(&instance) {
+        let Some(placed) = self.instances.get(&instance) else { return };
+        if placed.process != NO_PROCESS {
             self.effects.push(Effect::Write(placed.process, Frame { instance, header, body }));
+        } else if let Some(hosted) = self.sessions.get_mut(&placed.session) {
+            hosted.spread.hold(instance, header, body);
         }
     }
 
@@ -272,6 +295,7 @@ impl Engine {
             self.abort_deadlines.remove(&(deadline, id));
         }
         let hosted = self.sessions.get_mut(&placed.session)?;
+        hosted.spread.forget(id);
         let current = match placed.seat {
             Some(seat) => &mut hosted.copies.get_mut(&placed.role)?.instances[seat],
             None => &mut hosted.roles[placed.role.index()].instance,
@@ -355,9 +379,9 @@ impl Engine {
     }
 
     fn advance(&mut self, generation: Generation, outputs: &mut Vec<Output>, now: EntryTime) {
-        let voting = self.vote(generation, now);
+        let (spreading, voting) = (self.tend_sites(generation, now), self.vote(generation, now));
         let Some(hosted) = self.sessions.get_mut(&generation) else { return };
-        let deadline = hosted.session.advance(now, outputs).into_iter().chain(voting).min();
+        let deadline = hosted.session.advance(now, outputs).into_iter().chain(voting).chain(spreading).min();
         if let Some(old) = std::mem::replace(&mut hosted.deadline, deadline) {
             self.deadlines.remove(&(old, generation));
         }
@@ -427,7 +451,27 @@ impl Engine {
         seat: Option<usize>,
         now: EntryTime,
     ) -> Option<(InstanceId, ProcessId)> {
+        self.last_instance += 1;
+        let id = InstanceId(self.last_instance);
+        self.instances.insert(id, Placed { process: NO_PROCESS, session, role, seat, abort_deadline: None });
+        let process = self.find_process(id, now).unwrap_or(NO_PROCESS);
+        if process == NO_PROCESS {
+            self.sessions.get_mut(&session)?.spread.park(id, now);
+            self.dirty.insert(session);
+        }
+        Some((id, process))
+    }
+
+    /// Puts an instance into a process, unless its seat has no agent.
+    fn find_process(&mut self, id: InstanceId, now: EntryTime) -> Option<ProcessId> {
+        let placed = self.instances.get_mut(&id)?;
+        let (session, role, seat) = (placed.session, placed.role, placed.seat);
         let hosted = self.sessions.get_mut(&session)?;
+        let site = match hosted.spread.locate(placed.position()) {
+            Location::Home => None,
+            Location::Site(number) => Some((session, number)),
+            Location::Nowhere => return None,
+        };
         let placement = &mut hosted.roles[role.index()];
         let network = hosted.session.network();
         let declared = declared_name(network.role_name(role));
@@ -440,13 +484,13 @@ impl Engine {
                 (Some(*placement.own.get_or_insert_with(|| self.pools.new_isolation())), 1)
             }
         };
-        let group = Group { revision: hosted.revision, role: pool, replica: seat.unwrap_or(0), isolation };
-        self.last_instance += 1;
-        let id = InstanceId(self.last_instance);
+        // A remote process serves one session, and ends with its last instance.
+        let isolation = isolation.or(site.map(|(_, number)| number));
+        let group = Group { revision: hosted.revision, role: pool, replica: seat.unwrap_or(0), isolation, site };
         let process = self.pools.place((id, session), group, size, now);
-        self.instances.insert(id, Placed { process, session, role, seat, abort_deadline: None });
+        placed.process = process;
         self.change_pools(now);
-        Some((id, process))
+        Some(process)
     }
 
     fn change_pools(&mut self, now: EntryTime) {
@@ -454,7 +498,8 @@ impl Engine {
             match change {
                 Change::Spawn(process, revision, role) => {
                     let spec = self.pools.spec(revision).cloned();
-                    self.effects.extend(spec.map(|spec| Effect::Spawn { process, revision, spec, role }));
+                    let remote = self.delegation_of(process).map(|(session, it)| Box::new((session, it.clone())));
+                    self.effects.extend(spec.map(|spec| Effect::Spawn { process, revision, spec, role, remote }));
                 }
                 Change::Kill(process) => self.effects.push(Effect::Kill(process)),
                 Change::Measure(process, pid) => self.effects.push(Effect::Measure(process, pid)),

@@ -27,6 +27,9 @@ const TURN_MS: u64 = 30_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessId(pub u64);
 
+/// A session, and the engine's number for one of its delegations.
+pub(crate) type SiteId = (Generation, u64);
+
 /// The instances that may share a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Group {
@@ -36,6 +39,8 @@ pub(crate) struct Group {
     pub(crate) replica: usize,
     /// Set for suspects, or a single instance. Such a process ends with its last instance.
     pub(crate) isolation: Option<u64>,
+    /// Set if the process runs on another agent.
+    pub(crate) site: Option<SiteId>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -52,7 +57,8 @@ pub(crate) enum Change {
 pub(crate) struct Process {
     revision: RevisionId,
     duty: Duty,
-    instances: BTreeSet<InstanceId>,
+    pub(crate) instances: BTreeSet<InstanceId>,
+    pub(crate) site: Option<SiteId>,
     /// Whether it has loaded the app.
     pub(crate) ready: bool,
     pub(crate) pid: Option<u32>,
@@ -100,6 +106,10 @@ impl Pools {
 
     pub(crate) fn get(&self, id: ProcessId) -> Option<&Process> {
         self.processes.get(&id)
+    }
+
+    pub(crate) fn at_site(&self, site: SiteId) -> Vec<ProcessId> {
+        self.processes.iter().filter(|(_, process)| process.site == Some(site)).map(|(id, _)| *id).collect()
     }
 
     pub(crate) fn spec(&self, revision: RevisionId) -> Option<&Arc<RevisionSpec>> {
@@ -154,18 +164,19 @@ impl Pools {
     /// Adds a process to a group: a spare if there is one.
     fn add(&mut self, group: Group) -> ProcessId {
         let is_ready = |id: ProcessId| self.processes.get(&id).is_some_and(|process| process.ready);
-        let revision = self.revisions.get_mut(&group.revision);
+        let revision = self.revisions.get_mut(&group.revision).filter(|_| group.site.is_none());
         let spare = revision.and_then(|it| it.spares.take(group.role, &it.spec.roles[group.role], is_ready));
-        let id = spare.unwrap_or_else(|| self.spawn(group.revision, Some(group.role)));
+        let id = spare.unwrap_or_else(|| self.spawn(group.revision, Some(group.role), group.site));
         self.change_duty(id, Duty::Serving(group));
         id
     }
 
-    fn spawn(&mut self, revision: RevisionId, role: Option<usize>) -> ProcessId {
+    fn spawn(&mut self, revision: RevisionId, role: Option<usize>, site: Option<SiteId>) -> ProcessId {
         self.numbers += 1;
         let (id, instances, wear) = (ProcessId(self.numbers), BTreeSet::new(), Wear::default());
         let duty = Duty::Spare(role);
-        self.processes.insert(id, Process { revision, duty, instances, ready: false, pid: None, session: None, wear });
+        self.processes
+            .insert(id, Process { revision, duty, instances, site, ready: false, pid: None, session: None, wear });
         self.changes.push(Change::Spawn(id, revision, role));
         id
     }
@@ -313,7 +324,10 @@ impl Pools {
                 worn.push((*id, group, reason));
                 continue;
             }
-            if let Some(pid) = process.pid.filter(|_| process.wear.take_measurement(settings, now)) {
+            // Another agent measures its processes without being asked.
+            if let Some(pid) =
+                process.pid.filter(|_| process.wear.take_measurement(settings, now) && group.site.is_none())
+            {
                 self.changes.push(Change::Measure(*id, pid));
             }
             deadlines.extend(process.wear.next_check(settings, now));
@@ -334,7 +348,8 @@ impl Pools {
             }
             // Resources pass to the next process only when this one has exited, so no successor can load in advance.
             let holds_resources = self.settings(group).is_some_and(|settings| !settings.resources.is_empty());
-            let needs_successor = self.processes[&id].duty == Duty::Serving(group) && !holds_resources;
+            let needs_successor =
+                self.processes[&id].duty == Duty::Serving(group) && !holds_resources && group.site.is_none();
             let mut spares = self.revisions[&group.revision].spares.of(Some(group.role)).iter();
             if needs_successor && !spares.any(|spare| self.processes[spare].ready) {
                 waiting.push(group);
@@ -349,7 +364,8 @@ impl Pools {
     }
 
     fn replenish(&mut self, successors: &[Group], now: EntryTime, deadlines: &mut Vec<EntryTime>) {
-        let serving: BTreeSet<_> = self.groups.keys().map(|group| (group.revision, group.role)).collect();
+        let serving: BTreeSet<_> =
+            self.groups.keys().filter(|group| group.site.is_none()).map(|group| (group.revision, group.role)).collect();
         let (mut missing, mut surplus) = (Vec::new(), Vec::new());
         for (&id, revision) in &mut self.revisions {
             let (spec, is_used) = (&*revision.spec, revision.last_used.is_some());
@@ -366,7 +382,7 @@ impl Pools {
             }
         }
         for (revision, role) in missing {
-            let id = self.spawn(revision, role);
+            let id = self.spawn(revision, role, None);
             self.revisions.entry(revision).and_modify(|it| it.spares.insert(role, id));
         }
         for id in surplus {

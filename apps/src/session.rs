@@ -245,6 +245,17 @@ impl Session {
         }
     }
 
+    /// The role's instance is replaced once its running steps have ended. That is not a failure.
+    pub(crate) fn evacuate(&mut self, id: RoleId, restart: Restart, now: EntryTime) {
+        let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
+        if role.life == Life::Running && matches!(self.stage, Stage::Running) {
+            let text = format!("moves to a new process: {}", restart.cause);
+            role.restart = Some(restart);
+            role.restart_at(if track.was_ended() && self.context.stop.is_none() { NEVER } else { now });
+            self.log(id, "info", text, now);
+        }
+    }
+
     pub(crate) fn log(&mut self, role: RoleId, level: &str, text: String, now: EntryTime) {
         self.context.now = now;
         // Nothing may follow the last record.

@@ -1,7 +1,8 @@
 //! Applications: revisions, their sessions, and the index of finished sessions.
 //!
-//! All roles of an application session run on one agent, in mode `replay`. Their messages stay in that agent's memory. What the log
-//! holds is each role's [`Journal`](journal::Journal): enough for any agent to bring the roles back to where they were.
+//! One agent runs an application session, although its workers may be [`spread`] over others. Every role is in mode `replay`, and
+//! messages stay in that agent's memory. What the log holds is each role's [`Journal`](journal::Journal): enough for any agent to bring
+//! the roles back to where they were.
 //!
 //! Invariants
 //! * an entry changes at most one session, apart from its parent and children and from expiring history;
@@ -26,6 +27,7 @@ pub mod revision;
 pub mod roles;
 mod scheduling;
 pub mod session;
+pub mod spread;
 pub mod summary;
 
 use std::cmp::Reverse;
@@ -193,6 +195,8 @@ impl ApplyContext<'_> {
                 reshaping::request(self, generation, *revision, network)
             }
             AppCommand::Report(report) => reports::apply(self, report),
+            AppCommand::Place(place) => spread::place(self, place),
+            AppCommand::Delegation(id, stage) => spread::advance(self, id, *stage),
             AppCommand::Expire => {
                 self.state.history.expire(self.now, self.effects);
                 Ok(AppReply::Done)

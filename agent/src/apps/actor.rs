@@ -9,19 +9,21 @@ use rekindle_apps::frames::{Frame, FromWorker, ToWorker};
 use rekindle_apps::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
-use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::ids::EntryTime;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
 use super::code::CodeDir;
+use super::delegated::Delegations;
 use super::process::{self, Event, Process};
 use super::shared::{BufferId, SharedBodies};
 use super::socket::{Outgoing, ToProcess};
 use super::store::Store;
 use super::values::{Ready, Values};
-use super::{Environment, memory};
+use super::{Environment, memory, remote};
 
 const INPUTS: usize = 256;
 /// Deadlines further away are reached in several sleeps.
@@ -41,6 +43,10 @@ pub(super) struct Actor {
     inputs: mpsc::Receiver<Input>,
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     processes: HashMap<ProcessId, Process>,
+    /// The streams to this agent's workers on other agents.
+    streams: JoinSet<()>,
+    delegations: Delegations,
+    is_draining: bool,
     code: BTreeMap<RevisionId, Arc<CodeDir>>,
     values: Values,
     shared: (Arc<SharedBodies>, mpsc::UnboundedReceiver<BufferId>),
@@ -62,6 +68,9 @@ impl Actor {
         let engine = if store.is_some() { Engine::with_blob_store() } else { Engine::default() };
         let actor = Actor {
             engine: engine.on_agent(&host.agent.0),
+            delegations: Delegations::new(host.agent.clone(), environment.grants.clone(), tasks.clone()),
+            streams: JoinSet::new(),
+            is_draining: false,
             environment,
             tasks,
             inputs,
@@ -92,7 +101,8 @@ impl Actor {
                 Some(event) = self.events.1.recv() => self.event(event),
                 Some(ready) = self.values.next() => self.resume(ready),
                 Some(buffer) = self.shared.1.recv() => self.release(buffer),
-                Ok(()) = draining.changed() => self.engine.set_draining(*draining.borrow()),
+                Some(confirmation) = self.delegations.next() => self.tell(confirmation),
+                Ok(()) = draining.changed() => self.set_draining(*draining.borrow()),
                 () = &mut timer, if armed.is_some() => armed = None,
             }
             for _ in 0..INPUTS {
@@ -107,7 +117,7 @@ impl Actor {
                 timer.as_mut().reset(Instant::now() + wait);
                 armed = Some(deadline);
             }
-            let count = self.engine.session_count();
+            let count = self.engine.session_count() + self.delegations.count();
             self.sessions.send_if_modified(|known| std::mem::replace(known, count) != count);
         }
     }
@@ -121,14 +131,46 @@ impl Actor {
             }
             Input::Directives(directives) => {
                 for directive in directives {
-                    if let ToAgent::Revisions(live) = &directive {
-                        self.code.retain(|revision, _| live.contains(revision));
-                    }
+                    self.observe(&directive);
                     self.values.observe(&directive);
                     self.engine.obey(directive, now);
                 }
+                self.leave_if_draining();
             }
         }
+    }
+
+    fn observe(&mut self, directive: &ToAgent) {
+        match directive {
+            ToAgent::Revisions(live) => self.code.retain(|revision, _| live.contains(revision)),
+            ToAgent::Synchronized(sessions) => self.delegations.retain(sessions),
+            ToAgent::Assign(assignment) => self.delegations.revoke(assignment.generation),
+            ToAgent::Delegation(session, None) => self.delegations.revoke(*session),
+            ToAgent::Delegation(session, Some(permit)) => {
+                if let Some(spec) = self.engine.spec(permit.revision).cloned() {
+                    let code = self.code(permit.revision, spec);
+                    self.delegations.grant(*session, permit.clone(), code);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn set_draining(&mut self, draining: bool) {
+        self.is_draining = draining;
+        self.engine.set_draining(draining);
+        self.leave_if_draining();
+    }
+
+    fn leave_if_draining(&self) {
+        if self.is_draining {
+            self.delegations.leave().into_iter().for_each(|request| self.tell(request));
+        }
+    }
+
+    fn code(&mut self, revision: RevisionId, spec: Arc<RevisionSpec>) -> Arc<CodeDir> {
+        let new = || Arc::new(CodeDir::new(spec, Arc::clone(&self.environment.code)));
+        Arc::clone(self.code.entry(revision).or_insert_with(new))
     }
 
     fn event(&mut self, event: Event) {
@@ -137,6 +179,7 @@ impl Actor {
             Event::Started(process, pid) => self.engine.started(process, pid),
             Event::Measured(process, bytes) => self.engine.measured(process, bytes),
             Event::Frames(process, frames) => self.accept(process, frames, now),
+            Event::Unreachable(process, error) => self.engine.unreachable(process, &error),
             Event::Exited(process, cause) => {
                 self.processes.remove(&process);
                 self.engine.exited(process, &cause, now);
@@ -196,9 +239,15 @@ impl Actor {
                 Effect::Write(process, frame) => {
                     writes.entry(process).or_default().extend(self.values.frame(process, frame));
                 }
-                Effect::Spawn { process, revision, spec, role } => {
-                    let new = || Arc::new(CodeDir::new(spec, Arc::clone(&self.environment.code)));
-                    let code = Arc::clone(self.code.entry(revision).or_insert_with(new));
+                Effect::Spawn { process, role: Some(role), remote: Some(remote), .. } => {
+                    let (approach, events) = (self.environment.approach.clone(), self.events.0.clone());
+                    let (handle, stream) = remote::spawn(process, (remote.0, remote.1, role), approach, events);
+                    self.processes.insert(process, handle);
+                    while self.streams.try_join_next().is_some() {}
+                    self.streams.spawn(stream);
+                }
+                Effect::Spawn { process, revision, spec, role, .. } => {
+                    let code = self.code(revision, spec);
                     let environment = Arc::clone(&self.environment);
                     let events = (self.events.0.clone(), Arc::clone(&self.shared.0));
                     self.processes

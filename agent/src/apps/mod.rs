@@ -4,9 +4,11 @@
 
 mod actor;
 mod code;
+mod delegated;
 mod link;
 mod memory;
 mod process;
+mod remote;
 mod resources;
 mod shared;
 mod socket;
@@ -19,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rekindle_net::secret::Credential;
+use rekindle_net::transport::Approach;
 use rekindle_session::Limits;
 use rekindle_statemachine::apps::command::Host;
 use tokio::sync::watch;
@@ -28,6 +31,8 @@ use tonic::transport::Channel;
 
 use self::actor::Actor;
 use self::code::CodeStore;
+use self::delegated::Grants;
+pub(crate) use self::delegated::WorkerService;
 pub(crate) use self::resources::Inventory;
 use self::store::Store;
 use crate::blobs::Blobs;
@@ -44,6 +49,9 @@ struct Environment {
     limits: Limits,
     code: Arc<CodeStore>,
     inventory: Inventory,
+    /// For connections to other agents.
+    approach: Approach,
+    grants: Grants,
     /// Copies of replicated roles that were outvoted.
     disagreements: AtomicU64,
 }
@@ -76,9 +84,11 @@ impl Apps {
         limits: Limits,
         data_dir: Option<&Path>,
         inventory: Inventory,
+        approach: Approach,
     ) -> Self {
         let code = CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log));
-        let environment = Environment { keeper, log, limits, code, inventory, disagreements: AtomicU64::new(0) };
+        let (grants, disagreements) = Default::default();
+        let environment = Environment { keeper, log, limits, code, inventory, approach, grants, disagreements };
         let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
         Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, sessions }
     }
@@ -88,6 +98,10 @@ impl Apps {
             self.environment.code.blobs.get_or_init(|| blobs.clone());
         }
         Apps { store: blobs.map(|blobs| Arc::new(Store::new(blobs))), ..self }
+    }
+
+    pub(crate) fn worker_service(&self) -> WorkerService {
+        WorkerService { environment: Arc::clone(&self.environment) }
     }
 
     fn lease(&self) -> MutexGuard<'_, Option<Lease>> {

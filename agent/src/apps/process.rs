@@ -41,6 +41,8 @@ pub(super) enum Event {
     Frames(ProcessId, Vec<Frame<FromWorker>>),
     /// The text completes the sentence "the worker …".
     Exited(ProcessId, String),
+    /// The stream to a process on another agent has broken, for this reason.
+    Unreachable(ProcessId, String),
 }
 
 /// Dropping it kills the process.
@@ -51,6 +53,12 @@ pub(super) struct Process {
 }
 
 impl Process {
+    /// With the frames that are written to it, and the token that its drop cancels.
+    pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Outgoing>, CancellationToken) {
+        let ((frames, outgoing), kill) = (mpsc::unbounded_channel(), CancellationToken::new());
+        (Process { frames, _kill: kill.clone().drop_guard() }, outgoing, kill)
+    }
+
     pub(super) fn write(&self, frames: Outgoing) {
         // A process that has exited reads nothing.
         drop(self.frames.send(frames));
@@ -64,10 +72,8 @@ pub(super) fn spawn(
     (events, bodies): (mpsc::Sender<Event>, Arc<SharedBodies>),
     tasks: &TaskTracker,
 ) -> Process {
-    let (frames, outgoing) = mpsc::unbounded_channel();
-    let kill = CancellationToken::new();
-    let attendant =
-        Attendant { id, code, role, environment, events, bodies, frames: frames.clone(), kill: kill.clone() };
+    let (process, outgoing, kill) = Process::new();
+    let attendant = Attendant { id, code, role, environment, events, bodies, frames: process.frames.clone(), kill };
     tasks.spawn(async move {
         let cause = attendant.run(outgoing).await.unwrap_or_else(|error| format!("could not be started: {error}"));
         if !attendant.kill.is_cancelled() {
@@ -75,7 +81,7 @@ pub(super) fn spawn(
         }
         drop(attendant.events.send(Event::Exited(id, cause)).await);
     });
-    Process { frames, _kill: kill.drop_guard() }
+    process
 }
 
 struct Attendant {

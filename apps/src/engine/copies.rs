@@ -114,6 +114,7 @@ impl Engine {
         let name = self.sessions.get(&session)?.session.network().role_name(role);
         let pid = self.pools.get(process).and_then(|process| process.pid);
         let pid = pid.map(|pid| format!(", process {pid}")).unwrap_or_default();
-        Some(format!("copy {seat} of role `{name}` (agent `{}`{pid})", self.agent))
+        let agent = self.delegation_of(process).map_or(&self.agent, |(_, delegation)| &delegation.share.host.agent.0);
+        Some(format!("copy {seat} of role `{name}` (agent `{agent}`{pid})"))
     }
 }

@@ -5,5 +5,6 @@ mod jobs;
 mod replication;
 mod rules;
 mod simulation;
+mod spread;
 mod worker;
 mod world;

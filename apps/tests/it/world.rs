@@ -51,6 +51,7 @@ pub(crate) fn spec_of(protocol: &str, sizes: &[(&str, u16)], external: &[&str]) 
         evict_after_ms: Some(10),
         abort_timeout_ms: 5_000,
         durable_messages: false,
+        spread: None,
         schedules: Vec::new(),
     }
 }

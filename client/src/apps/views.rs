@@ -98,7 +98,7 @@ pub struct Session<'a> {
 impl<'a> Session<'a> {
     pub fn of(session: &'a v1::AppSession) -> Self {
         let (input, result) = (Value::of(session.input.as_ref()), Value::of(session.result.as_ref()));
-        let role = |it: &v1::AppRole| json!({"name": it.name, "external": it.external, "outputs": it.outputs});
+        let role = |it: &v1::AppRole| json!({"name": it.name, "external": it.external, "outputs": it.outputs, "agents": it.agents});
         let step = |it: &v1::AppStep| {
             json!({
                 "role": it.role, "name": it.name, "attempts": it.attempts, "succeeded": it.succeeded,

@@ -89,6 +89,7 @@ class App:
         evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
         abort_timeout: A worker that cannot stop an instance in this time is killed.
         durable_messages: Store each message in the Raft log before it is delivered.
+        spread: Run a session's roles on several agents: True, or the label to spread over, such as "zone".
         environment: Variables for the workers.
         hosting: The default for `role`.
         processes: The default for `role`.
@@ -108,6 +109,7 @@ class App:
         evict_after: Duration | None = None,
         abort_timeout: Duration | None = None,
         durable_messages: bool | None = None,
+        spread: bool | str = False,
         environment: Mapping[str, str] | None = None,
         hosting: Hosting | None = None,
         processes: int | None = None,
@@ -131,6 +133,7 @@ class App:
             max_queued=_count("max_queued", max_queued, least=0),
             max_restarts=_count("max_restarts", max_restarts, least=0),
             durable_messages=durable_messages,
+            spread=_spread(spread),
             # A fixed hash seed makes a set of strings iterate in the same order when another process replays the role.
             environment={"PYTHONHASHSEED": "0", **(environment or {})},
             **{f"{key}_ms": milliseconds(value, key) for key, value in durations.items() if value is not None},
@@ -155,6 +158,7 @@ class App:
         restart_above: int | str | None = None,
         relies_on: str | Sequence[str] | None = None,
         resources: Mapping[str, int] | None = None,
+        labels: Sequence[str] | None = None,
         image: str | None = None,
     ) -> Callable[[RoleFunction], RoleFunction]:
         """Declares `async def role(ctx, input)` as the code of a role.
@@ -175,6 +179,7 @@ class App:
             restart_above: Replace a process that uses more memory than this: bytes, or a size such as "2GiB".
             relies_on: Roles whose services this one uses outside the protocol. It is held while they restart.
             resources: What each instance holds of its agent's resources, such as `{"gpu": 1}`. Implies its own process.
+            labels: Labels that its agent must have, such as `["ssd", "zone=a"]`.
             image: A container image with `python3` and the app's dependencies, in which Docker runs the role.
         """
         if name is not None and not isinstance(name, str):
@@ -189,7 +194,7 @@ class App:
         else:
             calls = _count("checkpoint_every", checkpoint_every)
         settings |= replication.settings(standby, replicas, restart_every, restart_above, relies_on)
-        settings |= _resources(resources)
+        settings |= _resources(resources) | _labels(labels)
         caller = sys._getframe(1)
         names = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
 
@@ -309,6 +314,22 @@ def _count(name: str, value: int | None, least: int = 1) -> int | None:
     if value is not None and (type(value) is not int or value < least):
         raise AppError(f"`{name}` must be an integer of at least {least}, but is {value!r}")
     return value
+
+
+def _spread(spread: object) -> str | None:
+    if isinstance(spread, bool):
+        return "host" if spread else None
+    if not isinstance(spread, str):
+        raise AppError(f'`spread` must be True or the name of a label, such as "zone", but is {spread!r}')
+    return spread
+
+
+def _labels(labels: object) -> dict[str, Any]:
+    if labels is None:
+        return {}
+    if not isinstance(labels, (list, tuple)) or not all(isinstance(label, str) for label in labels):
+        raise AppError(f'`labels` must be a list of strings, such as ["ssd", "zone=a"], but is {labels!r}')
+    return {"labels": list(labels)}
 
 
 def _resources(resources: Mapping[str, int] | None) -> dict[str, Any]:

@@ -155,6 +155,11 @@ impl App {
         self.set("durable_messages", true)
     }
 
+    /// Runs a session's roles on several agents: over `"host"`, or over the values of a label such as `"zone"`.
+    pub fn spread(self, over: &str) -> Self {
+        self.set("spread", over)
+    }
+
     /// Sets an environment variable for the workers.
     pub fn environment(mut self, name: &str, value: &str) -> Self {
         self.environment.insert(name.to_owned(), value.into());

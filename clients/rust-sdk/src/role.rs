@@ -132,6 +132,11 @@ impl RoleSettings {
         self
     }
 
+    /// Labels that its agent must have, such as `ssd` or `zone=a`.
+    pub fn labels(self, labels: &[&str]) -> Self {
+        self.set("labels", labels)
+    }
+
     /// Also saves at every n-th call of [`Context::checkpoint`], not only when the agent asks for it.
     pub fn checkpoint_every(self, calls: u64) -> Self {
         RoleSettings { checkpoint_every: Some(calls), ..self }

@@ -44,6 +44,8 @@ export interface AppOptions extends HostingOptions {
   abortTimeout?: Duration;
   /** Store each message in the Raft log before it is delivered. */
   durableMessages?: boolean;
+  /** Run a session's roles on several agents: `true`, or the label to spread over, such as "zone". */
+  spread?: boolean | string;
   /** Variables for the workers. */
   environment?: Readonly<Record<string, string>>;
 }
@@ -57,6 +59,8 @@ export interface RoleOptions<Input = unknown> extends HostingOptions, Replicatio
   count?: number;
   /** What each instance holds of its agent's resources, such as `{ gpu: 1 }`. Implies its own process. */
   resources?: Readonly<Record<string, number>>;
+  /** Labels that its agent must have, such as `["ssd", "zone=a"]`. */
+  labels?: readonly string[];
   /** Also save at every n-th call of `ctx.checkpoint`, not only when one is due. */
   checkpointEvery?: number;
   /** The time after which a checkpoint is due. Default: one second. */
@@ -112,7 +116,7 @@ export class App {
         `${JSON.stringify(name)} is not an app name: use 1 to 64 letters, digits, \`-\`, \`_\` or \`.\``,
       );
     }
-    const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, ...limits } = options;
+    const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...rest } = limits;
     rejectUnknown(`app \`${name}\``, rest);
     this.#hosting = { hosting, processes };
@@ -127,6 +131,7 @@ export class App {
       max_queued: integer("maxQueued", maxQueued, 0),
       max_restarts: integer("maxRestarts", maxRestarts, 0),
       durable_messages: durableMessages,
+      spread: spread === true ? "host" : spread === false ? undefined : spread,
       environment,
     };
     for (const type of [...BUILT_IN_ERRORS, ...errors]) {
@@ -149,7 +154,7 @@ export class App {
         `role \`${name}\` needs a function: write \`app.role("name", async (ctx, input) => …, options)\``,
       );
     }
-    const { hosting = this.#hosting.hosting, processes = this.#hosting.processes, ...others } = options;
+    const { hosting = this.#hosting.hosting, processes = this.#hosting.processes, labels, ...others } = options;
     const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, resources, ...remaining } = others;
     const { keys, hooks, rest } = splitReplication(remaining);
     rejectUnknown(`role \`${name}\``, rest);
@@ -159,6 +164,7 @@ export class App {
       max_concurrent: integer("maxConcurrent", maxConcurrent),
       count: integer("count", count),
       resources,
+      labels,
       checkpoint_interval_ms: optionalMs(checkpointInterval),
       ...keys,
     });

@@ -77,6 +77,7 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         external: role.external,
         outputs: role.outputs.count,
         question: role.question.as_deref().map(question),
+        agents: role.agents.iter().map(|agent| agent.0.clone()).collect(),
     };
     let step = |step: StepSummary| v1::AppStep {
         role: name(step.role),

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::journal::Report;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
+use super::spread::{DelegationId, Place, Stage};
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, SessionId};
 use crate::shared::Shared;
 
@@ -43,6 +44,10 @@ pub enum AppCommand {
         revision: RevisionId,
         network: Shared<Network>,
     },
+    /// From the leader: chooses agents for the roles of a spread session.
+    Place(Box<Place>),
+    /// From agents: a delegation has reached this stage.
+    Delegation(DelegationId, Stage),
 }
 
 /// One run of an agent.

@@ -13,6 +13,7 @@ use super::payload::Payload;
 use super::resources::Resources;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use super::session::{AppSession, Reshape};
+use super::spread::{DelegationId, Layout, Permit, Stage};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::shared::Shared;
 
@@ -39,8 +40,10 @@ pub enum ToAgent {
         epoch: Epoch,
         sequence: u64,
     },
-    /// Follows the assignments with which a stream begins, and lists them.
+    /// Follows the assignments and delegations with which a stream begins, and lists their sessions.
     Synchronized(BTreeSet<Generation>),
+    /// The agent runs workers for a session of another agent, or no longer does.
+    Delegation(Generation, Option<Permit>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +55,8 @@ pub enum ToLeader {
     Draining(bool),
     /// What the agent has declared. `None` accepts every demand, as the embedded agent does by default.
     Resources(Option<Resources>),
+    /// Asks to move a delegation to this stage.
+    Delegation(DelegationId, Stage),
 }
 
 /// Provisional output, which goes to the leader and not into the log.
@@ -104,6 +109,7 @@ pub struct Notices {
     pub fired: Vec<(RoleId, FiredTimer)>,
     pub signals: Vec<Signal>,
     pub reshape: Option<Box<Reshape>>,
+    pub layout: Option<Box<Layout>>,
 }
 
 impl From<&AppSession> for Notices {
@@ -120,6 +126,7 @@ impl From<&AppSession> for Notices {
                 .collect(),
             signals: session.signals.clone(),
             reshape: session.reshape.clone(),
+            layout: session.layout.clone(),
         }
     }
 }

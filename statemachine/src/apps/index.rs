@@ -13,6 +13,8 @@ pub struct AppIndex {
     due: BTreeSet<(EntryTime, Generation)>,
     ready: BTreeMap<RevisionId, BTreeSet<Generation>>,
     hosted: BTreeMap<Host, BTreeSet<Generation>>,
+    delegated: BTreeMap<Host, BTreeSet<Generation>>,
+    unplaced: BTreeSet<Generation>,
     queues: BTreeMap<String, BTreeSet<Generation>>,
     active: BTreeMap<String, u64>,
     revisions: BTreeMap<RevisionId, u64>,
@@ -39,6 +41,10 @@ impl AppIndex {
             Phase::Paused => self.paused += 1,
             Phase::Delayed | Phase::Waiting => {}
         }
+        for delegation in session.delegations() {
+            self.delegated.entry(delegation.share.host.clone()).or_default().insert(generation);
+        }
+        self.unplaced.extend(session.unplaced().next().map(|_| generation));
         if session.admitted {
             *self.active.entry(app.to_owned()).or_default() += 1;
         }
@@ -60,6 +66,8 @@ impl AppIndex {
             Phase::Paused => self.paused -= 1,
             Phase::Delayed | Phase::Waiting => {}
         }
+        session.delegations().iter().for_each(|it| take(&mut self.delegated, &it.share.host, generation));
+        self.unplaced.remove(&generation);
         if session.admitted {
             decrement(&mut self.active, app);
         }
@@ -77,13 +85,27 @@ impl AppIndex {
         self.ready.iter().map(|(revision, sessions)| (*revision, sessions))
     }
 
-    /// Agents that have sessions. Their leases may have ended.
+    /// Agents that have sessions or delegations. Their leases may have ended.
     pub fn hosts(&self) -> impl Iterator<Item = &Host> {
-        self.hosted.keys()
+        self.hosted.keys().chain(self.delegated.keys().filter(|host| !self.hosted.contains_key(host)))
     }
 
     pub fn hosted(&self, host: &Host) -> impl Iterator<Item = Generation> {
         self.hosted.get(host).into_iter().flatten().copied()
+    }
+
+    /// The sessions that are assigned to an agent, and those that have a delegation to it.
+    pub fn involving(&self, host: &Host) -> impl Iterator<Item = Generation> {
+        self.hosted(host).chain(self.delegated.get(host).into_iter().flatten().copied())
+    }
+
+    pub fn delegations(&self, host: &Host) -> usize {
+        self.delegated.get(host).map_or(0, BTreeSet::len)
+    }
+
+    /// Running sessions with seats that wait for an agent, oldest first.
+    pub fn unplaced(&self) -> impl Iterator<Item = Generation> {
+        self.unplaced.iter().copied()
     }
 
     pub fn load(&self, host: &Host) -> usize {

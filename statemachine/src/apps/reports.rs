@@ -117,6 +117,7 @@ fn apply_record(
             effects.extend(
                 session.host().map(|host| AppEffect::Direct { host: host.clone(), session: session.generation }),
             );
+            session.end_delegations(effects);
             if let Release::Reshaped { number, border } = release
                 && session.stop.is_none()
             {

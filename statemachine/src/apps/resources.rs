@@ -2,13 +2,15 @@
 //!
 //! The leader does the accounting from the assigned sessions, so nothing is stored here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::network::Network;
 
 use super::command::Refusal;
 use super::limits;
+use super::revision::RevisionSpec;
 use super::roles::{Hosting, RoleSettings};
+use crate::agents::check_label;
 use crate::printable::excerpt;
 
 /// Amounts by name.
@@ -35,6 +37,9 @@ fn check_amount(name: &str, count: u32) -> Result<(), String> {
 
 pub(super) fn check(role: &RoleSettings) -> Result<(), Refusal> {
     role.resources.iter().try_for_each(|(name, count)| check_amount(name, *count)).map_err(Refusal::Invalid)?;
+    if let Some(error) = role.labels.iter().find_map(|label| check_label(label).err()) {
+        return Err(Refusal::Invalid(format!("role `{}` has an invalid label: {error}", role.name)));
+    }
     if !role.resources.is_empty() && (role.hosting != Hosting::Process || role.standby > 0) {
         return Err(Refusal::Invalid(format!(
             "role `{}` requests resources, so each instance needs a process of its own\nhint: do not combine `resources` with `standby` \
@@ -43,10 +48,6 @@ pub(super) fn check(role: &RoleSettings) -> Result<(), Refusal> {
         )));
     }
     Ok(())
-}
-
-pub fn are_requested(roles: &[RoleSettings]) -> bool {
-    roles.iter().any(|role| !role.resources.is_empty())
 }
 
 /// What all roles of a session with this network hold together.
@@ -63,11 +64,18 @@ pub fn demand(roles: &[RoleSettings], network: &Network) -> Resources {
     total
 }
 
-/// Why a session with this demand has no agent yet.
-pub(super) fn waiting_reason(demand: &Resources) -> String {
-    if demand.is_empty() {
-        return "waiting for an agent with free capacity".to_owned();
+/// Why a session has no agent yet.
+pub(super) fn waiting_reason(spec: &RevisionSpec, network: &Network) -> String {
+    let amounts: Vec<_> = demand(&spec.roles, network).iter().map(|(name, count)| format!("{name}={count}")).collect();
+    let labels: BTreeSet<&str> = spec.roles.iter().flat_map(|role| &role.labels).map(String::as_str).collect();
+    let (agents, labels) = (if spec.spread.is_some() { "agents" } else { "one agent" }, Vec::from_iter(labels));
+    let (amounts, labels) = (amounts.join(" and "), labels.join(", "));
+    match (amounts.is_empty(), labels.is_empty()) {
+        (true, true) => "waiting for an agent with free capacity".to_owned(),
+        (true, false) => format!("waiting for {agents} labelled {labels}; agents declare labels with `--label`"),
+        (false, true) => {
+            format!("waiting for {agents} with {amounts} free; agents declare resources with `--resource`")
+        }
+        (false, false) => format!("waiting for {agents} labelled {labels}, with {amounts} free"),
     }
-    let amounts: Vec<String> = demand.iter().map(|(name, count)| format!("{name}={count}")).collect();
-    format!("waiting for one agent with {} free; agents declare resources with `--resource`", amounts.join(" and "))
 }

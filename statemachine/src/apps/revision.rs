@@ -13,6 +13,7 @@ use super::command::{AppEffect, AppReply, Refusal};
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
 use super::{ApplyContext, limits, replication, resources};
+use crate::agents::check_label;
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
 use crate::shared::Shared;
@@ -73,6 +74,8 @@ pub struct RevisionSpec {
     pub evict_after_ms: Option<u64>,
     pub abort_timeout_ms: u64,
     pub durable_messages: bool,
+    /// The label over whose values a session's roles are spread, or [`OVER_HOSTS`](super::spread::OVER_HOSTS).
+    pub spread: Option<String>,
     pub schedules: Vec<Schedule>,
 }
 
@@ -134,6 +137,11 @@ impl RevisionSpec {
         self.roles.iter().any(|role| role.standby > 0)
     }
 
+    /// Whether its sessions need more than the least loaded agent.
+    pub fn constrains_placement(&self) -> bool {
+        self.spread.is_some() || self.roles.iter().any(|role| !role.resources.is_empty() || !role.labels.is_empty())
+    }
+
     pub fn is_external(&self, role: &str) -> bool {
         self.settings(role).is_some_and(|settings| settings.hosting == Hosting::External)
     }
@@ -157,6 +165,9 @@ impl RevisionSpec {
         roles::check(&self.roles, &self.network)?;
         self.roles.iter().try_for_each(resources::check)?;
         replication::check(&self.roles)?;
+        if self.spread.as_ref().is_some_and(|label| label.contains('=') || check_label(label).is_err()) {
+            return invalid("`spread` must be \"host\" or the name of a label, such as \"zone\"");
+        }
         if self.settings(&self.result_role).is_none() {
             return Err(unknown_role(&self.result_role, &self.network.declared()));
         }

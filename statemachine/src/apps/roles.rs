@@ -1,6 +1,6 @@
 //! The settings of an app's roles, and the protocol source from which a revision is compiled at other sizes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::diagnostics::Report;
 use rekindle_protocol::network::{Network, Participant};
@@ -33,6 +33,8 @@ pub struct RoleSettings {
     pub image: Option<String>,
     /// Counted resources that each instance holds.
     pub resources: BTreeMap<String, u32>,
+    /// Labels that its agent must have.
+    pub labels: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use super::payload::Payload;
 use super::revision::{self, LastTick, RevisionSpec, unknown_app};
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
-use super::{ApplyContext, children, limits, resources, roles};
+use super::{ApplyContext, children, limits, roles};
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
 use crate::shared::Shared;
@@ -42,7 +42,7 @@ pub(super) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<App
     };
     check_capacity(context, &revision.spec)?;
     // Concurrent starts would all count on the same free resources, so the scheduler places such a session.
-    let host = start.host.as_ref().filter(|_| !resources::are_requested(&revision.spec.roles));
+    let host = start.host.as_ref().filter(|_| !revision.spec.constrains_placement());
     let generation = Generation(context.entry);
     let session = AppSession::new(start, generation, (id, &revision.spec), context.now);
     context.index.add(&session, &start.app);
@@ -155,12 +155,14 @@ pub(super) fn wake(
     let host = host.filter(|host| {
         context.cluster.accepts(host, &session.id) && context.index.load(host) < limits::SESSIONS_PER_AGENT
     });
+    let cluster = context.cluster;
     context.change(generation, |session, _, effects| {
         if let Some(agent) = lost {
             session.note_recovery(Recovery { time: now, cause: format!("agent `{agent}` was lost"), role: None });
             session.epoch_after_loss.0 = session.epoch.0 + 1;
             session.phase = if session.pause.is_some() { Phase::Paused } else { Phase::Ready };
         }
+        session.follow_leases(cluster, effects);
         if timed_out {
             session.stop(Status::TimedOut, "the session timed out".to_owned(), effects);
         }
@@ -171,7 +173,7 @@ pub(super) fn wake(
         if session.phase == Phase::Queued && may_run {
             (session.phase, session.admitted) = (Phase::Ready, true);
         }
-        if let Some(host) = host.filter(|_| session.phase == Phase::Ready) {
+        if let Some(host) = host.filter(|_| session.phase == Phase::Ready && session.layout.is_none()) {
             session.epoch.0 += 1;
             (session.phase, session.sequence) = (Phase::Running(host.clone()), 0);
             effects.push(AppEffect::Direct { host: host.clone(), session: generation });
@@ -216,10 +218,11 @@ pub(super) fn finish(
     let finished = Some(context.now);
     let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
     let mut details = Details { result, ..Details::of(&session, &revision) };
-    details.roles.iter_mut().for_each(|role| role.question = None);
+    details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
     context.state.history.add((&summary, &details), session.spilled_bytes, expires, context.effects);
     context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
+    session.direct_delegates(context.effects);
     context.effects.push(AppEffect::Changed(generation));
     session.revisions().into_iter().flatten().for_each(|id| revision::collect(context, id));
     let (id, reason, result) = (summary.id, summary.reason, details.result.unwrap_or_default());

@@ -12,6 +12,7 @@ use super::journal::{ChildOutcome, Journal, LogLine, Question, Recovery, Signal}
 use super::limits;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
+use super::spread::Layout;
 use super::summary::{Status, StepSummary};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::shared::Shared;
@@ -38,6 +39,8 @@ pub struct AppSession {
     pub not_before: EntryTime,
     pub(super) deadline: Option<EntryTime>,
     pub phase: Phase,
+    /// Unless all its roles are on its agent.
+    pub(super) layout: Option<Box<Layout>>,
     /// Whether it counts against `max_concurrent`.
     pub(super) admitted: bool,
     /// Counts its assignments.
@@ -202,6 +205,7 @@ impl AppSession {
             not_before,
             deadline: start.timeout_ms.or(spec.timeout_ms).map(|ms| EntryTime(not_before.0.saturating_add(ms))),
             phase: Phase::Delayed,
+            layout: None,
             admitted: false,
             epoch: Epoch(0),
             sequence: 0,

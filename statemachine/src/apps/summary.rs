@@ -9,7 +9,7 @@ use super::journal::{Attempt, Event, Question, Recovery, StepOutcome, Verdict};
 use super::payload::Payload;
 use super::revision::Revision;
 use super::session::{AppSession, Log, Outputs, Phase};
-use super::{limits, resources};
+use super::{limits, resources, spread};
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
 /// Errors that a step's summary keeps.
@@ -61,6 +61,9 @@ pub struct RoleDetails {
     pub external: bool,
     pub question: Option<Box<Question>>,
     pub outputs: Outputs,
+    /// Where it runs if its session is spread, one for each voting copy.
+    #[serde(skip)]
+    pub agents: Vec<AgentId>,
 }
 
 /// A step with all its attempts.
@@ -132,9 +135,11 @@ impl Summary {
             (Some(pause), None, _) => pause.reason.clone(),
             (_, Some(stop), _) => format!("stopping: {}", stop.reason),
             (_, _, Phase::Queued) => "the app has reached `max_concurrent`".to_owned(),
-            (_, _, Phase::Ready) => {
-                resources::waiting_reason(&resources::demand(&revision.spec.roles, session.network(&revision.spec)))
+            (_, _, Phase::Ready) if !session.delegations().is_empty() => {
+                "its agent was lost: waiting for its other agents to stop its workers".to_owned()
             }
+            (_, _, Phase::Ready) => resources::waiting_reason(&revision.spec, session.network(&revision.spec)),
+            _ if session.unplaced().next().is_some() => "some of its roles are waiting for an agent".to_owned(),
             _ if session.reshape.is_some() => {
                 "resizing or upgrading: waiting for every role to call `ctx.checkpoint` at the head of its loop"
                     .to_owned()
@@ -176,11 +181,16 @@ impl Details {
         for (id, role) in roles() {
             role.journal.begun.iter().for_each(|attempt| fold(&mut steps, id, attempt, None));
         }
+        let mut agents = vec![Vec::new(); network.roles.len()];
+        for (seat, _) in spec.spread.iter().flat_map(|_| spread::seats(spec, network)) {
+            agents[seat.role.index()].extend(session.host_of(seat).map(|host| host.agent.clone()));
+        }
         let details = roles().map(|(id, role)| RoleDetails {
             name: network.role_name(id).to_owned(),
             external: spec.is_external(network.role_name(id)),
             question: role.question.clone(),
             outputs: role.outputs.clone(),
+            agents: std::mem::take(&mut agents[id.index()]),
         });
         Details {
             input: session.input.clone(),

@@ -1,5 +1,6 @@
 //! App sessions as text. Everything that users wrote passes through `shown` or `printable`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use rekindle_client::apps::payload::Value;
@@ -75,6 +76,7 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
     for (name, text) in fields.iter().filter(|(_, text)| !text.is_empty()) {
         lines.push(format!("{name:9}{}", excerpt(text, VALUE_CHARS)));
     }
+    lines.extend(placement(session));
     lines.extend(session.roles.iter().filter_map(|role| Some(question(&role.name, role.question.as_ref()?))));
     if !session.steps.is_empty() {
         lines.push(format!("\n{}", steps(&session.steps).trim_end()));
@@ -84,6 +86,18 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         lines.extend(session.recoveries.iter().map(|it| format!("{}  {}", time(it.time_ms), recovery(it))));
     }
     lines.join("\n")
+}
+
+/// The roles on each agent, if the session is spread.
+fn placement(session: &v1::AppSession) -> Vec<String> {
+    let mut roles: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for role in &session.roles {
+        for agent in role.agents.iter().collect::<BTreeSet<_>>() {
+            roles.entry(agent).or_default().push(role.name.clone());
+        }
+    }
+    let line = |(agent, roles): (&str, Vec<String>)| shown(&format!("roles    on {agent}: {}", fold_names(&roles)));
+    roles.into_iter().map(line).collect()
 }
 
 fn steps(steps: &[v1::AppStep]) -> String {

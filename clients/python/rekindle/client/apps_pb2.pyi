@@ -253,16 +253,18 @@ class AppSession(_message.Message):
     def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ...) -> None: ...
 
 class AppRole(_message.Message):
-    __slots__ = ("name", "external", "outputs", "question")
+    __slots__ = ("name", "external", "outputs", "question", "agents")
     NAME_FIELD_NUMBER: _ClassVar[int]
     EXTERNAL_FIELD_NUMBER: _ClassVar[int]
     OUTPUTS_FIELD_NUMBER: _ClassVar[int]
     QUESTION_FIELD_NUMBER: _ClassVar[int]
+    AGENTS_FIELD_NUMBER: _ClassVar[int]
     name: str
     external: bool
     outputs: int
     question: AppQuestion
-    def __init__(self, name: _Optional[str] = ..., external: _Optional[bool] = ..., outputs: _Optional[int] = ..., question: _Optional[_Union[AppQuestion, _Mapping]] = ...) -> None: ...
+    agents: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., external: _Optional[bool] = ..., outputs: _Optional[int] = ..., question: _Optional[_Union[AppQuestion, _Mapping]] = ..., agents: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppQuestion(_message.Message):
     __slots__ = ("number", "sender", "label", "payload", "answers")

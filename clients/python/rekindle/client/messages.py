@@ -151,6 +151,7 @@ def session_info(session: pb.AppSession) -> SessionInfo:
         questions=[
             Question(role, q.number, q.sender, q.label, _displayed(q.payload), list(q.answers)) for role, q in questions
         ],
+        agents={role.name: list(role.agents) for role in session.roles},
     )
 
 

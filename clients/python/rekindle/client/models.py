@@ -82,6 +82,8 @@ class SessionInfo:
     steps: list[StepInfo]
     recoveries: list[Recovery]
     questions: list[Question]
+    agents: dict[str, list[str]] = field(default_factory=dict)
+    """Where each role of a spread session runs: one agent, or one for each voting copy."""
 
     @property
     def state(self) -> Status:

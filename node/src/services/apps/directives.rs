@@ -7,6 +7,7 @@ use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::ToAgent;
 use rekindle_statemachine::apps::revision::RevisionId;
+use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::ids::{Epoch, Generation};
 
 /// The assignments and revisions that an agent has been sent on one stream.
@@ -14,12 +15,13 @@ use rekindle_statemachine::ids::{Epoch, Generation};
 pub struct Directives {
     host: Host,
     assigned: BTreeMap<Generation, Epoch>,
+    delegated: BTreeSet<Generation>,
     revisions: BTreeSet<RevisionId>,
 }
 
 impl Directives {
     pub fn new(host: Host) -> Self {
-        Directives { host, assigned: BTreeMap::new(), revisions: BTreeSet::new() }
+        Directives { host, assigned: BTreeMap::new(), delegated: BTreeSet::new(), revisions: BTreeSet::new() }
     }
 
     pub(super) fn is_assigned(&self, session: Generation) -> bool {
@@ -30,14 +32,13 @@ impl Directives {
     pub fn for_sessions(&mut self, apps: &Apps, sessions: &[Generation]) -> Vec<ToAgent> {
         let mut directives = Vec::new();
         for &generation in sessions {
+            self.delegate(apps, generation, &mut directives);
             let Some(session) = apps.session(generation).filter(|session| session.host() == Some(&self.host)) else {
                 self.assigned.remove(&generation);
                 directives.push(ToAgent::Revoke { session: generation, epoch: None });
                 continue;
             };
-            if self.revisions.insert(session.revision) {
-                directives.push(ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))));
-            }
+            directives.extend(self.revision_of(apps, session));
             directives.push(if self.assigned.insert(generation, session.epoch) == Some(session.epoch) {
                 ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
             } else {
@@ -45,6 +46,23 @@ impl Directives {
             });
         }
         directives
+    }
+
+    /// The session's revision, unless the agent has it.
+    fn revision_of(&mut self, apps: &Apps, session: &AppSession) -> Option<ToAgent> {
+        let is_new = self.revisions.insert(session.revision);
+        is_new.then(|| ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))))
+    }
+
+    fn delegate(&mut self, apps: &Apps, generation: Generation, directives: &mut Vec<ToAgent>) {
+        let found = apps.session(generation).and_then(|session| Some((session, session.delegation_to(&self.host)?)));
+        if let Some((session, delegation)) = found {
+            self.delegated.insert(generation);
+            directives.extend(self.revision_of(apps, session));
+            directives.push(ToAgent::Delegation(generation, Some(delegation.permit(session.revision))));
+        } else if self.delegated.remove(&generation) {
+            directives.push(ToAgent::Delegation(generation, None));
+        }
     }
 
     /// Lists the revisions that still exist, and sends those whose standbys load before their first session arrives.

@@ -1,7 +1,7 @@
 //! The leader's end of an agent's stream for applications: proposes its reports, and sends it directives made from the state.
 //!
 //! Invariants
-//! * a stream begins with every session that is assigned to the agent, and then the list of them;
+//! * a stream begins with every session that is assigned or delegated to the agent, and then the list of them;
 //! * a report whose outcome is unknown ends the stream; the agent repeats it on the next one.
 
 use std::collections::BTreeSet;
@@ -14,7 +14,6 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1::{self, BatchPiece};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
-use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::command::{Command, Rejection, Reply};
 use rekindle_statemachine::ids::Generation;
 use tokio::sync::mpsc;
@@ -106,7 +105,7 @@ impl AgentStream {
 
     /// Returns when the stream cannot continue.
     async fn serve(&mut self, mut incoming: Streaming<BatchPiece>) -> Option<()> {
-        let sessions: BTreeSet<Generation> = self.service.replica.state().app_index().hosted(&self.host).collect();
+        let sessions: BTreeSet<Generation> = self.service.replica.state().app_index().involving(&self.host).collect();
         self.direct(Changes { sessions: sessions.clone(), revisions: true }).await?;
         self.send(&[ToAgent::Synchronized(sessions)]).await?;
         let (mut assembler, mut proposals, mailbox) =
@@ -121,21 +120,22 @@ impl AgentStream {
                 changes = mailbox.next() => self.direct(changes).await?,
                 piece = incoming.message() => {
                     let Some(messages) = assembler.add(&piece.ok()??).ok()? else { continue };
-                    let reports = self.sort(messages);
-                    if !reports.is_empty() {
-                        proposals.push(propose(self.service.consensus.clone(), reports));
+                    let commands = self.sort(messages);
+                    if !commands.is_empty() {
+                        proposals.push(propose(self.service.consensus.clone(), commands));
                     }
                 }
             }
         }
     }
 
-    /// Buffers the stream items, and returns the reports.
-    fn sort(&self, messages: Vec<ToLeader>) -> Vec<Report> {
-        let (replica, mut reports) = (&self.service.replica, Vec::new());
+    /// Buffers the stream items, and returns what has to be proposed.
+    fn sort(&self, messages: Vec<ToLeader>) -> Vec<AppCommand> {
+        let (replica, mut commands) = (&self.service.replica, Vec::new());
         for message in messages {
             match message {
-                ToLeader::Report(report) => reports.push(report),
+                ToLeader::Report(report) => commands.push(AppCommand::Report(report)),
+                ToLeader::Delegation(id, stage) => commands.push(AppCommand::Delegation(id, stage)),
                 ToLeader::Stream(session, event) if self.directives.is_assigned(session) => {
                     replica.apps().streams.push(session, event, replica.now());
                     replica.apps().touch(session);
@@ -145,7 +145,7 @@ impl AgentStream {
                 ToLeader::Stream(..) | ToLeader::Hello(_) => {}
             }
         }
-        reports
+        commands
     }
 
     async fn direct(&mut self, changes: Changes) -> Option<()> {
@@ -173,14 +173,20 @@ impl AgentStream {
     }
 }
 
-/// The answers to the reports, or `None` if the outcome of one is unknown.
-async fn propose(consensus: Consensus, reports: Vec<Report>) -> Option<Vec<ToAgent>> {
-    let names: Vec<_> = reports.iter().map(|report| (report.session, report.epoch, report.sequence)).collect();
-    let commands = reports.into_iter().map(|report| (None, Command::App(AppCommand::Report(report)))).collect();
+/// The answers to the reports among the commands, or `None` if the outcome of one is unknown.
+async fn propose(consensus: Consensus, commands: Vec<AppCommand>) -> Option<Vec<ToAgent>> {
+    let name = |command: &AppCommand| match command {
+        AppCommand::Report(report) => Some((report.session, report.epoch, report.sequence)),
+        _ => None,
+    };
+    let names: Vec<_> = commands.iter().map(name).collect();
+    let commands = commands.into_iter().map(|command| (None, Command::App(command))).collect();
     let mut replies = consensus.submit(commands).await.ok()?;
     let mut answers = Vec::new();
-    for (session, epoch, sequence) in names {
-        answers.push(match replies.next().await?.ok()? {
+    for name in names {
+        let reply = replies.next().await?.ok()?;
+        let Some((session, epoch, sequence)) = name else { continue };
+        answers.push(match reply {
             Reply::Rejected(_) => ToAgent::Revoke { session, epoch: Some(epoch) },
             _ => ToAgent::Acknowledge { session, epoch, sequence },
         });

@@ -1,6 +1,6 @@
 //! Turns a deployment request into a revision: reads the manifest, compiles the protocol, and checks that they fit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
@@ -37,6 +37,7 @@ struct Manifest {
     abort_timeout_ms: Option<u64>,
     #[serde(default)]
     durable_messages: bool,
+    spread: Option<String>,
     #[serde(default)]
     schedules: Vec<ScheduleManifest>,
 }
@@ -59,6 +60,7 @@ struct RoleManifest {
     command: Vec<String>,
     image: Option<String>,
     resources: BTreeMap<String, u32>,
+    labels: BTreeSet<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -131,6 +133,7 @@ impl RoleManifest {
             command: self.command,
             image: self.image,
             resources: self.resources,
+            labels: self.labels,
         }
     }
 }
@@ -190,6 +193,7 @@ impl Manifest {
             evict_after_ms: Some(self.evict_after_ms.unwrap_or(1_000)).filter(|ms| *ms > 0),
             abort_timeout_ms: self.abort_timeout_ms.unwrap_or(30_000),
             durable_messages: self.durable_messages,
+            spread: self.spread,
             schedules: self.schedules.into_iter().map(schedule).collect::<Result<_, _>>()?,
             source: if network.families.is_empty() { ProtocolSource::default() } else { source },
             needs_sizes: defaulted,

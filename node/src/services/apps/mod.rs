@@ -11,6 +11,7 @@ pub(crate) mod scheduler;
 mod schedules;
 mod search;
 pub(crate) mod sizes;
+mod spreading;
 mod stores;
 mod values;
 

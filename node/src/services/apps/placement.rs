@@ -3,15 +3,18 @@
 //! Invariant: only the scheduler places sessions that request resources, and it plans a round after the previous one is applied. So no
 //! two choices count on the same free resources.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::Host;
+use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::limits::SESSIONS_PER_AGENT;
 use rekindle_statemachine::apps::resources::{self, Resources};
+use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::apps::session::AppSession;
-use rekindle_statemachine::ids::SessionId;
+use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
+use rekindle_statemachine::ids::{SessionId, SessionSecret};
 
+use super::spreading::{Target, distribute, subtract};
 use crate::state::app_hub::Offer;
 
 pub(super) struct Placement<'a> {
@@ -31,30 +34,42 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn fits(&mut self, state: &StateMachine, demand: &Resources) -> bool {
-        let Some(declared) = &self.offer.resources else { return true };
-        let free = self.free.get_or_insert_with(|| {
+    /// `None` if it accepts every demand.
+    fn free(&mut self, state: &StateMachine) -> Option<&Resources> {
+        let (declared, host) = (self.offer.resources.as_ref()?, &self.offer.host);
+        Some(self.free.get_or_insert_with(|| {
             let mut free = Resources::clone(declared);
             // An agent without resources may host thousands of sessions.
-            let hosted = state.app_index().hosted(&self.offer.host).take_while(|_| !declared.is_empty());
-            for session in hosted.filter_map(|generation| state.apps().session(generation)) {
-                subtract(&mut free, &demand_of(state, session));
+            let involved = state.app_index().involving(host).take_while(|_| !declared.is_empty());
+            for session in involved.filter_map(|generation| state.apps().session(generation)) {
+                let spec = state.apps().spec_of(session);
+                if spec.spread.is_none() {
+                    subtract(&mut free, &demand_of(state, session));
+                    continue;
+                }
+                let seats = spread::seats(spec, session.network(spec)).filter(|(_, role)| !role.resources.is_empty());
+                for (_, role) in seats.filter(|(seat, _)| session.host_of(*seat) == Some(host)) {
+                    subtract(&mut free, &role.resources);
+                }
             }
             free
-        });
-        demand.iter().all(|(name, count)| free.get(name).is_some_and(|free| free >= count))
+        }))
+    }
+
+    fn fits(&mut self, state: &StateMachine, demand: &Resources) -> bool {
+        self.free(state).is_none_or(|free| demand.iter().all(|(name, count)| free.get(name) >= Some(count)))
+    }
+
+    /// An agent that accepts every demand also ignores labels.
+    fn has_labels(&self, state: &StateMachine, roles: &[RoleSettings]) -> bool {
+        let has = |label| state.agent(&self.offer.host.agent).is_some_and(|agent| agent.traits.labels.contains(label));
+        self.offer.resources.is_none() || roles.iter().flat_map(|role| &role.labels).all(has)
     }
 }
 
 fn demand_of(state: &StateMachine, session: &AppSession) -> Resources {
     let spec = state.apps().spec_of(session);
     resources::demand(&spec.roles, session.network(spec))
-}
-
-fn subtract(free: &mut Resources, demand: &Resources) {
-    for (name, free) in free {
-        *free = free.saturating_sub(demand.get(name).copied().unwrap_or(0));
-    }
 }
 
 impl<'a> Placement<'a> {
@@ -70,7 +85,13 @@ impl<'a> Placement<'a> {
 
     /// The least loaded agent that accepts a session without resources.
     pub(super) fn choose(&mut self, session: &SessionId) -> Option<Host> {
-        let able = self.agents.iter_mut().filter(|agent| self.state.accepts(&agent.offer.host, session));
+        self.choose_for(session, &[])
+    }
+
+    fn choose_for(&mut self, session: &SessionId, roles: &[RoleSettings]) -> Option<Host> {
+        let state = self.state;
+        let able =
+            self.agents.iter_mut().filter(|it| state.accepts(&it.offer.host, session) && it.has_labels(state, roles));
         let agent = able.min_by_key(|agent| agent.load).filter(|agent| agent.load < SESSIONS_PER_AGENT)?;
         agent.load += 1;
         Some(agent.offer.host.clone())
@@ -79,8 +100,9 @@ impl<'a> Placement<'a> {
     /// A session with resources goes to the fullest agent on which it fits, which keeps the others free for larger ones.
     pub(super) fn place(&mut self, session: &AppSession) -> Option<Host> {
         let (state, demand) = (self.state, demand_of(self.state, session));
+        let roles = &state.apps().spec_of(session).roles;
         if demand.is_empty() {
-            return self.choose(&session.id);
+            return self.choose_for(&session.id, roles);
         }
         if self.unmet.contains(&demand) {
             return None;
@@ -96,11 +118,70 @@ impl<'a> Placement<'a> {
         };
         let able =
             fitting.into_iter().filter(|it| it.load < SESSIONS_PER_AGENT && state.accepts(&it.offer.host, &session.id));
-        let agent = able.min_by_key(|agent| (spare(agent), agent.load))?;
+        let agent = able.filter(|it| it.has_labels(state, roles)).min_by_key(|agent| (spare(agent), agent.load))?;
         agent.load += 1;
         if let Some(free) = &mut agent.free {
             subtract(free, &demand);
         }
         Some(agent.offer.host.clone())
+    }
+
+    /// Places all seats of a ready session or none, or as many unplaced seats of a running one as fit.
+    pub(super) fn spread(&mut self, session: &AppSession) -> Option<AppCommand> {
+        let (state, is_new) = (self.state, session.host().is_none());
+        let spec = state.apps().spec_of(session);
+        let (label, demand) = (spec.spread.as_ref()?, demand_of(state, session));
+        if is_new && !(session.delegations().is_empty() && self.has_in_total(&demand)) {
+            return None;
+        }
+        let (mut agents, mut targets) = (Vec::new(), Vec::new());
+        for candidate in self.agents.iter_mut().filter(|it| it.load < SESSIONS_PER_AGENT) {
+            let host = &candidate.offer.host;
+            let is_able = state.accepts(host, &session.id) && session.may_delegate_to(host);
+            let Some(agent) = state.agent(&host.agent).filter(|_| is_able) else { continue };
+            let load = candidate.load + state.app_index().delegations(host);
+            targets.push(Target { labels: &agent.traits.labels, free: candidate.free(state).cloned(), load });
+            agents.push((candidate, &agent.address));
+        }
+        let target_of = |host: &Host| agents.iter().position(|(candidate, _)| candidate.offer.host == *host);
+        let (mut placed, mut open) = (Vec::new(), Vec::new());
+        for (seat, role) in spread::seats(spec, session.network(spec)) {
+            match session.host_of(seat) {
+                Some(host) => placed.push((seat, role, target_of(host))),
+                None => open.push((seat, role, None)),
+            }
+        }
+        let chosen = distribute(&targets, label, &placed, &open);
+        let missing = chosen.iter().filter(|(_, _, target)| target.is_none()).count();
+        if (is_new && missing > 0) || (!is_new && missing == chosen.len()) {
+            return None;
+        }
+        // Every message passes through the home agent, and the first role usually takes part in most of them.
+        let first = chosen.first().and_then(|(_, _, target)| *target).unwrap_or(0);
+        let home = session.host().or_else(|| Some(&agents.get(first)?.0.offer.host))?.clone();
+        let mut seats: BTreeMap<usize, BTreeSet<Seat>> = BTreeMap::new();
+        for (seat, role, at) in chosen.into_iter().filter_map(|(seat, role, target)| Some((seat, role, target?))) {
+            seats.entry(at).or_default().insert(seat);
+            if let Some(free) = &mut agents[at].0.free {
+                subtract(free, &role.resources);
+            }
+        }
+        let share = |(at, seats): (usize, _)| {
+            let (candidate, address) = &mut agents[at];
+            candidate.load += 1;
+            let (host, token) = (candidate.offer.host.clone(), SessionSecret::new(rand::random()));
+            Share { host, address: String::clone(address), token, seats }
+        };
+        let (planned_for, shares) = ((session.epoch, session.revision), seats.into_iter().map(share).collect());
+        Some(AppCommand::Place(Box::new(Place { session: session.generation, planned_for, home, shares })))
+    }
+
+    /// A cheap test that most sessions of a backlog fail.
+    fn has_in_total(&mut self, demand: &Resources) -> bool {
+        demand.iter().all(|(name, count)| {
+            let amount = |free: &Resources| free.get(name).copied().unwrap_or(0);
+            let free = self.agents.iter_mut().map(|agent| agent.free(self.state).map_or(u32::MAX, amount));
+            free.fold(0, u32::saturating_add) >= *count
+        })
     }
 }

@@ -11,7 +11,6 @@ use futures::StreamExt;
 use rekindle_net::backoff::Backoff;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppCommand, Host, Tick};
-use rekindle_statemachine::apps::resources;
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::command::Command;
@@ -26,7 +25,7 @@ use crate::state::replica::Replica;
 
 /// Sessions that one round takes from each source of work.
 const BATCH: usize = 256;
-/// Of a revision that requests resources, the waiting sessions that a round tries to place. There may be such a backlog for days.
+/// Of a revision that constrains placement, the waiting sessions that a round tries to place. There may be such a backlog for days.
 const BACKLOG_BATCH: usize = 64;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -134,7 +133,7 @@ impl Scheduler {
     }
 }
 
-/// A `Wake` for each session that it would change, oldest first.
+/// A `Wake` or `Place` for each session that it would change, oldest first.
 ///
 /// These agents accept every demand for resources.
 pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
@@ -146,7 +145,7 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
     let mut due: BTreeSet<Generation> =
         index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();
     let lost = index.hosts().filter(|host| !state.holds_lease(host));
-    due.extend(lost.flat_map(|host| index.hosted(host)).take(BATCH));
+    due.extend(lost.flat_map(|host| index.involving(host)).take(BATCH));
     for (app, queue) in index.queues() {
         let limit = apps.app(app).and_then(|app| app.max_concurrent).unwrap_or(u64::MAX);
         let free = usize::try_from(limit.saturating_sub(index.active(app))).unwrap_or(usize::MAX);
@@ -155,16 +154,23 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
     let mut placement = Placement::new(state, hosts);
     // Sessions that no agent accepts stay at the front, so look some way past them.
     let front = |revision: RevisionId| match apps.revision(revision) {
-        Some(revision) if resources::are_requested(&revision.spec.roles) => BACKLOG_BATCH,
+        Some(revision) if revision.spec.constrains_placement() => BACKLOG_BATCH,
         _ => 4 * BATCH,
     };
     let waiting = index.ready().filter(|_| placement.has_capacity());
     let ready: BTreeSet<Generation> = waiting.flat_map(|(id, ready)| ready.iter().take(front(id))).copied().collect();
+    // Running sessions come first.
+    let incomplete = index.unplaced().take(BACKLOG_BATCH).filter_map(|session| apps.session(session));
+    let mut commands: Vec<_> = incomplete.filter_map(|session| placement.spread(session)).collect();
     let mut wake = |session: Generation, only_with_host: bool| {
-        let host = apps.session(session).and_then(|session| placement.place(session));
+        let host = match apps.session(session) {
+            Some(session) if apps.spec_of(session).spread.is_none() => placement.place(session),
+            Some(session) if only_with_host => return placement.spread(session),
+            _ => None,
+        };
         (host.is_some() || !only_with_host).then_some(AppCommand::Wake { session, host })
     };
-    let mut commands: Vec<_> = ready.difference(&due).filter_map(|it| wake(*it, true)).take(4 * BATCH).collect();
+    commands.extend(ready.difference(&due).filter_map(|it| wake(*it, true)).take(4 * BATCH));
     for session in due {
         commands.extend(wake(session, false));
         // Each entry starts at most one child.

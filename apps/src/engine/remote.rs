@@ -1,0 +1,194 @@
+//! The instances of a spread session that run on other agents, or wait for one.
+//!
+//! Invariant: a remote process counts as gone only when its agent has reported the exit, or its delegation has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use rekindle_statemachine::apps::directive::{Notices, ToLeader};
+use rekindle_statemachine::apps::journal::Release;
+use rekindle_statemachine::apps::spread::{Delegation, DelegationId, Layout, Seat, Stage};
+use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+
+use super::{Effect, Engine, Placed};
+use crate::frames::{InstanceId, Restart, RestartKind, ToWorker};
+use crate::pools::ProcessId;
+
+/// The process of an instance that waits for an agent. Real ones count from 1.
+pub(super) const NO_PROCESS: ProcessId = ProcessId(0);
+/// A session whose instance has waited this long for an agent returns to the queue. Otherwise two sessions could each hold the
+/// resources that the other is waiting for.
+const UNPLACED_MS: u64 = 30_000;
+
+/// The engine's view of one session's layout.
+#[derive(Debug, Default)]
+pub(super) struct Spread {
+    /// Of the last notices.
+    version: u64,
+    /// By a number that is unique in the engine.
+    sites: BTreeMap<u64, Site>,
+    unplaced: BTreeSet<Seat>,
+    parked: BTreeMap<InstanceId, Parked>,
+}
+
+#[derive(Debug)]
+struct Site {
+    /// Its stage may be ahead of the leader's.
+    delegation: Delegation,
+    /// Why a stream to it broke.
+    failure: Option<String>,
+}
+
+/// An instance without a process, and the frames for it so far.
+#[derive(Debug)]
+struct Parked {
+    since: EntryTime,
+    frames: Vec<(ToWorker, Bytes)>,
+}
+
+pub(super) enum Location {
+    Home,
+    Site(u64),
+    Nowhere,
+}
+
+impl Spread {
+    pub(super) fn locate(&self, seat: Seat) -> Location {
+        match self.sites.iter().find(|(_, site)| site.delegation.share.seats.contains(&seat)) {
+            Some((number, site)) if site.delegation.stage == Stage::Open => Location::Site(*number),
+            None if !self.unplaced.contains(&seat) => Location::Home,
+            _ => Location::Nowhere,
+        }
+    }
+
+    pub(super) fn park(&mut self, id: InstanceId, now: EntryTime) {
+        self.parked.insert(id, Parked { since: now, frames: Vec::new() });
+    }
+
+    pub(super) fn hold(&mut self, id: InstanceId, header: ToWorker, body: Bytes) {
+        if let Some(parked) = self.parked.get_mut(&id) {
+            parked.frames.push((header, body));
+        }
+    }
+
+    pub(super) fn forget(&mut self, id: InstanceId) {
+        self.parked.remove(&id);
+    }
+
+    /// What the leader may not have received on an earlier stream.
+    pub(super) fn closing(&self, session: Generation) -> impl Iterator<Item = Effect> {
+        let closing = self.sites.values().filter(|site| site.delegation.stage == Stage::Closing);
+        closing.map(move |site| close(site.delegation.id(session)))
+    }
+}
+
+fn close(id: DelegationId) -> Effect {
+    Effect::Tell(ToLeader::Delegation(id, Stage::Closing))
+}
+
+impl Placed {
+    pub(super) fn position(&self) -> Seat {
+        Seat { role: self.role, copy: self.seat.and_then(|copy| u16::try_from(copy).ok()).unwrap_or(0) }
+    }
+}
+
+impl Engine {
+    /// The stream to a remote process has broken, so the process may still be running. The leader has its agent kill it.
+    pub fn unreachable(&mut self, process: ProcessId, error: &str) {
+        let Some((session, number)) = self.pools.get(process).and_then(|process| process.site) else { return };
+        let site = self.sessions.get_mut(&session).and_then(|hosted| hosted.spread.sites.get_mut(&number));
+        let Some(site) = site else { return };
+        site.failure.get_or_insert_with(|| error.to_owned());
+        if std::mem::replace(&mut site.delegation.stage, Stage::Closing) != Stage::Closing {
+            self.effects.push(close(site.delegation.id(session)));
+        }
+    }
+
+    /// The delegation under which a process runs, unless it is local.
+    pub(super) fn delegation_of(&self, process: ProcessId) -> Option<(Generation, &Delegation)> {
+        let (session, number) = self.pools.get(process)?.site?;
+        Some((session, &self.sessions.get(&session)?.spread.sites.get(&number)?.delegation))
+    }
+
+    /// Passes notices to a session, and moves its instances as their layout says.
+    pub(super) fn notify(&mut self, (session, epoch): (Generation, Epoch), mut notices: Notices, now: EntryTime) {
+        self.follow_layout((session, epoch), notices.version, notices.layout.take(), now);
+        self.change(session, epoch, |session| session.notify(notices));
+    }
+
+    pub(super) fn follow_layout(
+        &mut self,
+        (session, epoch): (Generation, Epoch),
+        version: u64,
+        layout: Option<Box<Layout>>,
+        now: EntryTime,
+    ) {
+        let hosted = self.sessions.get_mut(&session).filter(|hosted| hosted.epoch == epoch);
+        let Some(spread) = hosted.map(|it| &mut it.spread).filter(|it| it.version <= version) else { return };
+        let layout = layout.map(|layout| *layout).unwrap_or_default();
+        (spread.version, spread.unplaced) = (version, layout.unplaced);
+        let mut ended = std::mem::take(&mut spread.sites);
+        for mut delegation in layout.delegations {
+            let id = delegation.id(session);
+            let known = ended.extract_if(.., |_, site| site.delegation.id(session) == id).next();
+            let number = known.as_ref().map_or_else(|| self.pools.new_isolation(), |(number, _)| *number);
+            delegation.stage = known.as_ref().map_or(Stage::Open, |it| it.1.delegation.stage).max(delegation.stage);
+            spread.sites.insert(number, Site { delegation, failure: known.and_then(|(_, site)| site.failure) });
+        }
+        let parked: Vec<InstanceId> = spread.parked.keys().copied().collect();
+        self.end_sites(session, ended, now);
+        for id in parked {
+            self.unpark(session, id, now);
+        }
+    }
+
+    /// The leader ends the delegations of a session that has left this agent.
+    pub(super) fn abandon(&mut self, session: Generation, spread: Spread, now: EntryTime) {
+        self.end_sites(session, spread.sites, now);
+    }
+
+    fn end_sites(&mut self, session: Generation, sites: BTreeMap<u64, Site>, now: EntryTime) {
+        for (number, Site { delegation, failure }) in sites {
+            let (agent, address) = (&delegation.share.host.agent, &delegation.share.address);
+            let cause = match failure {
+                Some(error) => format!("was lost with the connection to agent `{agent}` at {address}: {error}"),
+                None => format!("was lost with agent `{agent}`"),
+            };
+            for process in self.pools.at_site((session, number)) {
+                self.effects.push(Effect::Kill(process));
+                self.exited(process, &cause, now);
+            }
+        }
+    }
+
+    fn unpark(&mut self, session: Generation, id: InstanceId, now: EntryTime) -> Option<()> {
+        self.find_process(id, now)?;
+        for (header, body) in self.sessions.get_mut(&session)?.spread.parked.remove(&id)?.frames {
+            self.write(id, header, body);
+        }
+        Some(())
+    }
+
+    /// Empties the agents that are draining, and gives up waiting for an agent. Returns when to call it again.
+    pub(super) fn tend_sites(&mut self, session: Generation, now: EntryTime) -> Option<EntryTime> {
+        let hosted = self.sessions.get_mut(&session)?;
+        for (number, site) in hosted.spread.sites.iter_mut().filter(|(_, it)| it.delegation.stage == Stage::Leaving) {
+            let processes = self.pools.at_site((session, *number));
+            let instances = processes.iter().filter_map(|id| self.pools.get(*id)).flat_map(|it| &it.instances);
+            let roles: Vec<_> = instances.filter_map(|id| self.instances.get(id)).map(|placed| placed.role).collect();
+            if roles.is_empty() {
+                site.delegation.stage = Stage::Closing;
+                self.effects.push(close(site.delegation.id(session)));
+            }
+            for role in roles {
+                let cause = format!("agent `{}` is draining", site.delegation.share.host.agent);
+                hosted.session.evacuate(role, Restart::new(RestartKind::Agent, &cause), now);
+            }
+        }
+        let deadline = hosted.spread.parked.values().map(|parked| EntryTime(parked.since.0 + UNPLACED_MS)).min()?;
+        if deadline <= now {
+            hosted.session.release(Release::Moved);
+        }
+        (deadline > now).then_some(deadline)
+    }
+}

@@ -1,0 +1,154 @@
+//! A session with a role on another agent: the state machine and the home agent's engine, without workers.
+
+use std::sync::Arc;
+
+use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_statemachine::apps::command::{AppCommand, AppReply, Host, Refusal};
+use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::session::{AppSession, Phase};
+use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Seat, Share, Stage};
+use rekindle_statemachine::ids::SessionSecret;
+
+use crate::world::{Cluster, id, spec_of, start};
+
+const PROTOCOL: &str = "global protocol Pair(role near, role far) { ping() from near to far; }";
+
+/// Role `near` is on the home agent and `far` on the other.
+struct World {
+    cluster: Cluster,
+    engine: Engine,
+    home: Host,
+    other: Host,
+    seats: Vec<Seat>,
+    /// The process of `far`.
+    remote: ProcessId,
+}
+
+impl World {
+    fn new() -> Self {
+        let spec = RevisionSpec { spread: Some("host".to_owned()), ..spec_of(PROTOCOL, &[], &[]) };
+        let seats: Vec<_> = spread::seats(&spec, &spec.network).map(|(seat, _)| seat).collect();
+        let mut cluster = Cluster::with(spec.clone());
+        let (home, other) = (cluster.register("home", 1), cluster.register("other", 1));
+        cluster.start(start("s")).expect("started");
+        let (engine, shares) = (Engine::default(), [(home.clone(), seats[0]), (other.clone(), seats[1])]);
+        let mut world = World { cluster, engine, home, other, seats, remote: ProcessId(0) };
+        world.place(&shares).expect("placed");
+        world.engine.obey(ToAgent::Revision(world.session().revision, Arc::new(spec)), world.cluster.now);
+        let spawned = world.settle();
+        assert_eq!(spawned.iter().map(|(_, agent)| agent).collect::<Vec<_>>(), ["home", "other"]);
+        World { remote: spawned[1].0, ..world }
+    }
+
+    fn session(&self) -> &AppSession {
+        self.cluster.machine.apps().find(&id("s")).expect("unfinished")
+    }
+
+    fn delegation(&self) -> DelegationId {
+        self.session().delegations()[0].id(self.session().generation)
+    }
+
+    fn place(&mut self, seats: &[(Host, Seat)]) -> Result<AppReply, Refusal> {
+        let share = |(host, seat): &(Host, Seat)| {
+            let (address, token) = (format!("{}:1", host.agent), SessionSecret::new([1; 32]));
+            Share { host: host.clone(), address, token, seats: [*seat].into() }
+        };
+        let (session, home, shares) = (self.session(), self.home.clone(), seats.iter().map(share).collect());
+        let place = Place { session: session.generation, planned_for: (session.epoch, session.revision), home, shares };
+        self.cluster.apply(AppCommand::Place(Box::new(place)))
+    }
+
+    fn wake(&mut self) {
+        self.cluster.apply(AppCommand::Wake { session: self.session().generation, host: None }).expect("woken");
+    }
+
+    /// Lets the engine and the cluster exchange all they have. Returns the processes that start for roles, with their agents.
+    fn settle(&mut self) -> Vec<(ProcessId, String)> {
+        let (now, mut spawned) = (self.cluster.now, Vec::new());
+        while self.session().host().is_some() {
+            self.engine.obey(ToAgent::Assign(Box::new(self.session().into())), now);
+            let (effects, _) = self.engine.poll(now);
+            if effects.is_empty() {
+                break;
+            }
+            for effect in effects {
+                match effect {
+                    Effect::Spawn { process, remote, role: Some(_), .. } => {
+                        spawned.push((process, remote.map_or(self.home.clone(), |it| it.1.share.host).agent.0));
+                    }
+                    Effect::Tell(ToLeader::Delegation(id, stage)) => {
+                        self.cluster.apply(AppCommand::Delegation(id, stage)).expect("a later stage");
+                    }
+                    Effect::Tell(ToLeader::Report(report)) => {
+                        let (session, epoch, sequence) = (report.session, report.epoch, report.sequence);
+                        self.cluster.apply(AppCommand::Report(report)).expect("applied");
+                        self.engine.obey(ToAgent::Acknowledge { session, epoch, sequence }, now);
+                    }
+                    Effect::Write(process, frame) if frame.header == rekindle_apps::frames::ToWorker::Abort => {
+                        self.engine.exited(process, "exited", now);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        spawned
+    }
+}
+
+#[test]
+fn an_unreachable_role_restarts_only_after_its_agent_has_confirmed_the_exit() {
+    let mut world = World::new();
+    let at_home = [(world.home.clone(), world.seats[1])];
+    world.engine.unreachable(world.remote, "connection reset");
+    assert_eq!(world.settle(), []);
+    world.cluster.now.0 += 3_600_000;
+    assert_eq!(world.settle(), []);
+    assert_eq!(world.session().delegations()[0].stage, Stage::Closing);
+    assert_eq!(world.place(&at_home), Err(Refusal::Stale));
+
+    world.cluster.apply(AppCommand::Delegation(world.delegation(), Stage::Ended)).expect("confirmed");
+    assert_eq!(world.settle(), []);
+    world.place(&at_home).expect("placed");
+    assert_eq!(world.settle().into_iter().map(|(_, agent)| agent).collect::<Vec<_>>(), ["home"]);
+}
+
+#[test]
+fn a_session_that_lost_its_home_waits_for_its_other_agents() {
+    let mut world = World::new();
+    world.home = world.cluster.register("home", 2);
+    world.cluster.directives.clear();
+    world.wake();
+    assert!(world.cluster.directives.iter().any(|(host, _)| *host == world.other));
+    assert_eq!((&world.session().phase, world.session().delegations()[0].stage), (&Phase::Ready, Stage::Closing));
+    let all: Vec<_> = world.seats.iter().map(|seat| (world.home.clone(), *seat)).collect();
+    assert_eq!(world.place(&all), Err(Refusal::Stale));
+
+    world.cluster.register("other", 2);
+    world.wake();
+    world.place(&all).expect("placed");
+    assert_eq!(world.session().host(), Some(&world.home));
+}
+
+#[test]
+fn a_session_gives_up_its_agents_if_a_role_finds_none() {
+    let mut world = World::new();
+    world.cluster.register("other", 2);
+    world.wake();
+    assert_eq!(world.settle(), []);
+    assert_eq!(world.session().unplaced().collect::<Vec<_>>(), [world.seats[1]]);
+    world.cluster.now.0 += 30_000;
+    assert_eq!(world.settle(), []);
+    assert_eq!((&world.session().phase, world.session().unplaced().count()), (&Phase::Ready, 0));
+}
+
+#[test]
+fn spread_and_labels_must_be_well_formed() {
+    let spec = spec_of(PROTOCOL, &[], &[]);
+    let mut cluster = Cluster::with(spec.clone());
+    let mut labelled = spec.clone();
+    labelled.roles[0].labels.insert("two words".to_owned());
+    for spec in [labelled, RevisionSpec { spread: Some("zone=a".to_owned()), ..spec }] {
+        assert!(matches!(cluster.deploy(spec), Err(Refusal::Invalid(_))));
+    }
+}

@@ -1,0 +1,150 @@
+"""Sessions whose roles run on several agents."""
+
+import json
+import os
+import signal
+from collections import namedtuple
+from pathlib import Path
+
+import pytest
+from cluster import TIMEOUT, Cluster, until
+
+import rekindle
+
+APP = Path(__file__).resolve().parent / "spread" / "rounds.py"
+Start = namedtuple("Start", "agent device pid")
+
+
+class Hosts(Cluster):
+    """A node, and the agents that a test adds."""
+
+    def __init__(self, directory, secure=False):
+        super().__init__(directory, nodes=1, secure=secure)
+        self.environment.pop("CUDA_VISIBLE_DEVICES", None)
+
+    def start_agent(self):
+        pass
+
+    def add(self, name, *flags):
+        """An agent of the same name is killed, and its lease ends when this one attaches."""
+        if name in self.processes:
+            self.processes[name].kill()
+            self.processes[name].wait()
+        self.environment["AGENT"] = name
+        self._spawn(name, "agent", "start", "--name", name, "--listen", "127.0.0.1:0", "--data-dir", name, *flags)
+        until(lambda: name in [row["agent"] for row in json.loads(self.cli("agent", "list", "-o", "json"))["agents"]])
+
+
+class Job:
+    def __init__(self, client, directory, trainers):
+        directory.mkdir()
+        self.directory, self.trainers = directory, range(1, trainers + 1)
+        self.session = client.start("rounds", directory, id=directory.name, sizes={"trainer": trainers})
+
+    def starts(self, trainer, count=1):
+        """Waits until a trainer has started so many times."""
+
+        def read():
+            file = self.directory / f"starts.{trainer}"
+            lines = file.read_text().splitlines() if file.exists() else []
+            return len(lines) >= count and [Start(*line.split()) for line in lines]
+
+        return until(read)
+
+    def trainer_on(self, agent):
+        return next(trainer for trainer in self.trainers if self.starts(trainer)[0].agent == agent)
+
+    def finish(self):
+        (self.directory / "release").touch()
+        assert self.session.result(TIMEOUT) == [True for _ in self.trainers]
+
+
+@pytest.fixture
+def running(tmp_path):
+    """A job whose home is agent `a`, with one trainer there and one on `b`."""
+    with Hosts(tmp_path) as hosts, hosts.client() as client:
+        hosts.add("a", "--resource", "gpu=1", "--label", "head")
+        hosts.add("b", "--resource", "gpu=1")
+        hosts.deploy(APP)
+        job = Job(client, tmp_path / "job", 2)
+        yield hosts, job, job.trainer_on("a"), job.trainer_on("b")
+
+
+def test_a_family_takes_the_gpus_of_two_agents_and_the_next_session_waits_for_them(tmp_path):
+    with Hosts(tmp_path, secure=True) as hosts:
+        secret, tls = tmp_path / "tls" / "secret", tmp_path / "tls" / "client"
+        with hosts.client(secret_file=secret, tls_dir=tls) as client:
+            hosts.add("a", "--resource", "gpu=1", "--label", "head")
+            hosts.deploy(APP)
+            first, second = Job(client, tmp_path / "first", 3), Job(client, tmp_path / "second", 3)
+            assert first.session.status().reason == "waiting for agents labelled head, with gpu=3 free"
+
+            hosts.add("b", "--resource", "gpu=2")
+            starts = {f"trainer[{trainer}]": first.starts(trainer)[0] for trainer in first.trainers}
+            assert sorted(start[:2] for start in starts.values()) == [("a", "0"), ("b", "0"), ("b", "1")]
+            agents = {"ps": ["a"]} | {role: [start.agent] for role, start in starts.items()}
+            assert first.session.status().agents == agents
+            shown = json.loads(hosts.cli("session", "show", "first", "-o", "json"))
+            assert {role["name"]: role["agents"] for role in shown["roles"]} == agents
+            assert "roles    on b: trainer[" in hosts.cli("session", "show", "first")
+            assert second.session.status() == "queued"
+
+            first.finish()
+            second.finish()
+
+
+def test_a_remote_role_restarts_alone_after_the_loss_of_its_process_and_of_its_agent(running):
+    hosts, job, local, remote = running
+    os.kill(int(job.starts(remote)[0].pid), signal.SIGKILL)
+    job.starts(remote, 2)
+    hosts.add("c", "--resource", "gpu=1")
+    hosts.add("b")
+    assert [start.agent for start in job.starts(remote, 3)] == ["b", "b", "c"]
+    job.finish()
+    killed, lost = job.session.status().recoveries[:2]
+    assert ("on agent `b` was killed by signal 9" in killed.cause, "agent `b`" in lost.cause) == (True, True)
+    assert killed.restarted == lost.restarted == [f"trainer[{remote}]"]
+
+
+def test_a_session_survives_the_loss_of_its_home_agent(running):
+    hosts, job, local, remote = running
+    hosts.add("c", "--resource", "gpu=1", "--label", "head")
+    hosts.add("a")
+    assert {job.starts(trainer, 2)[1].agent for trainer in job.trainers} == {"b", "c"}
+    assert job.session.status().agent == "c"
+    job.finish()
+
+
+def test_a_draining_agent_gives_up_its_roles_after_their_steps(running):
+    hosts, job, local, remote = running
+    hosts.add("c", "--resource", "gpu=1")
+    hosts.cli("agent", "drain", "b")
+    until(lambda: "agent `b` is draining" in hosts.cli("session", "logs", "job"))
+    (job.directory / f"release.{remote}").touch()
+    assert job.starts(remote, 2)[1].agent == "c"
+    hosts.processes["b"].terminate()
+    assert hosts.processes["b"].wait(TIMEOUT) == 0
+    job.finish()
+    assert (len(job.starts(local)), job.session.status().recoveries) == (1, [])
+
+
+def test_voting_copies_run_on_different_agents(tmp_path):
+    source = APP.read_text().replace('labels=["head"]', "replicas=3")
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app" / "rounds.py").write_text(source)
+    (tmp_path / "app" / "rounds.scr").write_text(APP.with_suffix(".scr").read_text())
+    with Hosts(tmp_path) as hosts, hosts.client() as client:
+        for name in "abc":
+            hosts.add(name, "--resource", "gpu=1")
+        hosts.deploy(tmp_path / "app" / "rounds.py")
+        job = Job(client, tmp_path / "job", 3)
+        job.starts(1)
+        assert sorted(job.session.status().agents["ps"]) == ["a", "b", "c"]
+        job.finish()
+
+
+def test_settings_of_the_wrong_type_are_rejected(make_app):
+    with pytest.raises(rekindle.AppError, match="`spread` must be"):
+        rekindle.App("a", spread=2)
+    with pytest.raises(rekindle.AppError, match="`labels` must be"):
+        make_app().role("a", labels="ssd")
