@@ -21,8 +21,9 @@ run: setup
 	$(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler
 	$(REKINDLE) run examples/crawler/crawler.toml --crash F1@20 --kill-leader
 
+# `--examples` selects the features of the tests, so that `make test` compiles the workspace once instead of twice.
 build: setup
-	$(CARGO) build --locked --workspace --bins
+	$(CARGO) build --locked --workspace --bins --examples
 
 # The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=session` narrows it.
 CRATES ?= protocol statemachine session
@@ -47,7 +48,6 @@ test-typescript: setup-node
 
 # The same scenarios for every SDK; see conformance/README.md.
 test-conformance: build venv setup-node
-	$(CARGO) build --locked --workspace --examples
 	$(IN_VENV) python -m pytest conformance/tests
 
 # Checks the links of all Markdown pages, and runs the tutorials as printed.
