@@ -16,10 +16,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Says when the disk begins to hang and when it goes on. Returns, with the reason, when there is no point in waiting.
 pub(crate) async fn watch(writer: Writer, timings: Timings, tell: watch::Sender<bool>) -> String {
-    let mut longest = Duration::ZERO;
+    let (mut longest, mut stalled) = (Duration::ZERO, Duration::ZERO);
     loop {
-        sleep(POLL_INTERVAL).await;
-        let stalled = writer.stalled_for();
+        // No write can reach a limit sooner.
+        sleep(timings.disk_patience.min(timings.disk_timeout).saturating_sub(stalled).max(POLL_INTERVAL)).await;
+        stalled = writer.stalled_for();
         if stalled > timings.disk_timeout {
             return format!("the disk has not finished a write for {} s", stalled.as_secs());
         }

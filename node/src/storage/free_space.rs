@@ -18,6 +18,9 @@ use crate::runtime::threads::beside;
 
 /// How often it looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// With so much free space, the disk cannot fill within the longer interval.
+const AMPLE: u64 = 16 << 30;
+const AMPLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
 
 /// Says how much room there is.
@@ -118,6 +121,7 @@ pub(crate) async fn watch(
     loop {
         let asked = Arc::clone(&room);
         let looked = beside(move || asked.look()).await;
+        let is_ample = matches!(&looked, Ok(Ok(volume)) if volume.free.saturating_sub(limits.low) >= AMPLE);
         match looked {
             Ok(Ok(volume)) => {
                 reserved = reserved || take(reserve.as_ref(), volume, limits);
@@ -126,7 +130,7 @@ pub(crate) async fn watch(
             Ok(Err(error)) => tracing::debug!(%error, "how much room there is on the disk is not known"),
             Err(_) => return,
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(if is_ample { AMPLE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 
