@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use super::TERM_LIMIT;
 use super::types::{LogEntry, LogId, TypeConfig, Vote};
 use crate::runtime::mutants::Mutant;
+use crate::runtime::threads::aside;
 use crate::storage::free_space::Space;
 use crate::storage::writer::Writer;
 use crate::storage::{Disk, Durability, Op, Table};
@@ -193,7 +194,7 @@ impl LogStore {
         let mut size = 0;
         let mut next = from;
         let mut failure = None;
-        self.disk.scan(Table::Log, &key(from), &key(to), &mut |key, value| match decode_entry(key, value) {
+        let mut visit = |key: &[u8], value: &[u8]| match decode_entry(key, value) {
             Ok(entry) if entry.log_id.index == next => {
                 read.entries.push(entry);
                 next += 1;
@@ -206,7 +207,8 @@ impl LogStore {
                 failure = Some(error);
                 ControlFlow::Break(())
             }
-        })?;
+        };
+        aside(|| self.disk.scan(Table::Log, &key(from), &key(to), &mut visit))?;
         match failure {
             Some(error) => Err(error),
             None if next < to && !read.cut => Err(corrupt(format!("the log has no entry {next}"))),

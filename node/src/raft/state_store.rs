@@ -27,7 +27,7 @@ use super::log_store::corrupt;
 use super::snapshot_receiver::Received;
 use super::snapshots::{Data, Snapshots};
 use super::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
-use crate::runtime::threads::{apart, aside};
+use crate::runtime::threads::{TimeSlice, apart, aside};
 use crate::state::replica::Replica;
 
 /// The applied state as openraft sees it.
@@ -104,7 +104,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     where
         Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let begin = std::time::Instant::now();
+        let (begin, mut slice) = (std::time::Instant::now(), TimeSlice::begin());
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             let log_id = entry.log_id();
@@ -114,6 +114,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
                 responder.send(reply);
             }
             self.history.flush_if_full().await?;
+            slice.yield_if_over().await;
         }
         self.compactor.spend(begin.elapsed());
         Ok(())

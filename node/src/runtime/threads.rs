@@ -6,7 +6,7 @@
 //! long entry is applied another thread takes over what else was to run on that one.
 
 use std::future::Future;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use bytes::Bytes;
@@ -16,8 +16,10 @@ use tokio::task::{JoinError, spawn_blocking};
 use super::simulation::is_simulated;
 use crate::runtime::priority::{self, come_first};
 
-/// The core, the state machine, connections.
-const THREADS: usize = 3;
+/// One each for the core, the state machine and connections.
+const MAX_THREADS: usize = 3;
+/// How long a sequence of short steps keeps its thread.
+const TIME_SLICE: Duration = Duration::from_millis(2);
 /// What is under way when the node is dropped gets this long to come to its next await.
 const END: Duration = Duration::from_secs(1);
 /// Entries of fewer bytes are applied in less time than it takes to hand a thread's other work over.
@@ -36,8 +38,10 @@ enum Where {
 
 impl Threads {
     pub(crate) fn own() -> io::Result<Self> {
+        // Every message wakes an idle thread to look for work. Without a free core, that only delays the message.
+        let threads = thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, MAX_THREADS));
         let runtime = Builder::new_multi_thread()
-            .worker_threads(THREADS)
+            .worker_threads(threads)
             .thread_name("raft")
             .on_thread_start(come_first)
             .enable_all()
@@ -81,6 +85,23 @@ impl Drop for Threads {
             if !matches!(ended, Ok(Ok(()))) {
                 tracing::warn!("the threads of the consensus could not be ended in time");
             }
+        }
+    }
+}
+
+/// Lets heartbeats through during a long sequence of short steps, which may have the only thread.
+pub(crate) struct TimeSlice(Instant);
+
+impl TimeSlice {
+    pub(crate) fn begin() -> Self {
+        TimeSlice(Instant::now())
+    }
+
+    /// Runs the other tasks if the slice is used up. A simulation must not depend on the real clock.
+    pub(crate) async fn yield_if_over(&mut self) {
+        if self.0.elapsed() >= TIME_SLICE && has_many() {
+            tokio::task::yield_now().await;
+            *self = TimeSlice::begin();
         }
     }
 }
@@ -136,4 +157,22 @@ impl Drop for FreedLast {
 
 fn has_many() -> bool {
     Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_timer_fires_during_a_busy_loop_on_the_only_thread() {
+        let busy = async {
+            let (timer, mut slice) = (tokio::spawn(tokio::time::sleep(TIME_SLICE)), TimeSlice::begin());
+            let begun = Instant::now();
+            while !timer.is_finished() && begun.elapsed() < Duration::from_secs(30) {
+                slice.yield_if_over().await;
+            }
+            timer.is_finished()
+        };
+        assert!(tokio::spawn(busy).await.expect("no panic"));
+    }
 }
