@@ -14,6 +14,10 @@ _TRACEBACK_CHARACTERS = 8000
 class StepTraceback(Exception):
     """The cause of a recorded exception: shows where the step raised it."""
 
+    # Every traceback formatter prints these as the heading, and omits the module `builtins`.
+    __module__ = "builtins"
+    __qualname__ = "The step failed"
+
 
 def format_traceback(error: BaseException) -> str:
     """Formats the end of a traceback."""
