@@ -1,4 +1,7 @@
 //! One application session on this agent: starts and restarts its roles, and decides when it is finished or leaves.
+//!
+//! On one agent, a role's next instance starts only after the previous one has confirmed `abort` or its process has exited. Eviction
+//! waits an extra millisecond per journal event, because a long journal is expensive to replay.
 
 mod branches;
 mod channels;

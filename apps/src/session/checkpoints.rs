@@ -3,6 +3,9 @@
 //! Roles save independently. Any combination of their checkpoints is a valid place to replay from, provided that the messages in
 //! transit across it are stored too. A checkpoint therefore waits a little for those of its receivers, which make that set small.
 //! Those are asked to save too, as the markers of a Chandy-Lamport snapshot would ask them, and no role stops for it.
+//!
+//! A message is in transit if it was sent before the sender's checkpoint and received after the receiver's. The sender's checkpoint
+//! waits if such messages exceed 16 KiB.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Checkpoint, Record};

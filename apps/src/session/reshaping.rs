@@ -2,6 +2,8 @@
 //!
 //! While a change is pending, every role is asked for a checkpoint and is held when it saves one at the head of a loop. A role that is
 //! held in an earlier round than its peers continues to its next checkpoint. So the roles meet in one round, with no message in transit.
+//!
+//! One record then makes the change.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, Participant};

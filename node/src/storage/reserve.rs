@@ -4,6 +4,8 @@
 //! anything. The reserve is given back to the disk for that, and taken again when there is room.
 //!
 //! Shape: one page for the last words of the last run, text and then zeros; the rest is never read.
+//!
+//! After a failed write, the node records the reason in that page and exits. It aborts if the shutdown takes more than two seconds.
 
 use std::fs::File;
 use std::io;

@@ -5,6 +5,8 @@
 //! pointwise maximum and contain the start, so exactly one of them is the greatest. It is found by a worklist fixpoint
 //! that only ever moves roles back, and moves each only as far as a violated condition forces it. Every event is undone
 //! at most once, so the work is linear in the histories, but for a binary search at each move.
+//!
+//! A role's reported reason is its last move. Tests compare the result with an exhaustive search over all cuts.
 
 use crate::counts::Counts;
 use crate::recovery::availability::lost_after;

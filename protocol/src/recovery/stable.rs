@@ -3,6 +3,10 @@
 //! It is the recovery line that would result if every role failed at once and took its host with it. Only what survives
 //! that counts as a recovery point, and no message in transit does. So nothing that is lost later can move it, and all that
 //! lies before it may be forgotten: see `docs/internals/recovery.md`.
+//!
+//! Roles agree on where to save by index-based checkpointing (Briatico, Ciuffoletti and Simoncini, 1984). Each role counts the borders
+//! that it passes. Every message carries its sender's count, and a receiver that is behind adopts it before receiving. Roles save when
+//! they reach or skip a multiple of `checkpoint_every`. Roles without state report their position periodically instead.
 
 use crate::mutants::Mutant;
 use crate::recovery::channels::{Asked, Ledger};

@@ -10,6 +10,9 @@
 //! Roles that never talk to each other, not even through others, are looked at apart. The configurations of each such
 //! group are explored forwards, then each failure backwards from them. Where that gets too large the rows only say
 //! who can be reached at all.
+//!
+//! The table is exact, except that `replay` under `volatile` counts as `checkpoint`. Rows fall back to reachability beyond 20,000
+//! configurations, or with an unbounded channel. A role whose rows are too large gets none.
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //!
 //! When a sender restarts, its receivers learn the *floor*: how many of its messages stand. A message of incarnation
 //! `i` with index `k` is undone if some floor of an incarnation above `i` lies below `k`. Every other message is
-//! accepted, once per index, in whatever epoch it was sent. See `docs/internals/recovery.md`, "Fencing".
+//! accepted, once per index, in whatever epoch it was sent. Receivers learn the floors before the session resumes.
 
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::ids::Incarnation;

@@ -3,6 +3,9 @@
 //! Invariants
 //! * a blob is whole and synced before an entry refers to it;
 //! * a name is given once and says which entry is to refer to it, so a blob that is garbage stays garbage.
+//!
+//! The agent writes a report's large values to the store and sends references in their place. Clients' values pass through the leader
+//! and an agent. Agents list the store, and delete the blobs that the leader finds unreferenced.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

@@ -6,6 +6,9 @@
 //! * `1, generation`: the [`Details`];
 //! * `1, generation, role, last number`: a chunk of [`Outputs`], also of an unfinished session;
 //! * `2, hash of the id`: a session of a deployment file, as a snapshot that holds only that session.
+//!
+//! When a session finishes, every node writes its record and drops its journals. The state keeps a hash of the id, the generation, the
+//! size and the expiry time. A follower that needs a snapshot receives the leader's records first.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,8 @@
 //! A session's way from its start to an agent, and from its end into the history.
+//!
+//! Each assignment has a new epoch. Only reports of the current epoch are applied, once each and in sequence. An assignment ends when
+//! the agent releases the session (eviction, pause or drain) or loses its lease. The next agent receives the journals with its
+//! assignment. The leader derives timers, queues and schedules from the replicated state, so a new leader needs no handover.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,6 +7,9 @@
 //! facts by the time they meet here. So whoever seems to wait for ever is asked once more, by an order, and a role that then
 //! stands where it stood before the order was given, stood there when it was given. That makes the facts of all of them true of
 //! one moment, in which nobody could do anything before another one did, and nothing was under way. So it stays.
+//!
+//! A role is queried again if the reports form a cycle or end at a finished role. A proven deadlock pauses the session. Slow
+//! computation, late messages and unreachable agents cause no false positives.
 
 use std::collections::BTreeSet;
 

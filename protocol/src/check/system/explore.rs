@@ -8,6 +8,8 @@
 //! The faults looked for are stable (once there, nothing takes them away), so the part explored meets each that exists,
 //! and it is enough to look at the configurations that are remembered. A crash could take a fault away; where roles may
 //! crash for good all orders are explored, and every configuration is remembered.
+//!
+//! A configuration has one number per role and channel. The constants below bound the search.
 
 use std::collections::HashMap;
 
