@@ -8,37 +8,38 @@ fn member(role: &str) -> Option<(&str, u32)> {
     Some((family, index.parse().ok()?))
 }
 
-/// Joins the rows of a family's members that are equal apart from the role, which is the first cell: `trainer[1..6,8]`.
+/// Joins rows that are equal apart from a family member's index in the first cell, which becomes `trainer[1..6,8]`.
 ///
-/// A member's second row of the same content starts another row, so repetitions stay visible.
-pub fn fold_rows(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<Vec<String>> {
-    let mut folded: Vec<(Vec<String>, BTreeSet<u32>)> = Vec::new();
-    let mut places: BTreeMap<Vec<String>, Vec<usize>> = BTreeMap::new();
+/// Returns each row with the number of rows that it stands for, in the order of first occurrence.
+pub fn fold_rows(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<(Vec<String>, usize)> {
+    let mut folded: Vec<(Vec<String>, BTreeSet<u32>, usize)> = Vec::new();
+    let mut places: BTreeMap<Vec<String>, usize> = BTreeMap::new();
     for mut row in rows {
-        let Some((family, index)) = row.first().and_then(|role| member(role)) else {
-            folded.push((row, BTreeSet::new()));
-            continue;
-        };
-        let length = family.len();
-        row[0].truncate(length);
-        let equal = places.entry(row.clone()).or_default();
-        if !equal.iter().any(|at| folded[*at].1.insert(index)) {
-            equal.push(folded.len());
-            folded.push((row, [index].into()));
+        let index = row.first().and_then(|role| member(role)).map(|(family, index)| (family.len(), index));
+        if let Some((length, _)) = index {
+            row[0].truncate(length);
         }
+        let at = *places.entry(row.clone()).or_insert(folded.len());
+        if at == folded.len() {
+            folded.push((row, BTreeSet::new(), 0));
+        }
+        let (_, indices, count) = &mut folded[at];
+        indices.extend(index.map(|(_, index)| index));
+        *count += 1;
     }
-    let name = |(mut row, indices): (Vec<String>, BTreeSet<u32>)| {
+    let name = |(mut row, indices, count): (Vec<String>, BTreeSet<u32>, usize)| {
         if !indices.is_empty() {
             row[0] = format!("{}[{}]", row[0], ranges(&indices));
         }
-        row
+        (row, count)
     };
     folded.into_iter().map(name).collect()
 }
 
 /// The roles, separated by commas, with one entry for each family.
 pub fn fold_names(roles: &[String]) -> String {
-    fold_rows(roles.iter().map(|role| vec![role.clone()])).concat().join(", ")
+    let rows = fold_rows(roles.iter().map(|role| vec![role.clone()]));
+    rows.into_iter().flat_map(|(row, _)| row).collect::<Vec<_>>().join(", ")
 }
 
 fn ranges(indices: &BTreeSet<u32>) -> String {
@@ -60,13 +61,8 @@ mod tests {
         let trainers =
             (1..=1000).map(|index| row(&format!("trainer[{index}]"), if index == 7 { "failed" } else { "ok" }));
         let rows = [row("ps", "ok"), row("ps", "ok")].into_iter().chain(trainers).chain([row("trainer[2]", "ok")]);
-        let expected = [
-            row("ps", "ok"),
-            row("ps", "ok"),
-            row("trainer[1..6,8..1000]", "ok"),
-            row("trainer[7]", "failed"),
-            row("trainer[2]", "ok"),
-        ];
+        let expected =
+            [(row("ps", "ok"), 2), (row("trainer[1..6,8..1000]", "ok"), 1000), (row("trainer[7]", "failed"), 1)];
         assert_eq!(fold_rows(rows), expected);
         assert_eq!(fold_names(&["w[2]", "ps", "w[1]", "w[4]", "x[y]"].map(str::to_owned)), "w[1..2,4], ps, x[y]");
     }

@@ -114,7 +114,8 @@ fn take(
 ) -> bool {
     let Slot { track, candidate, role, .. } = slot;
     let machine = track.machine(network);
-    let to = track.progress.cursor.fallbacks(machine)[usize::from(branch)].to;
+    let fallback = &track.progress.cursor.fallbacks(machine)[usize::from(branch)];
+    let (to, trigger) = (fallback.to, fallback.trigger.clone());
     let mut hides_from = None;
     if let Some(role) = role.as_mut().filter(|_| !machine.node(to).is_final()) {
         let Some(from) = track.round_start(to) else { return false };
@@ -127,7 +128,7 @@ fn take(
         role.abandon_round(track, context);
     }
     track.advance_clock(time);
-    let taken = Taken { branch, progress: track.progress.clone(), hides_from, payload, signal };
+    let taken = Taken { branch, trigger, progress: track.progress.clone(), hides_from, payload, signal };
     context.reporter.push_now(Record::Event { role: track.role, event: Event::Taken(Box::new(taken.clone())) });
     context.reporter.mark_choice();
     perform(track, network, context, &taken);

@@ -146,6 +146,16 @@ fn an_answer_counts_only_for_its_open_question() {
 }
 
 #[test]
+fn a_signal_without_an_open_question_is_reported_as_buffered() {
+    let (mut cluster, _) = running(spec());
+    let (label, answers) = ("ask".to_owned(), vec!["approve".to_owned()]);
+    let question = Box::new(Question { number: 1, from: RoleId(0), label, payload: Payload::default(), answers });
+    report(&mut cluster, "a", vec![Record::Question { role: RoleId(2), question }]);
+    assert_eq!(cluster.approve("a", Payload::default(), None), Ok(AppReply::Done));
+    assert_eq!(cluster.approve("a", Payload::default(), None), Ok(AppReply::Buffered));
+}
+
+#[test]
 fn a_report_applies_once_and_only_in_its_assignment() {
     let (mut cluster, _) = running(spec());
     let repeated = report(&mut cluster, "a", vec![Record::Output { role: RoleId(0), payload: Payload::json("1") }]);

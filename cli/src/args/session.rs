@@ -124,10 +124,16 @@ pub(crate) enum Session {
         #[arg(long)]
         role: String,
     },
-    /// Send a message as an external role, one whose `command` is `["rekindle", "external"]`
+    /// Send a message as an external role, such as a person's approval
     ///
-    /// The cluster stores the signal until the role has sent it, exactly once even after failures. `session logs --role` shows
-    /// the messages that the role receives.
+    /// In an app, the role is declared with `app.external`, and `session show` prints its open question. A signal sent while no
+    /// question is open is buffered and answers the next one, unless you pass --question. A signal can also trigger an
+    /// `on signal` branch.
+    ///
+    /// In a deployment file, the role's `command` is `["rekindle", "external"]`, and `session logs --role` shows the messages
+    /// that it receives.
+    ///
+    /// The cluster stores the signal until the role has sent it, exactly once even after failures.
     #[command(aliases = ["say", "send"])]
     Signal {
         /// Id of the session

@@ -92,6 +92,7 @@ pub struct Session<'a> {
     roles: Vec<Json>,
     questions: Vec<WithPayload>,
     steps: Vec<Json>,
+    branches: Vec<Json>,
     recoveries: Vec<Json>,
 }
 
@@ -102,8 +103,12 @@ impl<'a> Session<'a> {
         let step = |it: &v1::AppStep| {
             json!({
                 "role": it.role, "name": it.name, "attempts": it.attempts, "succeeded": it.succeeded,
-                "running": it.running, "errors": it.errors, "time_ms": it.time_ms,
+                "running": it.running, "retrying": it.retrying, "errors": it.errors, "time_ms": it.time_ms,
             })
+        };
+        let branch = |it: &v1::AppBranch| {
+            let question = Some(it.question).filter(|number| *number > 0);
+            json!({"time_ms": it.time_ms, "role": it.role, "trigger": it.trigger, "question": question})
         };
         Session {
             summary: Summary::of(session),
@@ -114,6 +119,7 @@ impl<'a> Session<'a> {
             roles: session.roles.iter().map(role).collect(),
             questions: session.roles.iter().filter_map(|it| Some(question(&it.name, it.question.as_ref()?))).collect(),
             steps: session.steps.iter().map(step).collect(),
+            branches: session.branches.iter().map(branch).collect(),
             recoveries: session.recoveries.iter().map(recovery).collect(),
         }
     }
@@ -135,8 +141,10 @@ fn with_payload(fields: Json, payload: Option<&v1::Payload>) -> WithPayload {
 }
 
 pub fn question(role: &str, it: &v1::AppQuestion) -> WithPayload {
-    let fields =
-        json!({"role": role, "number": it.number, "sender": it.sender, "label": it.label, "answers": it.answers});
+    let fields = json!({
+        "role": role, "number": it.number, "sender": it.sender, "label": it.label, "answers": it.answers,
+        "expires_ms": Some(it.expires_ms).filter(|ms| *ms > 0),
+    });
     with_payload(fields, it.payload.as_ref())
 }
 

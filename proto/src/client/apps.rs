@@ -104,9 +104,12 @@ impl Client {
     }
 
     /// Sends a message as an external role, once however often the call is retried.
-    pub async fn signal_app_session(&self, mut request: v1::AppSignalRequest) -> Result<(), ClientError> {
+    pub async fn signal_app_session(
+        &self,
+        mut request: v1::AppSignalRequest,
+    ) -> Result<v1::AppSignalReply, ClientError> {
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
-        self.upload(limit, id, request, |mut it, request| async move { it.signal(request).await }).await.map(drop)
+        self.upload(limit, id, request, |mut it, request| async move { it.signal(request).await }).await
     }
 
     pub async fn control_app_session(&self, mut request: v1::AppControlRequest) -> Result<(), ClientError> {

@@ -4,7 +4,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Action;
 use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
-use rekindle_statemachine::apps::summary::{Details, RoleDetails, Status, StepSummary, Summary};
+use rekindle_statemachine::apps::summary::{BranchSummary, Details, RoleDetails, Status, StepSummary, Summary};
 
 use crate::status::RequestError;
 use crate::v1;
@@ -65,19 +65,20 @@ pub fn summary(summary: Summary) -> v1::AppSession {
 pub fn session(brief: Summary, details: Details) -> v1::AppSession {
     let roles = &details.roles;
     let name = |role: RoleId| roles.get(role.index()).map(|role| role.name.clone()).unwrap_or_default();
-    let question = |question: &Question| v1::AppQuestion {
+    let question = |role: &RoleDetails, question: &Question| v1::AppQuestion {
         number: question.number,
         sender: name(question.from),
         label: question.label.clone(),
         payload: Some(question.payload.clone().into()),
         answers: question.answers.clone(),
+        expires_ms: role.deadline.unwrap_or_default().0,
     };
     let role = |role: &RoleDetails| v1::AppRole {
         name: role.name.clone(),
         external: role.external,
         outputs: role.outputs.count,
-        question: role.question.as_deref().map(question),
         agents: role.agents.iter().map(|agent| agent.0.clone()).collect(),
+        question: role.question.as_deref().map(|it| question(role, it)),
     };
     let step = |step: StepSummary| v1::AppStep {
         role: name(step.role),
@@ -87,6 +88,13 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         running: step.verdict.is_none(),
         errors: step.errors,
         time_ms: step.time.0,
+        retrying: step.retrying,
+    };
+    let branch = |branch: BranchSummary| v1::AppBranch {
+        time_ms: branch.time.0,
+        role: name(branch.role),
+        trigger: branch.trigger.source(),
+        question: branch.question.unwrap_or(0),
     };
     let recovery = |Recovery { time, cause, role }| {
         let with_code = (0..).map(RoleId).zip(roles).filter(|(_, role)| !role.external).map(|(id, _)| id);
@@ -99,6 +107,7 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         input: Some(details.input.into()),
         roles: roles.iter().map(role).collect(),
         steps: details.steps.into_iter().map(step).collect(),
+        branches: details.branches.into_iter().map(branch).collect(),
         recoveries: details.recoveries.into_iter().map(recovery).collect(),
         ..summary(brief)
     }

@@ -106,8 +106,15 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppReply {
     Done,
-    Deployed { revision: u64, created: bool },
-    Started { created: bool },
+    Deployed {
+        revision: u64,
+        created: bool,
+    },
+    Started {
+        created: bool,
+    },
+    /// A signal is stored, but its external role has no open question.
+    Buffered,
 }
 
 /// Why an [`AppCommand`] was rejected.
@@ -127,7 +134,10 @@ pub enum Refusal {
     Unfinished(SessionId),
     #[error("session `{0}` is not paused")]
     NotPaused(SessionId),
-    #[error("question {0} is not open: it was answered, or has not been asked")]
+    #[error(
+        "question {0} is not open: it was answered, has expired, or has not been asked\n\
+             hint: `rekindle session show` prints the open questions"
+    )]
     StaleQuestion(u64),
     #[error("{0}; retry later")]
     QueueFull(String),

@@ -24,6 +24,7 @@ pub(super) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> R
 pub(super) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) -> Result<AppReply, Refusal> {
     let session = unfinished(context, &request.id)?;
     let role = check_signal(session, context.state.spec_of(session), request, context.now)?;
+    let is_buffered = context.state.spec_of(session).is_external(&request.role) && !awaits_answer(session, role);
     let time = context.now;
     context.change(session.generation, |session, _, effects| {
         session.signalled += 1;
@@ -31,7 +32,14 @@ pub(super) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) ->
         let (number, label, payload) = (session.signalled, request.label.clone(), request.payload.clone());
         session.signals.push(Signal { number, role, label, payload, time, question: request.question });
         session.notify(effects);
-        AppReply::Done
+        if is_buffered { AppReply::Buffered } else { AppReply::Done }
+    })
+}
+
+/// Whether the role has a question that no stored signal answers.
+fn awaits_answer(session: &AppSession, role: RoleId) -> bool {
+    session.roles[role.index()].question.as_ref().is_some_and(|question| {
+        !session.signals.iter().any(|signal| signal.role == role && question.answers.contains(&signal.label))
     })
 }
 
@@ -68,10 +76,7 @@ fn check_signal(
     }
     if let Some(number) = request.question {
         let open = session.roles[role.index()].question.as_ref().filter(|question| question.number == number);
-        let question = open.ok_or(Refusal::StaleQuestion(number))?;
-        if session.signals.iter().any(|signal| signal.role == role && question.answers.contains(&signal.label)) {
-            return Err(Refusal::StaleQuestion(number));
-        }
+        let question = open.filter(|_| awaits_answer(session, role)).ok_or(Refusal::StaleQuestion(number))?;
         labels = question.answers.iter().map(String::as_str).collect();
     }
     if !labels.contains(&request.label.as_str()) {

@@ -8,7 +8,7 @@
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
-use rekindle_protocol::network::Cursor;
+use rekindle_protocol::network::{Cursor, Trigger};
 use serde::{Deserialize, Serialize};
 
 use super::payload::Payload;
@@ -98,6 +98,7 @@ pub enum Event {
 pub struct Taken {
     /// Indexes the fallbacks of the role's node.
     pub branch: u16,
+    pub trigger: Trigger,
     /// Where the role stood.
     pub progress: Progress,
     /// Set if the role continues its loop: replay hides the events from this position on, so that it has its earlier state.
@@ -166,6 +167,8 @@ pub struct FiredTimer {
 
 /// The key of the timer behind an `after` branch starts with this.
 pub const DEADLINE_KEY: &str = "@after/";
+/// Follows the key of a failed attempt in the key of the timer that delays the next attempt.
+pub(super) const BACKOFF_KEY: &str = "/wait";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildRequest {

@@ -9,7 +9,7 @@ use super::journal::{Checkpoint, Event, Record, Release, Report, Signal};
 use super::revision::{self, RevisionSpec};
 use super::scheduling::finish;
 use super::session::{AppSession, Pause, Phase, Stop, Timer};
-use super::summary::{Status, fold};
+use super::summary::{BranchSummary, Status, fold};
 use super::{ApplyContext, children, reshaping};
 use crate::ids::EntryTime;
 
@@ -76,7 +76,13 @@ fn apply_record(
     effects: &mut Vec<AppEffect>,
 ) {
     match record {
-        Record::Event { role, event } => append(session, *role, event),
+        Record::Event { role, event } => {
+            if let Event::Taken(taken) = event {
+                let question = session.roles[role.index()].question.as_ref().map(|question| question.number);
+                session.note_branch(BranchSummary { time: now, role: *role, trigger: taken.trigger.clone(), question });
+            }
+            append(session, *role, event);
+        }
         Record::Output { role, payload } => {
             append(session, *role, &Event::Output);
             session.bytes += payload.data.len() as u64;

@@ -13,7 +13,7 @@ use super::limits;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
 use super::spread::Layout;
-use super::summary::{Status, StepSummary};
+use super::summary::{BranchSummary, Status, StepSummary};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::shared::Shared;
 
@@ -61,6 +61,7 @@ pub struct AppSession {
     pub(super) steps: u64,
     /// Of the steps before the roles' checkpoints.
     pub(super) past_steps: Vec<StepSummary>,
+    pub(super) branches: Vec<BranchSummary>,
     pub(super) recoveries: Vec<Recovery>,
     pub(super) recovered: u64,
     /// The assignment that follows the last loss of an agent.
@@ -218,6 +219,7 @@ impl AppSession {
             signalled: 0,
             steps: 0,
             past_steps: Vec::new(),
+            branches: Vec::new(),
             recoveries: Vec::new(),
             recovered: 0,
             epoch_after_loss: Epoch(0),
@@ -278,6 +280,13 @@ impl AppSession {
             self.phase = Phase::Ready;
         }
         self.notify(effects);
+    }
+
+    pub(super) fn note_branch(&mut self, branch: BranchSummary) {
+        if self.branches.len() >= limits::SUMMARY_ENTRIES {
+            self.branches.remove(0);
+        }
+        self.branches.push(branch);
     }
 
     pub(super) fn note_recovery(&mut self, recovery: Recovery) {

@@ -1,11 +1,12 @@
 //! A session as clients see it, whether it is unfinished or in the history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Trigger;
 use serde::{Deserialize, Serialize};
 
-use super::journal::{Attempt, Event, Question, Recovery, StepOutcome, Verdict};
+use super::journal::{Attempt, BACKOFF_KEY, DEADLINE_KEY, Event, Question, Recovery, StepOutcome, Verdict};
 use super::payload::Payload;
 use super::revision::Revision;
 use super::session::{AppSession, Log, Outputs, Phase};
@@ -51,6 +52,7 @@ pub struct Details {
     pub result_role: RoleId,
     pub roles: Vec<RoleDetails>,
     pub steps: Vec<StepSummary>,
+    pub branches: Vec<BranchSummary>,
     pub recoveries: Vec<Recovery>,
     pub log: Log,
 }
@@ -60,6 +62,9 @@ pub struct RoleDetails {
     pub name: String,
     pub external: bool,
     pub question: Option<Box<Question>>,
+    /// When the runtime takes the role's `after` branch.
+    #[serde(skip)]
+    pub deadline: Option<EntryTime>,
     pub outputs: Outputs,
     /// Where it runs if its session is spread, one for each voting copy.
     #[serde(skip)]
@@ -76,6 +81,34 @@ pub struct StepSummary {
     pub verdict: Option<Verdict>,
     pub errors: Vec<String>,
     pub time: EntryTime,
+    /// The last attempt failed, and another follows.
+    #[serde(skip)]
+    pub retrying: bool,
+}
+
+/// A branch that the runtime took for a role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BranchSummary {
+    pub time: EntryTime,
+    pub role: RoleId,
+    pub trigger: Trigger,
+    /// The number of the question that it closed.
+    pub question: Option<u64>,
+}
+
+/// The failed attempts, by role and key, whose backoff is running or has passed.
+fn retried(session: &AppSession) -> BTreeSet<(RoleId, &str)> {
+    let mut timers: Vec<_> = session.timers.iter().map(|timer| (timer.role, timer.key.as_str())).collect();
+    for (id, role) in (0..).map(RoleId).zip(&session.roles) {
+        // A cancellation or a runtime-taken branch abandons the steps before it.
+        let events = role.journal.events.iter().rev();
+        for event in events.take_while(|event| !matches!(event, Event::Cancelled | Event::Taken(_))) {
+            if let Event::Fired(timer) = event {
+                timers.push((id, timer.key.as_str()));
+            }
+        }
+    }
+    timers.into_iter().filter_map(|(role, key)| Some((role, key.strip_suffix(BACKOFF_KEY)?))).collect()
 }
 
 /// Adds an attempt to the summary of its step.
@@ -95,7 +128,7 @@ pub(super) fn fold(steps: &mut Vec<StepSummary>, role: RoleId, attempt: &Attempt
     }
     let (verdict, time) = (outcome.map(|outcome| outcome.verdict), outcome.map(|outcome| outcome.time));
     let (name, attempts) = (attempt.name.clone(), attempt.number);
-    steps.push(StepSummary { role, name, attempts, verdict, errors, time: time.unwrap_or_default() });
+    steps.push(StepSummary { role, name, attempts, verdict, errors, time: time.unwrap_or_default(), retrying: false });
 }
 
 impl Status {
@@ -175,8 +208,12 @@ impl Details {
         }
         outcomes.sort_by_key(|(_, outcome)| outcome.order);
         let mut steps = session.past_steps.clone();
+        let retried = retried(session);
         for (role, outcome) in outcomes {
             fold(&mut steps, role, &outcome.attempt, Some(outcome));
+            if let Some(step) = steps.last_mut() {
+                step.retrying = outcome.verdict != Verdict::Ok && retried.contains(&(role, &outcome.attempt.key));
+            }
         }
         for (id, role) in roles() {
             role.journal.begun.iter().for_each(|attempt| fold(&mut steps, id, attempt, None));
@@ -185,10 +222,13 @@ impl Details {
         for (seat, _) in spec.spread.iter().flat_map(|_| spread::seats(spec, network)) {
             agents[seat.role.index()].extend(session.host_of(seat).map(|host| host.agent.clone()));
         }
+        let deadlines = session.timers.iter().filter(|timer| timer.key.starts_with(DEADLINE_KEY));
+        let deadlines: BTreeMap<_, _> = deadlines.map(|timer| (timer.role, timer.due)).collect();
         let details = roles().map(|(id, role)| RoleDetails {
             name: network.role_name(id).to_owned(),
             external: spec.is_external(network.role_name(id)),
             question: role.question.clone(),
+            deadline: deadlines.get(&id).copied(),
             outputs: role.outputs.clone(),
             agents: std::mem::take(&mut agents[id.index()]),
         });
@@ -198,6 +238,7 @@ impl Details {
             result_role: spec.result_role_in(network),
             roles: details.collect(),
             steps,
+            branches: session.branches.clone(),
             recoveries: session.recoveries.clone(),
             log: session.log.clone(),
         }

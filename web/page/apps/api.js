@@ -9,7 +9,7 @@ import { Problem, call } from "../calls.js";
  * @typedef {{role: string, number: number, sender: string, label: string, answers: string[], payload: unknown,
  *   payload_content_type?: string}} Question
  * @typedef {{role: string, name: string, attempts: number, succeeded: boolean, running: boolean, errors: string[],
- *   time_ms: number}} Step
+ *   retrying: boolean, time_ms: number}} Step
  * @typedef {{time_ms: number, cause: string, restarted: string[], unaffected: string[]}} Recovery
  * @typedef {Summary & {input: unknown, input_content_type?: string, result: unknown, result_content_type?: string,
  *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,

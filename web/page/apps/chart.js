@@ -77,7 +77,7 @@ function rowsOf({ steps, recoveries }, lanes) {
 }
 
 /** @param {Step} step */
-export const outcome = (step) => (step.running ? "running" : step.succeeded ? "succeeded" : "failed");
+export const outcome = (step) => (step.running ? "running" : step.retrying ? "retrying" : step.succeeded ? "succeeded" : "failed");
 
 /**
  * @param {string} text

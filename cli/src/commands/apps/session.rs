@@ -211,9 +211,9 @@ async fn shared(command: &Session, session: &v1::AppSession, client: &Client, ou
                 payload: read_payload("the payload", Some(payload))?,
                 question: question.unwrap_or(0),
             };
-            client.signal_app_session(request).await?;
-            let sent = json!({"session": id, "role": role, "label": label, "payload": payload});
-            output.value(&sent, |_| format!("sent `{}` as {}", shown(label), shown(role)))?;
+            let buffered = client.signal_app_session(request).await?.buffered;
+            let sent = json!({"session": id, "role": role, "label": label, "payload": payload, "buffered": buffered});
+            output.value(&sent, |_| text::signalled(role, label, buffered))?;
         }
         Session::Resume { from, role, generation, .. } => {
             let from_stable = *from == ResumeFrom::Stable;

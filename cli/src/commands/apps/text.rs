@@ -8,6 +8,7 @@ use rekindle_client::apps::views::status_name;
 use rekindle_client::families::{fold_names, fold_rows};
 use rekindle_client::terminal::output::{Output, Tone, columns, shown};
 use rekindle_proto::v1;
+use rekindle_statemachine::apps::limits::SUMMARY_ENTRIES;
 use rekindle_statemachine::printable::{excerpt, printable};
 
 /// Characters of a value in `session show`; `-o json` prints all of it.
@@ -56,7 +57,26 @@ pub(super) fn question(role: &str, question: &v1::AppQuestion) -> String {
     let (sender, label, payload) =
         (&question.sender, &question.label, excerpt(&value(question.payload.as_ref()), VALUE_CHARS));
     let (number, answers) = (question.number, question.answers.join(", "));
-    shown(&format!("question {number} for {role}: {label} {payload} from {sender}; answers: {answers}"))
+    let expiry =
+        if question.expires_ms > 0 { format!("; expires {}", time(question.expires_ms)) } else { String::new() };
+    shown(&format!("question {number} for {role}: {label} {payload} from {sender}; answers: {answers}{expiry}"))
+}
+
+pub(super) fn signalled(role: &str, label: &str, is_buffered: bool) -> String {
+    let sent = format!("sent `{}` as {}", shown(label), shown(role));
+    if !is_buffered {
+        return sent;
+    }
+    format!(
+        "{sent}; no question is open, so the signal is buffered and will answer the next one\n\
+         hint: with `--question NUMBER`, a signal is rejected unless that question is open"
+    )
+}
+
+fn branch(branch: &v1::AppBranch) -> String {
+    let closed =
+        if branch.question > 0 { format!("; question {} was not answered", branch.question) } else { String::new() };
+    shown(&format!("{}  `{}` for {}{closed}", time(branch.time_ms), branch.trigger, branch.role))
 }
 
 pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
@@ -81,6 +101,13 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
     if !session.steps.is_empty() {
         lines.push(format!("\n{}", steps(&session.steps).trim_end()));
     }
+    if session.steps.len() >= SUMMARY_ENTRIES {
+        lines.push(format!("(only the {SUMMARY_ENTRIES} most recent steps are counted)"));
+    }
+    if !session.branches.is_empty() {
+        lines.push("\nbranches taken by the runtime".to_owned());
+        lines.extend(session.branches.iter().map(branch));
+    }
     if !session.recoveries.is_empty() {
         lines.push("\nrecoveries".to_owned());
         lines.extend(session.recoveries.iter().map(|it| format!("{}  {}", time(it.time_ms), recovery(it))));
@@ -101,18 +128,20 @@ fn placement(session: &v1::AppSession) -> Vec<String> {
 }
 
 fn steps(steps: &[v1::AppStep]) -> String {
-    let heading = ["ROLE", "STEP", "ATTEMPTS", "OUTCOME", "ERRORS"];
+    let heading = ["ROLE", "STEP", "COUNT", "ATTEMPTS", "OUTCOME", "ERRORS"];
     let cells = |step: &v1::AppStep| {
         let outcome = match (step.running, step.succeeded) {
             (true, _) => "running",
             (false, true) => "succeeded",
+            (false, false) if step.retrying => "retrying",
             (false, false) => "failed",
         };
         let cells = [step.role.clone(), step.name.clone(), step.attempts.to_string(), outcome.to_owned()];
         cells.into_iter().chain(step.errors.iter().cloned()).collect()
     };
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
-    for mut row in fold_rows(steps.iter().map(cells)) {
+    for (mut row, count) in fold_rows(steps.iter().map(cells)) {
+        row.insert(2, count.to_string());
         let further_errors = row.split_off(row.len().min(heading.len()));
         rows.push(row);
         let continuation = |error| std::iter::repeat_n(String::new(), heading.len() - 1).chain([error]).collect();

@@ -214,7 +214,7 @@ class AppWaitRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., or_paused: _Optional[bool] = ..., details: _Optional[bool] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "result", "input", "roles", "steps", "recoveries")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "result", "input", "roles", "steps", "recoveries", "branches")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -236,6 +236,7 @@ class AppSession(_message.Message):
     ROLES_FIELD_NUMBER: _ClassVar[int]
     STEPS_FIELD_NUMBER: _ClassVar[int]
     RECOVERIES_FIELD_NUMBER: _ClassVar[int]
+    BRANCHES_FIELD_NUMBER: _ClassVar[int]
     id: str
     app: str
     revision: int
@@ -250,7 +251,8 @@ class AppSession(_message.Message):
     roles: _containers.RepeatedCompositeFieldContainer[AppRole]
     steps: _containers.RepeatedCompositeFieldContainer[AppStep]
     recoveries: _containers.RepeatedCompositeFieldContainer[AppRecovery]
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ...) -> None: ...
+    branches: _containers.RepeatedCompositeFieldContainer[AppBranch]
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ...) -> None: ...
 
 class AppRole(_message.Message):
     __slots__ = ("name", "external", "outputs", "question", "agents")
@@ -267,21 +269,23 @@ class AppRole(_message.Message):
     def __init__(self, name: _Optional[str] = ..., external: _Optional[bool] = ..., outputs: _Optional[int] = ..., question: _Optional[_Union[AppQuestion, _Mapping]] = ..., agents: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppQuestion(_message.Message):
-    __slots__ = ("number", "sender", "label", "payload", "answers")
+    __slots__ = ("number", "sender", "label", "payload", "answers", "expires_ms")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
     number: int
     sender: str
     label: str
     payload: Payload
     answers: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, number: _Optional[int] = ..., sender: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., answers: _Optional[_Iterable[str]] = ...) -> None: ...
+    expires_ms: int
+    def __init__(self, number: _Optional[int] = ..., sender: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., answers: _Optional[_Iterable[str]] = ..., expires_ms: _Optional[int] = ...) -> None: ...
 
 class AppStep(_message.Message):
-    __slots__ = ("role", "name", "attempts", "succeeded", "running", "errors", "time_ms")
+    __slots__ = ("role", "name", "attempts", "succeeded", "running", "errors", "time_ms", "retrying")
     ROLE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -289,6 +293,7 @@ class AppStep(_message.Message):
     RUNNING_FIELD_NUMBER: _ClassVar[int]
     ERRORS_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    RETRYING_FIELD_NUMBER: _ClassVar[int]
     role: str
     name: str
     attempts: int
@@ -296,7 +301,20 @@ class AppStep(_message.Message):
     running: bool
     errors: _containers.RepeatedScalarFieldContainer[str]
     time_ms: int
-    def __init__(self, role: _Optional[str] = ..., name: _Optional[str] = ..., attempts: _Optional[int] = ..., succeeded: _Optional[bool] = ..., running: _Optional[bool] = ..., errors: _Optional[_Iterable[str]] = ..., time_ms: _Optional[int] = ...) -> None: ...
+    retrying: bool
+    def __init__(self, role: _Optional[str] = ..., name: _Optional[str] = ..., attempts: _Optional[int] = ..., succeeded: _Optional[bool] = ..., running: _Optional[bool] = ..., errors: _Optional[_Iterable[str]] = ..., time_ms: _Optional[int] = ..., retrying: _Optional[bool] = ...) -> None: ...
+
+class AppBranch(_message.Message):
+    __slots__ = ("time_ms", "role", "trigger", "question")
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    TRIGGER_FIELD_NUMBER: _ClassVar[int]
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
+    time_ms: int
+    role: str
+    trigger: str
+    question: int
+    def __init__(self, time_ms: _Optional[int] = ..., role: _Optional[str] = ..., trigger: _Optional[str] = ..., question: _Optional[int] = ...) -> None: ...
 
 class AppRecovery(_message.Message):
     __slots__ = ("time_ms", "cause", "restarted", "unaffected")
@@ -360,8 +378,10 @@ class AppSignalRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., question: _Optional[int] = ...) -> None: ...
 
 class AppSignalReply(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("buffered",)
+    BUFFERED_FIELD_NUMBER: _ClassVar[int]
+    buffered: bool
+    def __init__(self, buffered: _Optional[bool] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
     __slots__ = ("request_id", "id", "action", "reason", "sizes")

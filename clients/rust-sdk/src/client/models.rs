@@ -184,7 +184,7 @@ impl TryFrom<v1::AppSession> for SessionInfo {
             unaffected: it.unaffected,
         });
         let questions = session.roles.into_iter().filter_map(|role| {
-            let v1::AppQuestion { number, sender, label, payload: value, answers } = role.question?;
+            let v1::AppQuestion { number, sender, label, payload: value, answers, .. } = role.question?;
             Some(Question { role: role.name, number, sender, label, payload: payload(value), answers })
         });
         Ok(SessionInfo {

@@ -163,8 +163,8 @@ impl v1::applications_server::Applications for AppsService {
         let signal =
             |payload| SignalRequest { id: id.clone(), role: request.role, label: request.label, payload, question };
         let commit = |payload| self.commit(&caller, Some(request_id), AppCommand::Signal(Box::new(signal(payload))));
-        values::commit_with(&self.cluster, (&id, "the signal"), payload, commit).await?;
-        Ok(Response::new(v1::AppSignalReply {}))
+        let reply = values::commit_with(&self.cluster, (&id, "the signal"), payload, commit).await?;
+        Ok(Response::new(v1::AppSignalReply { buffered: reply == AppReply::Buffered }))
     }
 
     async fn control(&self, request: Request<v1::AppControlRequest>) -> Answer<v1::AppControlReply> {

@@ -54,7 +54,7 @@ impl Trigger {
     const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
     /// As it is written in a protocol.
-    pub(crate) fn source(&self) -> String {
+    pub fn source(&self) -> String {
         match self {
             Trigger::After { ms } => {
                 let (unit, unit_ms) = Trigger::UNITS.into_iter().find(|(_, unit)| ms % unit == 0).unwrap_or(("ms", 1));
