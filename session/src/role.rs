@@ -16,6 +16,7 @@ pub(crate) mod replay;
 pub(crate) mod steps;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::counts::Counts;
@@ -29,6 +30,7 @@ use serde_json::value::RawValue;
 use crate::blobs::Tidy;
 use crate::channel::digest::Digests;
 use crate::channel::inbox::Inbox;
+use crate::channel::message::Message;
 use crate::channel::outbox::Outbox;
 use crate::worker_api::WorkerLine;
 use borders::Borders;
@@ -385,6 +387,19 @@ impl Role {
     pub(crate) fn waits_for_others(&self) -> bool {
         let waits = matches!(self.wait, Some(Wait::Message | Wait::Room));
         waits && self.may_act() && !self.held && self.replay.is_none()
+    }
+
+    /// The messages that it has received and sent and that are still kept, each with its direction and peer.
+    pub(crate) fn messages(&self) -> impl Iterator<Item = (Direction, RoleId, &Arc<Message>)> {
+        let received = self
+            .inboxes
+            .iter()
+            .flat_map(|(&peer, inbox)| inbox.messages().map(move |it| (Direction::Receive, peer, it)));
+        let sent = self
+            .outboxes
+            .iter()
+            .flat_map(|(&peer, outbox)| outbox.messages().map(move |it| (Direction::Send, peer, it)));
+        received.chain(sent)
     }
 
     /// Bytes of all messages that are kept for it.

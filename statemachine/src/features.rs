@@ -55,6 +55,8 @@ pub enum Feature {
     Applications,
     /// A role does not move back and forth between agents that are all out of descriptors, processes or memory.
     ExhaustedAgents,
+    /// A role under retention `durable` can move to another agent's disk.
+    DurableMoves,
 }
 
 impl Feature {
@@ -72,6 +74,7 @@ impl Feature {
             | Feature::OpenStepsExpire
             | Feature::Applications
             | Feature::ExhaustedAgents
+            | Feature::DurableMoves
             | Feature::InheritedSteps => Level(5),
         }
     }

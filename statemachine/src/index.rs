@@ -320,6 +320,11 @@ impl Index {
         self.untold.contains_key(agent)
     }
 
+    /// The agents for which [`Self::awaits_disk_of`] holds.
+    pub(crate) fn awaited_disks(&self) -> impl Iterator<Item = &AgentId> {
+        self.untold.keys()
+    }
+
     /// Whether an agent is there to which a role with this wish may go. One that can go nowhere else may also go to one that is
     /// full.
     pub(crate) fn is_granted(&self, wish: &Wish) -> bool {
@@ -421,7 +426,9 @@ fn wishes(session: &Session) -> BTreeSet<Wish> {
         return astray.filter_map(|(id, _)| placement.preferred(id)).map(wish).flat_map(Wish::by_list).collect();
     }
     let places = session.waits_for_an_agent();
-    let roles = session.numbered_roles().zip(&session.spec.roles).filter(|((_, role), _)| role.can_be_placed());
+    // A transfer never waits for a destination.
+    let waits = |role: &Role| role.can_be_placed() && !role.is_in_transfer();
+    let roles = session.numbered_roles().zip(&session.spec.roles).filter(|((_, role), _)| waits(role));
     let wish = |((id, role), spec): ((RoleId, &Role), &RoleSpec)| match &role.home {
         // If it comes without that disk, the disk is lost.
         Some(home) => Some(Wish {

@@ -29,5 +29,6 @@ pub(crate) mod scene;
 pub(crate) mod start;
 pub(crate) mod stepping;
 mod strategy;
+mod transfer;
 mod trouble;
 pub(crate) mod version;

@@ -138,7 +138,7 @@ pub struct Role {
     /// What it waits for, if that is not its own business.
     pub hold: Option<Hold>,
     /// The disk that its events and messages are on, under retention `durable`. Only an agent that has it runs the role,
-    /// until the disk is lost.
+    /// until the disk is lost or a transfer is committed.
     pub(crate) home: Option<Home>,
     /// Where it stood when it came to its agent.
     pub(crate) arrived: u64,
@@ -278,7 +278,7 @@ impl Session {
 
     /// The agent that a role waits for, because what it did is on that one's disk.
     pub fn missed_agent(&self, role: RoleId) -> Option<&AgentId> {
-        let homeless = self.role(role).filter(|role| role.wants_an_agent())?;
+        let homeless = self.role(role).filter(|role| role.waits_for_its_disk())?;
         homeless.home.as_ref().map(|home| &home.agent)
     }
 
@@ -472,6 +472,21 @@ impl Role {
     /// Whether it is to leave its agent where it stands well for that.
     pub fn is_to_move(&self) -> bool {
         self.moving.is_some()
+    }
+
+    /// Whether it has left the agent whose disk is still its home.
+    pub(crate) fn is_in_transfer(&self) -> bool {
+        self.home.is_some() && self.former.is_some()
+    }
+
+    /// Whether it can be given to the agent that has its disk, and to no other.
+    pub(crate) fn waits_for_its_disk(&self) -> bool {
+        self.can_be_placed() && self.home.is_some() && !self.is_in_transfer()
+    }
+
+    /// The agent that it is being transferred to.
+    pub(crate) fn destination(&self) -> Option<&AgentId> {
+        self.agent.as_ref().filter(|_| self.is_in_transfer())
     }
 
     /// Whether it is only to be started anew there.

@@ -36,12 +36,15 @@ pub struct SessionSpec {
     pub max_rollback: Option<NonZeroU32>,
 }
 
+/// Why a role under retention `durable` cannot move, before feature level 5 or in a session of the first release.
+pub(crate) const STAYS_ON_DISK: &str = "stays where its messages are on disk: its session has the retention `durable`";
+
 impl SessionSpec {
     /// Why a role cannot go on at another agent, as a sentence without its subject; `None` if it can.
     pub fn why_it_stays(&self, role: RoleId) -> Option<String> {
         let spec = self.roles.get(role.index())?;
-        if self.retention == Retention::Durable {
-            Some("stays where its messages are on disk: its session has the retention `durable`".to_owned())
+        if self.retention == Retention::Durable && self.rules != Rules::Current {
+            Some(STAYS_ON_DISK.to_owned())
         } else if spec.mode == Mode::Restart {
             Some("can only begin anew, so all its work would be done again: `session restart` does that".to_owned())
         } else {

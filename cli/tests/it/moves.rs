@@ -1,11 +1,12 @@
 //! Roles move from one agent to another, with real processes.
 
+use std::collections::BTreeMap;
 use std::process::Output;
 
 use nix::sys::signal::Signal;
 
 use crate::stream::{RECEIVES, Site, incarnations};
-use crate::support::{finish, last_json, wait_for};
+use crate::support::{Running, finish, last_json, wait_for};
 
 /// B goes on where it saved its state, which is after each number.
 const SAVES: &str = r#"
@@ -82,6 +83,47 @@ fn a_role_goes_where_an_operator_sends_it_and_does_nothing_twice() {
     }
     let session = site.completed();
     assert_eq!(incarnations(&session), [1, 3], "{session}");
+}
+
+fn durable(b: &str) -> String {
+    format!("retention = \"durable\"\nmax_restarts = 100\n{}", deployment(b))
+}
+
+/// The first agent and its disk are gone for good, and the second crashes: the replay needs the messages that moved.
+#[test]
+fn a_durable_role_takes_its_messages_to_the_next_disk() {
+    let site = Site::start(&durable("replay"), RECEIVES);
+    let mut agents = BTreeMap::from(["east", "west"].map(|name| (name.to_owned(), site.agent(name))));
+    site.run();
+    wait_for("progress", || site.seen() > 20);
+    let (a, b) = (agent_of(&site, 0), agent_of(&site, 1));
+    let drained = drain(&site, &b);
+    assert!(drained.status.success() && !String::from_utf8_lossy(&drained.stderr).contains("does not leave"));
+    wait_for("B to move", || has_settled_on(&site, &a));
+    agents.values_mut().for_each(Running::kill);
+    assert!(finish(&mut site.client(&["agent", "lost", &b, "--force"])).status.success());
+    let _restarted = site.agent(&a);
+    site.completed();
+}
+
+/// Whether B is on this agent, and no recovery is open.
+fn has_settled_on(site: &Site, agent: &str) -> bool {
+    let session = site.session().expect("a session");
+    session["roles"][1]["agent"] == agent && session["phase"] != "recovering"
+}
+
+#[test]
+fn a_durable_role_moves_with_its_checkpoint_when_its_agent_shuts_down() {
+    let site = Site::start(&durable("checkpoint"), SAVES);
+    let mut agents =
+        BTreeMap::from(["east", "west"].map(|name| (name.to_owned(), site.agent_with(name, &["--drain", "10m"]))));
+    site.run();
+    wait_for("progress", || site.seen() > 20);
+    let source = agents.get_mut(&agent_of(&site, 1)).expect("one of the two");
+    source.signal(Signal::SIGTERM);
+    assert!(source.ended().success());
+    let session = site.completed();
+    assert_eq!(incarnations(&session), [1, 2], "{session}");
 }
 
 /// There is no other agent: the role stays, and goes on.

@@ -95,9 +95,8 @@ impl Fault {
     fn is_possible(self, setting: &Setting) -> bool {
         match self {
             Fault::Stall => setting.spec.roles.iter().all(|role| role.stall_timeout_ms.is_some()),
-            Fault::LoseAgent => !setting.pinned && setting.agents > 1,
+            Fault::LoseAgent | Fault::Move => !setting.pinned && setting.agents > 1,
             Fault::Apart => setting.agents > 1,
-            Fault::Move => !setting.pinned && setting.agents > 1 && setting.spec.retention != Retention::Durable,
             Fault::LoseBlob => setting.blobs,
             Fault::CopyDisk | Fault::OldDisk => setting.spec.retention == Retention::Durable,
             _ => true,
@@ -148,7 +147,8 @@ pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTre
         }
     }
     // Drawn last, so that the others of a seed are what they were before there was this one.
-    let moves = if Fault::Move.is_possible(setting) { dice.below(3) } else { 0 };
+    let is_durable = setting.spec.retention == Retention::Durable;
+    let moves = if Fault::Move.is_possible(setting) && !is_durable { dice.below(3) } else { 0 };
     faults.extend((FIRST_MOVE..).take(moves).map(|number| {
         let step = dice.below(horizon) as u64;
         Planned { number, step, fault: Fault::Move, draw: dice.roll(), lasts_ms: 0 }
@@ -167,6 +167,10 @@ pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTre
     if seed % 10 == 5 {
         faults.extend(strays(dice, &faults, horizon));
     }
+    if Fault::Move.is_possible(setting) && is_durable {
+        // With dice of their own, so that the rest of a recorded seed stays the same.
+        faults.extend(transfers(&mut Dice::new(!seed), &faults, horizon));
+    }
     faults.retain(|planned| !without.contains(&planned.number));
     faults.sort_by_key(|planned| planned.step);
     faults
@@ -180,6 +184,16 @@ fn strays(dice: &mut Dice, others: &[Planned], horizon: usize) -> Vec<Planned> {
         Planned { number, step, fault, draw: dice.roll(), lasts_ms: 0 }
     };
     (FIRST_STRAY..).zip([Fault::Save, Fault::Save, Fault::Namesake]).map(stray).collect()
+}
+
+/// Moves between disks, each shortly before another fault if there is one, which then interrupts it.
+fn transfers(dice: &mut Dice, others: &[Planned], horizon: usize) -> Vec<Planned> {
+    let transfer = |number| {
+        let other = others.get(dice.below(others.len() + 1));
+        let step = other.map_or(dice.below(horizon) as u64, |other| other.step.saturating_sub(dice.below(60) as u64));
+        Planned { number, step, fault: Fault::Move, draw: dice.roll(), lasts_ms: 0 }
+    };
+    (FIRST_MOVE..).take(2).map(transfer).collect()
 }
 
 fn small(step: u64) -> usize {

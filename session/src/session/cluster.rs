@@ -5,10 +5,11 @@ use std::time::Instant;
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::recovery::policy::FailureKind;
 use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Rejection, Reply};
-use rekindle_statemachine::effect::{Goal, Order, RestartOrder, Restore, RoleOrder};
+use rekindle_statemachine::effect::{Goal, Order, Place, RestartOrder, Restore, RoleOrder};
 use rekindle_statemachine::ids::Incarnation;
 
 use super::Session;
+use super::config::Config;
 use super::effects::{Effect, Wanted};
 use super::migrations::{self, Lacking};
 use super::processes::Processes;
@@ -76,6 +77,12 @@ impl Session {
 
     fn run(&mut self, now: Instant) {
         self.migrations.drop_confirmed();
+        let Config { places, setup, .. } = &self.config;
+        let is_elsewhere = |place: &Place| !place.agent.0.is_empty() && place.agent != setup.me;
+        self.disk.delete_moved(|id| places.get(id.index()).is_some_and(is_elsewhere));
+        if std::mem::take(&mut self.config.transferring) {
+            self.router().stir_everything();
+        }
         self.router().release_outlived();
         // A role that has asked to leave waits for the answer, because this order may be older than the request.
         for (&id, role) in self.roles.iter_mut().filter(|(_, role)| role.departure != Departure::Asked) {
@@ -140,6 +147,8 @@ impl Session {
                 (_, None) => self.effects.fault(id, "is to be left alone, and is not here"),
             }
         }
+        let mut restarts = restore.roles.iter().filter_map(|role| role.restart.as_ref());
+        self.config.transferring = self.config.durable && restarts.any(|restart| !restart.former.agent.0.is_empty());
         self.router().send_again(&restore.roles, &before);
         if !restore.paused {
             self.miss_lost_messages(&restore.roles);
@@ -203,11 +212,15 @@ impl Session {
     ) {
         self.processes.retire(&mut self.effects, &self.config, &mut self.roles, id, order.gently, now);
         let draining = self.migrations.is_draining();
+        let is_new_here = migrations::comes_from_elsewhere(&self.config, self.roles.get(&id), order);
         let restart = Restart { config: &self.config, id, incarnation, order, orders, draining };
         let role = restart.role(&mut self.roles, &mut self.disk.kept, &mut self.links, now);
         let Some((launch, role)) = role.and_then(|role| Some((restart.launch(&role)?, role))) else {
             return self.effects.fault(id, "an order that does not fit its protocol is ignored");
         };
+        if is_new_here {
+            self.disk.adopt(id, &role);
+        }
         self.disk.restart(id, &role);
         self.processes.launch(&mut self.effects, Box::new(launch));
         self.roles.insert(id, role);
@@ -348,7 +361,10 @@ impl Session {
     fn depart(&mut self, id: RoleId, next: Option<Incarnation>) {
         let Some(role) = self.roles.remove(&id) else { return };
         self.processes.stop(&mut self.effects, id, next.is_some());
-        self.disk.leave(id);
+        if self.config.durable {
+            // This disk may still be the role's home: if the transfer is aborted, the role restarts here.
+            self.disk.kept.roles.insert(id, migrations::belongings(&role));
+        }
         if let Some(next) = next {
             self.migrations.keep(id, &role, next);
         }

@@ -42,6 +42,8 @@ pub(super) struct Config {
     pub(super) recovery: RecoveryNumber,
     /// The last order was `Run`.
     pub(super) runs: bool,
+    /// A role is moving to another disk. An abort would undo its acknowledgements, so no report may rely on them yet.
+    pub(super) transferring: bool,
     /// Of every role of the protocol.
     pub(super) places: Vec<Place>,
     /// Of every role of the protocol, by the last `Restore`.
@@ -70,6 +72,7 @@ impl Config {
             revision: 0,
             recovery: restore.recovery,
             runs: false,
+            transferring: false,
             places: Vec::new(),
             incarnations: Vec::new(),
             outlived: BTreeSet::new(),

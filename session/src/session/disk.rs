@@ -14,7 +14,7 @@ use crate::store::{Change, Kept};
 pub(super) struct Disk {
     /// The requested and the synced changes. Nothing that depends on a change leaves this agent before it is synced.
     pub(super) ledger: Ledger,
-    /// Messages of roles that have not started in this process yet, from disk or from their former agent.
+    /// Messages of roles that do not run in this process: from disk, from their former agent, or of a transfer that may be aborted.
     pub(super) kept: Kept,
 }
 
@@ -63,8 +63,18 @@ impl Disk {
         self.ledger.ask(|| Change::Forget { role: id, incarnation, base: role.monitor.history().base.clone() });
     }
 
-    /// The role runs elsewhere from now on.
-    pub(super) fn leave(&mut self, role: RoleId) {
-        self.ledger.ask(|| Change::Leave { role });
+    /// Stores the messages of a role that has come from another agent, in place of any from an earlier stay.
+    pub(super) fn adopt(&mut self, id: RoleId, role: &Role) {
+        self.ledger.ask(|| Change::Leave { role: id });
+        for (direction, peer, message) in role.messages() {
+            self.message(id, peer, direction, Arc::clone(message));
+        }
+    }
+
+    /// Deletes the roles that have left, once they run on other agents.
+    pub(super) fn delete_moved(&mut self, runs_elsewhere: impl Fn(RoleId) -> bool) {
+        for (role, _) in self.kept.roles.extract_if(.., |role, _| runs_elsewhere(*role)) {
+            self.ledger.ask(|| Change::Leave { role });
+        }
     }
 }

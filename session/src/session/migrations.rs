@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rekindle_protocol::history::History;
-use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::effect::{Goal, Order, Place, RestartOrder};
 use rekindle_statemachine::ids::Incarnation;
 
 use super::config::Config;
 use super::rules::Roles;
 use crate::role::{Departure, Role, Stage};
-use crate::store::{KeptRole, Messages};
+use crate::store::KeptRole;
 
 #[derive(Debug, Default)]
 pub(super) struct Migrations {
@@ -154,15 +154,10 @@ pub(super) fn comes_from_elsewhere(config: &Config, known: Option<&Role>, restar
     !former.0.is_empty() && *former != config.setup.me && !came_before
 }
 
-fn belongings(role: &Role) -> KeptRole {
+pub(super) fn belongings(role: &Role) -> KeptRole {
     let mut kept = KeptRole { incarnation: role.incarnation, ..KeptRole::default() };
-    for (peer, inbox) in &role.inboxes {
-        let messages: Messages = inbox.messages().map(|message| (message.index, Arc::clone(message))).collect();
-        kept.messages.insert((Direction::Receive, *peer), messages);
-    }
-    for (peer, outbox) in &role.outboxes {
-        let messages: Messages = outbox.messages().map(|message| (message.index, Arc::clone(message))).collect();
-        kept.messages.insert((Direction::Send, *peer), messages);
+    for (direction, peer, message) in role.messages() {
+        kept.messages.entry((direction, peer)).or_default().insert(message.index, Arc::clone(message));
     }
     kept
 }

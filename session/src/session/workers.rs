@@ -229,7 +229,7 @@ impl Session {
             let next = role.next();
             let early = exit.success() && !next.is_empty();
             self.fail(id, if early { FailureCause::EndedEarly { next } } else { exit.cause() }, now);
-        } else if !role.held && role.all_held() {
+        } else if !role.held && !scope.config.transferring && role.all_held() {
             // The log takes a finished role's events as proven, so none of its messages may be lost with this agent.
             role.stage = Stage::Over;
             reports::finish(&mut scope, (!exit.success()).then(|| exit.cause()));

@@ -1,11 +1,14 @@
 //! Agents come and go: their leases, and the sessions that this concerns.
 
+use std::collections::VecDeque;
+
 use rekindle_protocol::image::RoleId;
 
 use crate::access::TokenDigest;
 use crate::agents::{Agent, OnDisk, Reached, Shown, check_agent, check_name};
 use crate::command::{Duty, Rejection, Reply};
 use crate::effect::Effect;
+use crate::features::Feature;
 use crate::ids::{AgentId, AgentInstance, SessionId, StoreId};
 use crate::limits;
 use crate::machine::StateMachine;
@@ -59,7 +62,23 @@ impl StateMachine {
 
     /// Whether sessions wait for what [`Command::CatchUp`](crate::command::Command::CatchUp) does.
     pub fn is_behind(&self) -> bool {
-        !self.index.leaving.is_empty() || self.index.next_to_place().is_some()
+        !self.index.leaving.is_empty()
+            || self.index.next_to_place().is_some()
+            || self.held_by_cordons().next().is_some()
+    }
+
+    /// Sessions that wait for the disk of a cordoned or draining agent which is back. Only it can run their roles, or hand them over.
+    fn held_by_cordons(&self) -> impl Iterator<Item = &SessionId> {
+        let is_back = move |agent: &&AgentId| {
+            self.level().has(Feature::DurableMoves) && self.duty(agent) != Duty::Open && self.agent(agent).is_some()
+        };
+        self.index.awaited_disks().filter(is_back).flat_map(move |agent| {
+            let waits = move |session: &Session| {
+                session.numbered_roles().any(|(id, _)| session.missed_agent(id) == Some(agent))
+            };
+            let at_home = self.index.homes.get(agent).into_iter().flatten();
+            at_home.filter(move |session| self.session(session).is_some_and(waits))
+        })
     }
 
     /// Whether what an agent has on disk of sessions that it has no order of is over. It is not while one waits for that disk, as
@@ -83,8 +102,8 @@ impl StateMachine {
             let has_restored = matches!(&session.phase, Phase::Restoring(open) if open.has_restored(*id));
             let kept = disk.get(&(session.id.clone(), session.generation, *id));
             if role.restarting && !has_restored {
-                // Of one that has done nothing here there may be nothing.
-                kept.map_or(role.arrived, |kept| standing(session, *id, *kept)) < known.position
+                // Of one that has done nothing here there may be nothing, or a copy from an earlier stay.
+                kept.map_or(0, |kept| standing(session, *id, *kept)).max(role.arrived) < known.position
             } else {
                 kept.is_none_or(|kept| *kept < known)
             }
@@ -272,8 +291,9 @@ impl StateMachine {
             room -= 1;
             self.lose_roles(moment, &session, &gone, if host { Gone::Host } else { Gone::Lease }, effects)?;
         }
+        let mut held: VecDeque<SessionId> = self.held_by_cordons().take(room).cloned().collect();
         while room > 0
-            && let Some(session) = self.index.next_to_place().cloned()
+            && let Some(session) = held.pop_front().or_else(|| self.index.next_to_place().cloned())
         {
             room -= 1;
             self.on(moment, &session, |scene, session| {

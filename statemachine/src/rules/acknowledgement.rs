@@ -8,7 +8,7 @@ use crate::events::SessionEventKind;
 use crate::ids::RecoveryNumber;
 use crate::recovery::{Acknowledged, Ending, Restoring, Stage};
 use crate::rules::scene::{Process, Scene, require_current};
-use crate::rules::{forgetting, orders};
+use crate::rules::{forgetting, orders, transfer};
 use crate::session::{Phase, Role, Session};
 
 /// Handles [`AgentReport::AcknowledgeRestore`](crate::command::AgentReport::AcknowledgeRestore).
@@ -39,8 +39,12 @@ pub(crate) fn acknowledge(
         Some(named) => return Err(Rejection::StaleOrder { current, named }),
     };
     open.acknowledged.insert(process.role, acknowledged);
+    let has_moved = transfer::commit(scene, &mut session.roles[process.role.index()]);
     if session.paused.is_none() && is_complete(open, &session.roles, current) {
         resume(scene, session, effects);
+    } else if has_moved {
+        // The directives no longer name the source.
+        orders::order_everyone(session, effects);
     }
     Ok(Reply::Done)
 }

@@ -13,12 +13,13 @@ use rekindle_protocol::recovery::policy::{FailureKind, Retention};
 
 use crate::command::FailureCause;
 use crate::effect::Effect;
+use crate::features::Feature;
 use crate::ids::{AgentId, StoreId};
 use crate::recovery::FailedRole;
 use crate::rules::opening::{self, Failure};
 use crate::rules::placement::{is_there, owner};
 use crate::rules::scene::Scene;
-use crate::rules::{budget, ending, orders, pause, placement, trouble};
+use crate::rules::{budget, ending, orders, pause, placement, transfer, trouble};
 use crate::session::{Phase, Role, Session};
 use crate::spec::Rules;
 
@@ -64,8 +65,12 @@ fn fail_roles(
     let (retention, rules) = (session.spec.retention, session.spec.rules);
     let lost_before = trouble::lost_lately(session, scene.moment.time);
     let (mut fresh, mut left) = (Vec::new(), false);
-    for (id, role) in (0u16..).map(RoleId).zip(&mut session.roles) {
-        let Some(kind) = failure(role) else { continue };
+    let kinds: Vec<Option<FailureKind>> = session.roles.iter().map(failure).collect();
+    if kinds.iter().any(Option::is_some) {
+        transfer::abort(scene, session, lost);
+    }
+    for ((id, role), kind) in (0u16..).map(RoleId).zip(&mut session.roles).zip(kinds) {
+        let Some(kind) = kind else { continue };
         if rules == Rules::Current && retention != Retention::Durable && role.is_done_for_good() {
             role.outlive_its_agent(retention);
             left = true;
@@ -121,6 +126,10 @@ fn fail_roles(
 
 /// How this fails a role, if it does.
 fn failure_of(role: &Role, agent: &AgentId, gone: Gone) -> Option<FailureKind> {
+    if role.destination() == Some(agent) {
+        // Its home is still the source disk.
+        return Some(FailureKind::Supervisor);
+    }
     let runs = role.agent.as_ref() == Some(agent) || role.former.as_ref() == Some(agent);
     let home = role.home.as_ref().filter(|home| home.agent == *agent);
     let disk_is_lost = match gone {
@@ -148,7 +157,7 @@ pub(crate) fn come_home(scene: &Scene<'_>, session: &mut Session, effects: &mut 
     };
     let mut back: BTreeMap<AgentId, Vec<RoleId>> = BTreeMap::new();
     for (id, role) in (0u16..).map(RoleId).zip(&mut session.roles) {
-        let home = role.home.as_ref().filter(|home| role.wants_an_agent() && is_there(scene, home));
+        let home = role.home.as_ref().filter(|home| role.waits_for_its_disk() && is_there(scene, home));
         if let Some(agent) = home.map(|home| home.agent.clone()) {
             back.entry(agent.clone()).or_default().extend(awaited.contains(&id).then_some(id));
             role.agent = Some(agent);
@@ -162,8 +171,17 @@ pub(crate) fn come_home(scene: &Scene<'_>, session: &mut Session, effects: &mut 
                 let asked = session.orders.get(agent).and_then(|standing| standing.asked.clone());
                 roles.extend(asked.into_iter().flatten().filter(|role| awaited.contains(role)));
             }
-            let asked = back.into_iter().map(|(agent, roles)| (agent, Some(roles).filter(|roles| !roles.is_empty())));
-            orders::order(session, effects, asked);
+            // After an aborted transfer, the source may have other roles, which stay frozen.
+            let is_frozen = |agent: &AgentId| {
+                scene.moment.speaks(Feature::DurableMoves)
+                    && session.orders.get(agent).is_some_and(|it| it.asked.is_some())
+            };
+            let ask = |(agent, roles): (AgentId, Vec<RoleId>)| {
+                let roles = (!roles.is_empty() || is_frozen(&agent)).then_some(roles);
+                (agent, roles)
+            };
+            let asked: Vec<_> = back.into_iter().map(ask).collect();
+            orders::order(session, effects, asked.into_iter());
         }
         Phase::Restoring(_) | Phase::Running | Phase::Ended { .. } => orders::order_everyone(session, effects),
     }

@@ -2,7 +2,7 @@
 //! them go where nothing of their work is done twice.
 
 use rekindle_protocol::image::RoleId;
-use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
+use rekindle_protocol::recovery::policy::{FailureKind, Mode};
 
 use crate::command::{FailureCause, Rejection, Reply};
 use crate::effect::Effect;
@@ -13,7 +13,7 @@ use crate::rules::opening::{self, Failure};
 use crate::rules::scene::{Report, Scene, reconcile, require_current, require_live, require_named};
 use crate::rules::{orders, placement};
 use crate::session::{Moving, Phase, Session};
-use crate::spec::Rules;
+use crate::spec::{Rules, STAYS_ON_DISK};
 
 /// Handles [`Command::RestartRole`](crate::command::Command::RestartRole). Whoever asks again does not want to wait until the role
 /// stands well for that: then it is asked where it stands.
@@ -66,6 +66,9 @@ pub(crate) fn move_role(
     }
     if role.agent.is_some() && role.agent.as_ref() == to {
         return Ok(Reply::Done);
+    }
+    if placement::is_tied_to_disk(scene, &session.spec) {
+        return refused(STAYS_ON_DISK.to_owned());
     }
     if let Some(why) = session.spec.why_it_stays(id) {
         return refused(why);
@@ -128,14 +131,12 @@ pub(crate) fn leave_role(
         open(scene, session, Failure { failed, history: Some(history), last_words: String::new() }, effects);
         return Ok(Reply::Done);
     }
-    // What is on a disk stays there.
-    let durable = session.spec.retention == Retention::Durable;
     let to = role.moving.as_ref().and_then(|moving| moving.to.clone());
     let can_go = match &to {
         Some(to) => placement::may_go_to(scene, &session.spec, id, to),
         None => placement::can_go_elsewhere(scene, &session.spec, &session.roles, id),
     };
-    if durable || !can_go {
+    if placement::is_tied_to_disk(scene, &session.spec) || !can_go {
         if session.roles[id.index()].moving.take().is_none() {
             return Err(Rejection::NowhereElse { role: name });
         }

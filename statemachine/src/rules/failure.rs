@@ -9,8 +9,8 @@ use crate::ids::EntryTime;
 use crate::recovery::{FailedRole, Scope};
 use crate::rules::budget::{self, Verdict};
 use crate::rules::opening::{self, Failure};
-use crate::rules::scene::{Report, Scene, reconcile, require_current};
-use crate::rules::{ending, pause, placement, trouble, version};
+use crate::rules::scene::{Process, Report, Scene, reconcile, require_current};
+use crate::rules::{ending, pause, placement, transfer, trouble, version};
 use crate::session::Session;
 use crate::spec::Rules;
 
@@ -37,6 +37,10 @@ pub(crate) fn report_failure(
         return Err(Rejection::Invalid(format!("role `{name}` is done")));
     }
     let cause = seen.cause.bounded();
+    if role.destination().is_some() {
+        fail_at_destination(scene, session, process, seen, effects);
+        return Ok(Reply::Done);
+    }
     if let FailureCause::CannotRun { message } = &cause
         && budget::ends_sessions(session.spec.budget)
     {
@@ -72,6 +76,22 @@ pub(crate) fn report_failure(
     let failure = Failure { failed, history: Some(history), last_words };
     opening::open(scene, session, vec![failure], scope, seen.detected, effects);
     Ok(Reply::Done)
+}
+
+/// A role that fails during a transfer has done nothing new, and restarts from its source disk. The budget does not count that.
+fn fail_at_destination(
+    scene: &Scene<'_>,
+    session: &mut Session,
+    process: Process,
+    seen: &Seen<'_>,
+    effects: &mut Vec<Effect>,
+) {
+    let (kind, cause) = (seen.kind.min(FailureKind::Supervisor), seen.cause.bounded());
+    let failed = FailedRole { role: process.role, kind, cause, incarnation: process.incarnation };
+    transfer::note_failure(session, &failed, scene.moment.time);
+    let history = Some(session.roles[process.role.index()].recorded.clone());
+    let failure = Failure { failed, history, last_words: cut_front(seen.last_words) };
+    opening::open(scene, session, vec![failure], Scope::Minimal, seen.detected, effects);
 }
 
 /// What a failed role has done, and whether that is all. If a role cannot run because what is reported of it is refused, nobody can

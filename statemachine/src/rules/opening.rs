@@ -12,7 +12,7 @@ use crate::events::SessionEventKind;
 use crate::ids::{AgentId, EntryTime, Epoch, RecoveryNumber};
 use crate::recovery::{Ending, FailedRole, Gathering, Opening, Restoring, Scope};
 use crate::rules::scene::Scene;
-use crate::rules::{decision, orders, strategy, version};
+use crate::rules::{decision, orders, strategy, transfer, version};
 use crate::session::{Phase, Role, Session};
 use crate::spec::Strategy;
 
@@ -44,6 +44,7 @@ pub(super) fn open(
     let scope = if all_for_one { Scope::All } else { scope };
     let number = session.recoveries().next_back().map_or(0, |last| last.opening.number.0) + 1;
     let busy = busy_agents(session);
+    transfer::abort(scene, session, None);
     let (failures, scope) = supersede(session, fresh, scope);
     for role in failures.keys() {
         session.roles[role.index()].done = false;

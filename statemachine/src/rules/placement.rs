@@ -55,18 +55,26 @@ pub(super) fn can_go_elsewhere_than(
     agent.is_none() && scene.index.least_loaded(&group).filter(other).any(has_room)
 }
 
-/// Whether a role, whose messages are on no disk, may go to this agent, if somebody wants it there. That is full or not.
+/// Whether the roles of a session must stay with the disks that have their messages.
+pub(super) fn is_tied_to_disk(scene: &Scene<'_>, spec: &SessionSpec) -> bool {
+    let can_transfer = scene.moment.speaks(Feature::DurableMoves) && spec.rules == Rules::Current;
+    spec.retention == Retention::Durable && !can_transfer
+}
+
+/// Whether an operator may send a role to this agent, even if that is full.
 pub(super) fn may_go_to(scene: &Scene<'_>, spec: &SessionSpec, id: RoleId, agent: &AgentId) -> bool {
     let wish = spec.roles.get(id.index()).map(|role| Wish::of(scene.namespace, spec, id, role));
     wish.is_some_and(|wish| {
-        wish.agent.is_none_or(|only| only == *agent) && !wish.group.disk && scene.index.is_one_of(&wish.group, agent)
+        wish.agent.is_none_or(|only| only == *agent)
+            && !is_tied_to_disk(scene, spec)
+            && scene.index.is_one_of(&wish.group, agent)
     })
 }
 
 /// Gives every role without an agent the agent that may run it and runs the least, if there is one: least of this session,
 /// then least of all, then first by name. One that the role has left, or that could not run it lately, comes last; one that takes
-/// no roles gets back what has just left it, if nobody else takes it. A role whose messages are on a disk goes where that is.
-/// Whether any was placed.
+/// no roles gets back what has just left it, if nobody else takes it. A role whose messages are on a disk goes where that is,
+/// unless it is in a transfer. Whether any was placed.
 pub(super) fn place(scene: &Scene<'_>, spec: &SessionSpec, roles: &mut [Role]) -> bool {
     let mut here: BTreeMap<AgentId, u64> = BTreeMap::new();
     for agent in roles.iter().filter_map(|role| role.agent.clone()) {
@@ -80,9 +88,9 @@ pub(super) fn place(scene: &Scene<'_>, spec: &SessionSpec, roles: &mut [Role]) -
         let wish = Wish::of(scene.namespace, spec, id, role_spec);
         let to = role.moving.take().and_then(|moving| moving.to);
         let to = to.filter(|to| may_go_to(scene, spec, id, to));
-        let agent = match (&role.home, &wish.agent) {
-            _ if to.is_some() => to,
+        let agent = match (role.home.as_ref().filter(|_| !role.is_in_transfer()), &wish.agent) {
             (Some(home), _) => is_there(scene, home).then(|| home.agent.clone()),
+            _ if to.is_some() => to,
             (None, Some(agent)) => scene.index.is_granted(&wish).then(|| agent.clone()),
             (None, None) => {
                 let fits =
@@ -97,12 +105,15 @@ pub(super) fn place(scene: &Scene<'_>, spec: &SessionSpec, roles: &mut [Role]) -
                     .or_else(|| back_again(scene, spec.rules, role))
             }
         };
+        // A transfer without another destination ends where it began.
+        let stays_home = role.is_in_transfer() && (agent.is_none() || agent == role.former);
+        let agent = if stays_home { role.former.take() } else { agent };
         if let Some(agent) = agent {
             *here.entry(agent.clone()).or_default() += 1;
             let stays = role.home.is_some() && scene.moment.speaks(Feature::StaysAtHome);
             role.arrived = if stays { role.arrived.min(role.known()) } else { role.known() };
             let known = scene.agents.get(&agent);
-            if let Some(known) = known.filter(|_| disk) {
+            if let Some(known) = known.filter(|_| disk && !role.is_in_transfer()) {
                 role.home = Some(Home { agent: agent.clone(), store: known.store });
             }
             role.astray = known.is_some_and(|known| is_astray(spec, id, role, known));

@@ -66,6 +66,10 @@ pub(super) fn leave_host(scene: &Scene<'_>, session: &mut Session, failed: &mut 
     let Some(agent) = role.agent.clone() else { return false };
     let avoided = equally_exhausted(scene, role, &agent, &why);
     note_unfit(role, agent, why, now);
+    if role.is_in_transfer() {
+        // The recovery that follows aborts the transfer.
+        return true;
+    }
     // What is on a disk stays there, and what the log knows of the peers counts on it.
     let on_disk = retention == Retention::Durable && session.roles.iter().any(|role| role.known() > 0);
     if on_disk || !placement::can_go_elsewhere_than(scene, &session.spec, &session.roles, failed.role, &avoided) {

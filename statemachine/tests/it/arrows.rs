@@ -43,7 +43,7 @@ const LAYERS: [&str; 34] = [
 ];
 
 /// The rules, likewise: what they share, and above that one handler per command.
-const RULES: [&str; 29] = [
+const RULES: [&str; 30] = [
     "scene",
     "strategy",
     "version",
@@ -54,6 +54,7 @@ const RULES: [&str; 29] = [
     "budget",
     "trouble",
     "decision",
+    "transfer",
     "opening",
     "pause",
     "failure",

@@ -125,7 +125,7 @@ pub(in crate::session) fn saved(scope: &mut Scope, name: BlobName, outcome: Resu
 
 /// Sends checkpoints to the cluster, as far as every message before them is held.
 pub(in crate::session) fn store(scope: &mut Scope) {
-    while scope.role.stage != Stage::Over && store_next(scope).is_some() {}
+    while scope.role.stage != Stage::Over && !scope.config.transferring && store_next(scope).is_some() {}
 }
 
 fn store_next(scope: &mut Scope) -> Option<()> {
