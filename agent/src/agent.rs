@@ -234,13 +234,20 @@ impl Agent {
         };
         let (linked, failed, here) = (stop.clone(), Arc::clone(&failure), sessions.clone());
         tasks.spawn(async move {
-            match linked.run_until_cancelled(Link::new(setup).run()).await {
+            let mut link = Link::new(setup);
+            match linked.run_until_cancelled(link.run()).await {
                 Some(error) => {
                     failed.get_or_init(|| error);
                     here.clear().await;
                 }
                 // Somebody ends this agent.
-                None => here.dismiss("its agent ends").await,
+                None => {
+                    here.dismiss("its agent ends").await;
+                    // An embedded agent does not drain: it stops together with its cluster.
+                    if here.said().ending {
+                        link.release().await;
+                    }
+                }
             }
             linked.cancel();
         });

@@ -84,6 +84,8 @@ pub(crate) struct Link {
     asked_about: Option<Named>,
 }
 
+/// How long an exiting agent tries to reach the leader, unless its host is overloaded.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Answers to questions that wait.
 const ANSWERS: usize = 16;
 /// Whoever asks for logs waits no longer than this.
@@ -170,24 +172,9 @@ impl Link {
     }
 
     /// Holds the link until it is dropped, or until the agent is not to go on.
-    pub(crate) async fn run(mut self) -> AgentError {
+    pub(crate) async fn run(&mut self) -> AgentError {
         loop {
-            let hello = v1::Hello {
-                agent: self.agent.0.clone(),
-                instance: self.instance.0,
-                address: self.address.clone(),
-                held_instance: self.held.map_or(0, |held| held.0),
-                token: self.token.digits().to_vec(),
-                store: self.store.id().0,
-                labels: self.labels.clone(),
-                capacity: self.capacity.map_or(0, NonZeroU32::get),
-                cluster: self.belonging.cluster().to_vec(),
-                highest_level: Level::HIGHEST.0,
-                load: self.measure_load(),
-                blobs: self.blobs.as_ref().map(Blobs::url).unwrap_or_default().to_owned(),
-                // A process that has held a lease has seen to its disk.
-                on_disk: if self.held.is_none() { self.store.reached().await } else { None },
-            };
+            let hello = self.hello().await;
             let lapse = self.lapses_at();
             let over = tokio::select! {
                 attached = self.endpoints.attach(&hello) => self.serve(attached).await,
@@ -209,8 +196,39 @@ impl Link {
                     self.store.start_over().await;
                     self.endpoints.back_off().await;
                 }
-                Over::Superseded(address) => return AgentError::Superseded { agent: self.agent, address },
+                Over::Superseded(address) => return AgentError::Superseded { agent: self.agent.clone(), address },
             }
+        }
+    }
+
+    /// Gives up the lease, so that the cluster places no work on it. Every worker must be gone.
+    pub(crate) async fn release(&mut self) {
+        if self.held != Some(self.instance) {
+            return;
+        }
+        let hello = v1::Hello { exiting: true, ..self.hello().await };
+        if timeout(RELEASE_TIMEOUT * Load(hello.load).slowdown(), self.endpoints.attach(&hello)).await.is_err() {
+            tracing::info!(agent = %self.agent, "no leader confirmed the shutdown; the lease will expire");
+        }
+    }
+
+    async fn hello(&mut self) -> v1::Hello {
+        v1::Hello {
+            agent: self.agent.0.clone(),
+            instance: self.instance.0,
+            address: self.address.clone(),
+            held_instance: self.held.map_or(0, |held| held.0),
+            token: self.token.digits().to_vec(),
+            store: self.store.id().0,
+            labels: self.labels.clone(),
+            capacity: self.capacity.map_or(0, NonZeroU32::get),
+            cluster: self.belonging.cluster().to_vec(),
+            highest_level: Level::HIGHEST.0,
+            load: self.measure_load(),
+            blobs: self.blobs.as_ref().map(Blobs::url).unwrap_or_default().to_owned(),
+            exiting: false,
+            // A process that has held a lease has seen to its disk.
+            on_disk: if self.held.is_none() { self.store.reached().await } else { None },
         }
     }
 

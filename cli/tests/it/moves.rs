@@ -154,6 +154,37 @@ fn an_agent_ends_whole_while_others_are_connected_to_it() {
     drop(west);
 }
 
+/// Leases last for ten minutes here, so only the agent's notice can end this one.
+#[test]
+fn an_agent_that_has_shut_down_gets_no_roles_after_an_uncordon() {
+    let site = Site::start(&deployment("checkpoint"), SAVES);
+    let (mut east, _west) = (site.agent("east"), site.agent("west"));
+    site.wait_for_agents();
+    assert!(drain(&site, "east").status.success());
+    east.signal(Signal::SIGTERM);
+    assert!(east.ended().success());
+    assert!(finish(&mut site.client(&["agent", "uncordon", "east"])).status.success());
+    site.start_session(&["--session", "s"]);
+    assert_eq!([agent_of(&site, 0), agent_of(&site, 1)], ["west", "west"]);
+    assert_eq!(incarnations(&site.completed()), [1, 1]);
+}
+
+/// An agent of the previous release gives no notice either.
+#[test]
+fn an_uncordon_waits_for_an_agent_that_exited_without_notice() {
+    let site = Site::start(&deployment("checkpoint"), SAVES);
+    let (mut east, _west) = (site.agent("east"), site.agent("west"));
+    site.wait_for_agents();
+    let change = |duty: &str| finish(&mut site.client(&["agent", duty, "east", "--timeout", "2s"]));
+    east.kill();
+    wait_for("the leader to notice", || {
+        change("cordon").status.success()
+            && String::from_utf8_lossy(&change("uncordon").stderr).contains("to reconnect")
+    });
+    let _east = site.agent("east");
+    wait_for("the uncordon", || change("uncordon").status.success());
+}
+
 #[test]
 fn only_an_agent_that_is_there_can_be_drained_or_given_up_alive() {
     let site = Site::start(&deployment("replay"), RECEIVES);

@@ -7,6 +7,7 @@
 //! * an agent that attaches gets every order that stands, then every new one, in order.
 
 mod attached;
+pub(super) mod exit;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,9 +122,14 @@ impl AgentsService {
             // Its workers are stopped, and are not to go on: others may have their roles.
             return Ok(dismissed(None));
         }
+        let token = (!hello.token.is_empty()).then(|| TokenDigest(blake3::derive_key(TOKEN_CONTEXT, &hello.token)));
+        if hello.exiting {
+            self.may_hold(&agent, instance, token, StoreId(hello.store))?;
+            exit::end_lease(&self.consensus, &self.leases, (agent, instance)).await?;
+            return Ok(dismissed(None));
+        }
         self.levels.let_in(&agent, instance, level_from_wire(hello.highest_level))?;
         self.leases.learn(self.replica.state().lease_ttl_ms());
-        let token = (!hello.token.is_empty()).then(|| TokenDigest(blake3::derive_key(TOKEN_CONTEXT, &hello.token)));
         self.may_hold(&agent, instance, token, StoreId(hello.store))?;
         if let Some(disk) = hello.on_disk
             && self.is_older(&agent, StoreId(hello.store), disk)

@@ -8,12 +8,13 @@ use futures::{StreamExt, stream};
 use rekindle_proto::convert::{outputs, request, saved, view};
 use rekindle_proto::status::{REVISION, RequestError};
 use rekindle_proto::v1;
-use rekindle_statemachine::command::{Command, Rejection, Reply, Saying};
+use rekindle_statemachine::command::{Command, Duty, Rejection, Reply, Saying};
 use rekindle_statemachine::ids::{AgentId, Generation, RequestId, SessionId};
 use rekindle_statemachine::session::Session;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::agents::exit::before_uncordon;
 use super::apps::sizes::CompiledNetwork;
 use super::authorization::{Admission, Caller};
 use super::prepare::{Compiled, Prepared, cancel_session, delete_protocol, delete_session};
@@ -156,7 +157,11 @@ impl v1::cluster_server::Cluster for ClusterService {
     ) -> Result<Response<v1::CordonAgentReply>, Status> {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
-        self.change(&caller, request::cordon_agent(&request).map(|command| (id, command))).await?;
+        let command = request::cordon_agent(&request);
+        if let Ok(Command::CordonAgent { agent, duty: Duty::Open }) = &command {
+            before_uncordon((&self.consensus, &self.replica), (&self.leases, &self.hub), agent).await?;
+        }
+        self.change(&caller, command.map(|command| (id, command))).await?;
         Ok(Response::new(v1::CordonAgentReply {}))
     }
 
