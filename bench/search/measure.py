@@ -1,8 +1,9 @@
 """Times the web UI's searches among many sessions, before and after a restart.
 
-Usage: python bench/search/measure.py REKINDLE_BINARY [SESSIONS]
+Usage: python bench/search/measure.py REKINDLE_BINARY [SESSIONS [SCREENSHOT_DIRECTORY]]
 
-Each search is for the oldest session, which a scan finds last.
+Each search is for the oldest session, which a scan finds last. It is timed through the HTTP API, and in headless `chromium`
+from the input event until the result is painted.
 """
 
 import asyncio
@@ -18,6 +19,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from browser import Browser, chromium
+
 import rekindle
 
 CLIENTS = 200
@@ -29,6 +32,20 @@ SEARCHES = {
     "exact id": "find?id=order-0",
     "first page": "v1/sessions?limit=50",
 }
+# The field of the search form, its value, and the table whose first row then has the session.
+UI_SEARCHES = {
+    "exact id": ("search", "order-0", "exact"),
+    "part of an id": ("search", "der-0", "of-apps"),
+    "status": ("status", "failed", "of-apps"),
+    "label": ("label", "customer=c0", "of-apps"),
+}
+# Evaluates to the page's clock at the frame after the one in which `condition` holds.
+PAINTED = """(async () => {{
+  const frame = () => new Promise(requestAnimationFrame);
+  while (!({condition})) await frame();
+  await frame();
+  return performance.now();
+}})()"""
 
 
 @contextlib.contextmanager
@@ -72,16 +89,42 @@ def measure(web: str) -> None:
         print(f"  {name:14} {1000 * (time.perf_counter() - started):8.1f} ms  {found} found")
 
 
-def main(binary: str, sessions: str = "100000") -> None:
-    """Fills a cluster and measures it. The first search after a restart also rebuilds the index."""
-    with tempfile.TemporaryDirectory() as data:
+def measure_ui(browser: Browser, web: str, screenshots: Path | None) -> None:
+    """Prints the time to open the list of sessions, and that of each search in a freshly loaded page."""
+    for number, (name, (field, value, table)) in enumerate(UI_SEARCHES.items()):
+        browser.open(f"{web}/")
+        loaded = browser.evaluate(PAINTED.format(condition="document.querySelector('#of-apps tbody a')"))
+        if number == 0:
+            print(f"  UI {'first page':14} {loaded:8.1f} ms")
+        started = browser.evaluate(f"""{{
+          const field = document.getElementById({json.dumps(field)}), started = performance.now();
+          field.value = {json.dumps(value)};
+          field.dispatchEvent(new Event(field.tagName === "SELECT" ? "change" : "input"));
+          started;
+        }}""")
+        found = browser.evaluate(
+            PAINTED.format(condition=f"document.querySelector('#{table} tbody a')?.textContent === 'order-0'")
+        )
+        print(f"  UI {name:14} {found - started:8.1f} ms")
+        if screenshots is not None:
+            screenshots.mkdir(parents=True, exist_ok=True)
+            (screenshots / f"{name.replace(' ', '-')}.png").write_bytes(browser.screenshot())
+    # An open page keeps polling.
+    browser.open("about:blank")
+
+
+def main(binary: str, sessions: str = "100000", screenshots: str = "") -> None:
+    """Fills a cluster and measures it. The first request after a restart also rebuilds the index."""
+    with tempfile.TemporaryDirectory() as data, chromium() as browser:
         with dev(binary, data) as ready:
             asyncio.run(fill(ready["endpoints"], int(sessions)))
             print(f"{sessions} sessions")
             measure(ready["web"])
+            measure_ui(browser, ready["web"], Path(screenshots) if screenshots else None)
         with dev(binary, data) as ready:
             print("after a restart")
             measure(ready["web"])
+            measure_ui(browser, ready["web"], None)
 
 
 if __name__ == "__main__":
