@@ -9,7 +9,7 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use rekindle_net::relaying::ask_the_node_itself;
 use rekindle_net::secret::Credential;
-use rekindle_statemachine::apps::limits::{BLOB_BYTES, VALUE_BYTES};
+use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use rekindle_statemachine::ids::RequestId;
 use tokio::time::{Instant, sleep};
 use tonic::service::interceptor::InterceptedService;
@@ -24,6 +24,8 @@ use crate::v1::applications_client::ApplicationsClient;
 const DEPLOY_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Reading a session may have to wait for the blob store.
 const TRANSFER_TIMEOUT: Duration = Duration::from_mins(5);
+/// A call with a larger value gets more time, whether the value goes to the log or to the blob store.
+const SMALL_VALUE_BYTES: usize = 256 << 10;
 /// A session with its input and its result.
 const MESSAGE_LIMIT: usize = 2 * BLOB_BYTES + (16 << 20);
 
@@ -227,9 +229,9 @@ impl Client {
     }
 }
 
-/// A second for each MiB of a value that goes to the blob store, and time for the agent's retries.
+/// A second for each MiB of a large value, and time for a busy cluster to replicate it or to retry its blob store.
 fn upload_time(value: Option<&v1::Payload>) -> Duration {
-    let bytes = value.map(|value| value.data.len()).filter(|bytes| *bytes > VALUE_BYTES);
+    let bytes = value.map(|value| value.data.len()).filter(|bytes| *bytes > SMALL_VALUE_BYTES);
     bytes.map_or(Duration::ZERO, |bytes| Duration::from_secs(15 + (bytes >> 20) as u64))
 }
 
@@ -258,5 +260,17 @@ impl<Q: LongCall<Reply = Streaming<T>>, T: Send + 'static> Reader<Q, T> {
             sleep(delay).await;
             (self.node, self.items) = self.client.persist(self.request.clone()).await?;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_that_fits_the_log_gets_time_for_its_upload_too() {
+        let time = |bytes: usize| upload_time(Some(&v1::Payload { data: vec![0; bytes].into(), ..Default::default() }));
+        assert_eq!(time(1_000), Duration::ZERO);
+        assert_eq!(time(3 << 20), Duration::from_secs(18));
     }
 }
