@@ -4,6 +4,8 @@
 //! If the branch ends the role, its instance stays for its compensations but can do nothing else. If it continues a loop, the role
 //! restarts, and replay hides that round from it.
 
+use std::time::Duration;
+
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Fallback, Network, Trigger};
 use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, Taken};
@@ -56,6 +58,14 @@ pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context)
         context.signals.iter().find(|it| Some(it.number) == signal).map(|it| it.payload.clone()).unwrap_or_default();
     if take(slot, network, context, (branch, signal, time), payload) {
         context.signals.retain(|it| Some(it.number) != signal && !(it.role == role && it.question.is_some()));
+        if let Some((ms, _)) = after.filter(|_| signal.is_none()) {
+            let deadline = Duration::from_millis(ms);
+            context.log(
+                role,
+                "info",
+                format!("the deadline of {deadline:?} passed; the runtime took its `after` branch"),
+            );
+        }
     }
 }
 

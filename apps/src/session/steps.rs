@@ -85,6 +85,12 @@ impl StepLog {
         self.begun.retain(|begun| begun.key != step.attempt.key);
         context.steps += 1;
         let (error, order, time) = (truncated(error), context.steps, context.now);
+        let Attempt { name, number, .. } = &step.attempt;
+        if verdict != Verdict::Ok {
+            context.log(track.role, "warning", format!("step `{name}` failed in attempt {number}: {error}"));
+        } else if *number > 1 {
+            context.log(track.role, "info", format!("step `{name}` succeeded in attempt {number}"));
+        }
         let outcome = StepOutcome { attempt: step.attempt, verdict, value, error, order, time };
         context.record(track, Event::Step(Box::new(outcome.clone())));
         self.recorded = context.reporter.flush();

@@ -26,7 +26,8 @@ pub(crate) struct Test {
     /// Crash the role only after this many events; may be repeated. By default, a crash is tested after each event
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at: Vec<u64>,
-    /// Maximum number of the role's events to run, if the session does not end earlier
+    /// Maximum number of the role's events to run, if the session does not end earlier. For an app, the most crash points per
+    /// role or family, spread evenly
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(crate) events: u64,
     /// Environment variable for every worker, overriding those in the file; may be repeated. The value is stored and displayed,

@@ -47,6 +47,7 @@ def _dispatch(arguments: list[str]) -> None:
     )
     test.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
     test.add_argument("--app", metavar="FILE", action="append", default=[], help="the app of a child session")
+    test.add_argument("--events", metavar="N", type=int, default=200, help="the most crash points per role or family")
     test.add_argument("--crash", choices=["everywhere", "nowhere"], default="everywhere")
     codegen = commands.add_parser("codegen", help="generate typed states for the roles of a protocol")
     codegen.add_argument("file", help="the Scribble file")
@@ -67,7 +68,7 @@ def _dispatch(arguments: list[str]) -> None:
         machines = project(options.file, options.protocol, options.size)
         _write(generate(machines, os.path.basename(options.file), options.types), options.out)
     elif options.command == "test":
-        _test(options.file, options.input, options.signal, options.crash, options.size, options.app)
+        _test(options.file, options.input, options.signal, options.crash, options.size, options.app, options.events)
     else:
         _worker(options.file)
 
@@ -78,9 +79,14 @@ def _worker(file: str) -> None:
     serve(file)
 
 
-def _test(file: str, input: str | None, signals: list[str], crash: str, sizes: list[str], apps: list[str]) -> None:
+def _test(
+    file: str, input: str | None, signals: list[str], crash: str, sizes: list[str], apps: list[str], events: int
+) -> None:
     from .testing import Signal, runner
+    from .testing.progress import ProgressPrinter
 
+    if events < 1:
+        raise UsageError(f"--events must be at least 1, but is {events}")
     scripted = []
     for signal in signals:
         role, label, payload = [*signal.split(":", 2), "", ""][:3]
@@ -93,7 +99,7 @@ def _test(file: str, input: str | None, signals: list[str], crash: str, sizes: l
         apps=map(load, apps),
         command_line=True,
     )
-    report = runner.execute(plan, crash)
+    report = runner.execute(plan, crash, events, progress=ProgressPrinter())
     content_type, body = codecs.join(codecs.encode(report.result))
     print(body.decode() if content_type == codecs.JSON else "null" if report.result is None else repr(report.result))
     print(f"ok: the same result and outputs after each of {report.crashes} crashes", file=sys.stderr)

@@ -31,6 +31,7 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         let python = Python::for_file(&args.file)?.able_to_import(&args.file).await?;
         let mut command = python.command(&[OsStr::new("test"), args.file.as_os_str()])?;
         command.arg(format!("--input=@{}", input.path().display())).envs(args.env.iter().cloned());
+        command.arg(format!("--events={}", args.events));
         command.args(args.signal.iter().map(|signal| format!("--signal={signal}")));
         command.args(args.app.iter().map(|file| format!("--app={file}")));
         command.args(args.sizes.flags());

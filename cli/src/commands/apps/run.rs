@@ -1,5 +1,7 @@
 //! `rekindle run app.py`: one session on an embedded cluster. Standard output has only the result.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::net::TcpListener;
 use std::process::ExitCode;
@@ -89,7 +91,11 @@ async fn play(
         let served = Site::new(&web, site.client()?, Visitors::OwnUser, None)?;
         rekindle_web::serve(web, served)?;
     }
-    let report = |event: Event| {
+    let tracebacks = RefCell::new(BTreeMap::new());
+    let report = |mut event: Event| {
+        if let Event::Log(line) = &mut event {
+            shorten_repeated_traceback(line, &mut tracebacks.borrow_mut());
+        }
         say(&event.text());
         if matches!(&event, Event::Question(_, question) if !question.answers.is_empty()) && !has_web {
             say("hint: to send signals, use `rekindle dev`, or --web and the HTTP API");
@@ -97,6 +103,14 @@ async fn play(
         Ok(())
     };
     watch::follow(&client, &id, report).await
+}
+
+/// A role that restarts usually fails in the same way again. `last` has the last traceback of each role.
+fn shorten_repeated_traceback(line: &mut v1::AppLogLine, last: &mut BTreeMap<String, String>) {
+    let is_traceback = line.level == "error" && line.text.trim_end().contains('\n');
+    if is_traceback && last.insert(line.role.clone(), line.text.clone()).is_some_and(|last| last == line.text) {
+        "the same traceback as above".clone_into(&mut line.text);
+    }
 }
 
 /// Resumes a session of an earlier run if it is paused, with the current settings if its protocol is the same.

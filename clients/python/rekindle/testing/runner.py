@@ -7,7 +7,7 @@ import contextlib
 import contextvars
 import os
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -27,6 +27,8 @@ from .session import Session
 Signals = Iterable[Signal | tuple[Any, ...]] | Mapping[str, Any]
 CrashPoints = str | tuple[str, int] | None
 Kill = tuple[str | Sequence[str], int] | None
+Progress = Callable[[int, int], None] | None
+"""Receives the number of crash points that are done, and of all."""
 
 _MAX_CRASHES = 200
 
@@ -154,7 +156,9 @@ def prepare(
     )
 
 
-def execute(plan: Plan, crash: CrashPoints, max_crashes: int = _MAX_CRASHES, kill: Kill = None) -> Report:
+def execute(
+    plan: Plan, crash: CrashPoints, max_crashes: int = _MAX_CRASHES, kill: Kill = None, progress: Progress = None
+) -> Report:
     """Runs the session without a crash, and then once for each crash point."""
     if crash in ("nowhere", "none", "never"):
         crash = None
@@ -171,8 +175,8 @@ def execute(plan: Plan, crash: CrashPoints, max_crashes: int = _MAX_CRASHES, kil
     else:
         # An async test already runs a loop in this thread.
         with ThreadPoolExecutor(1) as thread:
-            return thread.submit(context.run, _explore, plan, crash, max_crashes, death).result()
-    return context.run(_explore, plan, crash, max_crashes, death)
+            return thread.submit(context.run, _explore, plan, crash, max_crashes, death, progress).result()
+    return context.run(_explore, plan, crash, max_crashes, death, progress)
 
 
 def _death(roles: str | Sequence[str], event: int) -> Crash:
@@ -182,7 +186,7 @@ def _death(roles: str | Sequence[str], event: int) -> Crash:
     return Crash(first, event, others=tuple(others), is_failure=True)
 
 
-def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | None) -> Report:
+def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | None, progress: Progress) -> Report:
     with contextlib.ExitStack() as stack:
         cluster = stack.enter_context(contextlib.closing(Cluster()))
         deploy(cluster, plan)
@@ -192,7 +196,10 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
         if death is not None:
             _check_death(baseline, death)
         crashes = 0
-        for point, description in _crash_points(baseline, crash, max_crashes):
+        points = _crash_points(baseline, crash, max_crashes)
+        for done, (point, description) in enumerate(points):
+            if progress is not None:
+                progress(done, len(points))
             try:
                 outcome = loop.run_until_complete(Session(plan, cluster, loop, point, baseline).run())
                 if not outcome.inconclusive:
