@@ -28,7 +28,6 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("agent/src/apps/actor.rs", "run", &[For("inputs")]),
     ("agent/src/apps/delegated.rs", "feed", &[For("frames from the home agent")]),
     ("agent/src/apps/delegated.rs", "forward", &[For("events of a worker")]),
-    ("agent/src/apps/delegated.rs", "run", &[For("a killed worker to exit")]),
     ("agent/src/apps/remote.rs", "attend", &[For("outputs of a worker on another agent")]),
     ("agent/src/apps/link.rs", "follow", &[Retries("backoff.next_wait()")]),
     ("agent/src/apps/link.rs", "serve", &[For("directives")]),
