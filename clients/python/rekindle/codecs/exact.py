@@ -125,6 +125,12 @@ def _exception(error: BaseException, writer: Writer) -> Any:
     return writer.tag("exception", name_of(type(error)), _walk(list(arguments), writer), _walk(attributes, writer))
 
 
+def _validation_fields(error: Any) -> Iterable[Any]:
+    """pydantic words some errors differently for JSON, and does not tell which kind of input it had."""
+    fields = error.title, error.errors(include_url=False)
+    return *fields, "python" if str(_validation_error(*fields, "python")) == str(error) else "json"
+
+
 def _pydantic_value(value: Any, writer: Writer) -> Any:
     from pydantic_core import to_jsonable_python
 
@@ -168,6 +174,8 @@ def _encoder(cls: type) -> Encoder:
         return _reference
     if issubclass(cls, Enum):
         return _call(lambda value: [value.value])
+    if "pydantic_core.ValidationError" in names:
+        return _tagged("invalid", _validation_fields)
     if issubclass(cls, BaseException):
         return _exception
     if "pydantic.BaseModel" in names:
@@ -215,6 +223,12 @@ def _validate(name: str, document: Any) -> Any:
     return TypeAdapter(resolve(name)).validate_python(document)
 
 
+def _validation_error(title: str, errors: list[Any], input_type: Any) -> Any:
+    from pydantic_core import ValidationError
+
+    return ValidationError.from_exception_data(title, errors, input_type)
+
+
 def _build_exception(name: str, arguments: list[Any], attributes: dict[str, Any]) -> Any:
     # The parameters of a user's `__init__` need not match `args`, so only the built-in base class is initialised.
     cls = resolve(name)
@@ -246,6 +260,7 @@ _KINDS: dict[str, Callable[..., Any]] = {
     "dict": dict,
     "exception": _build_exception,
     "headers": _headers,
+    "invalid": _validation_error,
     "moment": lambda name, text, zone, fold: resolve(name).fromisoformat(text).replace(tzinfo=zone, fold=fold),
     "name": resolve,
     "namedtuple": lambda name, items: tuple.__new__(resolve(name), items),

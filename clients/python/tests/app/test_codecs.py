@@ -308,3 +308,23 @@ def test_a_json_number_keeps_its_digits_as_a_decimal():
     *amounts, other = codecs.decode(codecs.JSON, text, tuple[Decimal, Decimal, Decimal | None, Any])
     assert list(map(str, amounts)) == ["9.90", "9.9", "12345678901234567890.123456789"]
     assert type(other) is float
+
+
+class Answer(pydantic.BaseModel):
+    score: int = pydantic.Field(le=10)
+    text: str
+
+    @pydantic.field_validator("text")
+    @classmethod
+    def is_not_empty(cls, text):
+        if not text:
+            raise ValueError("it is empty")
+        return text
+
+
+@pytest.mark.parametrize("text", ['{"score": 11, "text": ""}', '{"score": "x"}', "{", "[]"])
+def test_a_validation_error_keeps_its_type_and_fields(text):
+    with pytest.raises(pydantic.ValidationError) as raised:
+        Answer.model_validate_json(text)
+    copy = recorded(raised.value)
+    assert type(copy) is pydantic.ValidationError and str(copy) == str(raised.value)
