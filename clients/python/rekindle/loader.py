@@ -35,6 +35,11 @@ def load(file: str) -> App:
     except RekindleError:
         raise
     except Exception as error:
+        if isinstance(error, ImportError) and "no known parent package" in str(error):
+            raise AppError(
+                f"cannot import {file}: it uses a relative import, but is loaded as a top-level module\n"
+                "hint: import its neighbours by name, as in `import models`"
+            ) from None
         raise AppError(f"cannot import {file}: {summary(error)}") from error
 
     apps = {value: variable for variable, value in vars(module).items() if isinstance(value, App)}

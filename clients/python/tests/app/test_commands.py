@@ -69,6 +69,7 @@ def test_describe_prints_only_the_manifest(command, tmp_path):
     [
         ("missing.py", APP, "missing.py does not exist"),
         ("app/demo.py", "", "has no app"),
+        ("app/demo.py", "from . import models", "import its neighbours by name"),
         ("app/demo.py", APP + "other = rekindle.App('other')", "several apps (app, other)"),
         ("app/demo.py", APP.replace("async def", "def").replace("await", ""), "declare it with `async def`"),
         ("app/demo.py", APP.replace("demo.scr", "gone.scr"), "gone.scr does not exist"),
@@ -76,7 +77,7 @@ def test_describe_prints_only_the_manifest(command, tmp_path):
         ("app/demo.py", APP.replace('external("b")', 'external("a")'), "role `a` twice"),
         ("app/demo.py", APP.replace("processes=2", "processes=0"), "`processes` must be"),
     ],
-    ids=range(8),
+    ids=range(9),
 )
 def test_a_faulty_app_gets_one_clear_error(command, file, source, message):
     process = command("describe", file, source=source)
