@@ -443,7 +443,9 @@ impl Session {
     fn decide(&mut self) {
         let is_finished = match self.context.stop {
             Some(_) => self.roles().all(|role| role.life == Life::Finished),
-            None => self.slots.iter().all(|slot| slot.is_complete(&self.context)),
+            None => self.slots.iter().all(|slot| {
+                slot.is_complete(&self.context) || external::is_outvoted(slot, &self.slots, &self.context.network)
+            }),
         };
         if is_finished && matches!(self.stage, Stage::Running) {
             let result = self.context.stop.is_none().then(|| std::mem::take(&mut self.context.result));

@@ -43,6 +43,16 @@ pub(super) fn awaits_signal(track: &Track, network: &Network) -> bool {
     answers(track, network).next().is_some()
 }
 
+/// Whether the role is external and a quorum has been reached without it, so that its next message would be discarded.
+pub(super) fn is_outvoted(slot: &Slot, slots: &[Slot], network: &Network) -> bool {
+    let track = &slot.track;
+    let is_discarded = |it: Transition<'_>| {
+        let to = it.edge.action.peer;
+        slots[to.index()].track.progress.received.get(track.role) > track.progress.sent.get(to)
+    };
+    slot.role.is_none() && awaits_signal(track, network) && answers(track, network).all(is_discarded)
+}
+
 /// The oldest buffered signal that the protocol allows now.
 pub(super) fn next_answer<'a>(track: &Track, network: &Network, context: &'a Context) -> Option<&'a Signal> {
     let mut own = context.signals.iter().filter(|signal| {

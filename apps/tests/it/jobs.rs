@@ -389,6 +389,27 @@ fn a_quorum_never_sees_a_late_vote_and_an_on_demand_role_runs_only_if_needed() {
     }
 }
 
+fn cast(run: &mut Run, voter: &str, round: u64) -> Result<(), String> {
+    let (role, label, payload) = (voter.to_owned(), "vote".to_owned(), Payload::json(&round.to_string()));
+    let request = SignalRequest { id: id(SESSION), role, label, payload, question: None };
+    run.cluster.apply(AppCommand::Signal(Box::new(request))).map(drop).map_err(|refusal| refusal.to_string())
+}
+
+#[test]
+fn a_session_completes_without_the_external_members_that_its_quorum_did_not_need() {
+    for_seeds(&patient(spec_of(VOTE, &[("voter", 3)], &["voter"])), vote, &json!(true), |run| {
+        for name in ["voter", "voter[4]"] {
+            assert!(cast(run, name, 0).is_err_and(|error| error.ends_with("name one of `voter[1]` to `voter[3]`")));
+        }
+        for round in 0..20 {
+            assert_eq!((cast(run, "voter[1]", round), cast(run, "voter[3]", round)), (Ok(()), Ok(())));
+        }
+        run.finish(|_| ());
+        assert_eq!(run.outputs("chair"), (0..20).map(|round| json!([round, round])).collect::<Vec<_>>());
+        assert_eq!((run.status(), run.outputs("judge").len()), (Status::Completed, 1));
+    });
+}
+
 const SENSOR: &str = "global protocol Sensor(reliable role logger, role sensor) {
   rec Next {
     choice at sensor { value(int) from sensor to logger; continue Next; } or { crash from sensor to logger; }

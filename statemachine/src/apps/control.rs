@@ -50,7 +50,8 @@ fn check_signal(
     now: EntryTime,
 ) -> Result<RoleId, Refusal> {
     let (network, name) = (session.network(spec), &request.role);
-    let role = network.role(name).ok_or_else(|| unknown_role(name, &network.declared()))?;
+    let names = || network.roles.iter().map(|role| role.name.as_str()).collect::<Vec<_>>();
+    let role = network.role(name).ok_or_else(|| unknown_role(name, &names()))?;
     let nodes = &network.roles[role.index()].nodes;
     let fallbacks = || nodes.iter().flat_map(|node| &node.fallbacks);
     let triggers = fallbacks().filter_map(|fallback| match &fallback.trigger {

@@ -204,7 +204,16 @@ impl RevisionSpec {
 }
 
 pub fn unknown_role<S: std::borrow::Borrow<str>>(name: &str, roles: &[S]) -> Refusal {
-    let (name, roles) = (excerpt(name, limits::NAME_BYTES), excerpt(&roles.join(", "), limits::KEY_BYTES));
+    let family = declared_name(name);
+    let members = roles.iter().map(S::borrow).filter(|role| *role != family && declared_name(role) == family).count();
+    let mut declared: Vec<&str> = roles.iter().map(|role| declared_name(role.borrow())).collect();
+    declared.dedup();
+    let (name, roles) = (excerpt(name, limits::NAME_BYTES), excerpt(&declared.join(", "), limits::KEY_BYTES));
+    if members > 0 {
+        return Refusal::Invalid(format!(
+            "`{name}` is not a member of the family `{family}`: name one of `{family}[1]` to `{family}[{members}]`"
+        ));
+    }
     Refusal::Invalid(format!("the protocol has no role `{name}`; its roles are {roles}"))
 }
 
