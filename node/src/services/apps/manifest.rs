@@ -165,7 +165,11 @@ impl Manifest {
         }
         let max_concurrent = declared.values().filter_map(|role| role.max_concurrent).chain(self.max_concurrent).min();
         let settings = |name: &&str| match declared.remove(*name) {
-            None => Err(format!("the app does not define role `{name}` of protocol `{}`", network.name)),
+            None => Err(format!(
+                "the app does not define role `{name}` of protocol `{}`\n\
+                 hint: give it code, or declare it as external if clients send its messages",
+                network.name
+            )),
             Some(role) => Ok(role.into_settings(name)),
         };
         let schedule = |schedule: ScheduleManifest| {
@@ -176,7 +180,7 @@ impl Manifest {
                 input: schedule.input.map(|input| Payload::json(input.get())).unwrap_or_default(),
                 overlap: schedule.overlap == Overlap::Allow,
             };
-            Times::parse(&schedule).map(|_| schedule)
+            Times::check(&schedule).map(|()| schedule)
         };
         Ok(RevisionSpec {
             app: self.name,

@@ -23,6 +23,13 @@ impl Times {
         Ok(Times { cron, zone: timezone.parse().map_err(unknown)? })
     }
 
+    /// For a deployment: also rejects a date that does not exist, such as 30 February.
+    pub(super) fn check(schedule: &Schedule) -> Result<(), String> {
+        let (Schedule { name, cron, .. }, epoch) = (schedule, EntryTime(0));
+        let never = || format!("schedule `{name}`: `{cron}` matches no date\nhint: the day comes before the month");
+        Times::parse(schedule)?.next(epoch, epoch).map(drop).ok_or_else(never)
+    }
+
     fn zoned(&self, time: EntryTime) -> Option<DateTime<Tz>> {
         Some(DateTime::from_timestamp((time.0 / 1_000).try_into().ok()?, 0)?.with_timezone(&self.zone))
     }
@@ -53,7 +60,8 @@ mod tests {
 
     fn times(cron: &str, timezone: &str) -> Result<Times, String> {
         let (name, cron, timezone) = ("s".to_owned(), cron.to_owned(), timezone.to_owned());
-        Times::parse(&Schedule { name, cron, timezone, input: <_>::default(), overlap: false })
+        let schedule = Schedule { name, cron, timezone, input: <_>::default(), overlap: false };
+        Times::check(&schedule).and_then(|()| Times::parse(&schedule))
     }
 
     fn next(cron: &str, last: &str, now: &str) -> String {
@@ -80,6 +88,8 @@ mod tests {
     #[test]
     fn bad_schedules_are_named() {
         assert!(times("often", "UTC").is_err_and(|error| error.contains("`often` is no cron expression")));
+        assert!(times("0 0 30 2 *", "UTC").is_err_and(|error| error.contains("matches no date")));
+        assert!(times("0 0 29 2 *", "UTC").is_ok());
         assert!(times("* * * * *", "Mars").is_err_and(|error| error.contains("`Mars` is no IANA time zone")));
     }
 }
