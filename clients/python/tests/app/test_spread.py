@@ -59,6 +59,13 @@ class Job:
         assert self.session.result(TIMEOUT) == [True for _ in self.trainers]
 
 
+def variant(directory, old, new):
+    (directory / "app").mkdir()
+    (directory / "app" / "rounds.scr").write_text(APP.with_suffix(".scr").read_text())
+    (directory / "app" / "rounds.py").write_text(APP.read_text().replace(old, new))
+    return directory / "app" / "rounds.py"
+
+
 @pytest.fixture
 def running(tmp_path):
     """A job whose home is agent `a`, with one trainer there and one on `b`."""
@@ -129,17 +136,24 @@ def test_a_draining_agent_gives_up_its_roles_after_their_steps(running):
 
 
 def test_voting_copies_run_on_different_agents(tmp_path):
-    source = APP.read_text().replace('labels=["head"]', "replicas=3")
-    (tmp_path / "app").mkdir()
-    (tmp_path / "app" / "rounds.py").write_text(source)
-    (tmp_path / "app" / "rounds.scr").write_text(APP.with_suffix(".scr").read_text())
     with Hosts(tmp_path) as hosts, hosts.client() as client:
         for name in "abc":
             hosts.add(name, "--resource", "gpu=1")
-        hosts.deploy(tmp_path / "app" / "rounds.py")
+        hosts.deploy(variant(tmp_path, 'labels=["head"]', "replicas=3"))
         job = Job(client, tmp_path / "job", 3)
         job.starts(1)
         assert sorted(job.session.status().agents["ps"]) == ["a", "b", "c"]
+        job.finish()
+
+
+def test_a_session_that_is_not_spread_needs_one_agent_with_its_labels_and_resources(tmp_path):
+    with Hosts(tmp_path) as hosts, hosts.client() as client:
+        hosts.add("a", "--resource", "gpu=2")
+        hosts.add("b", "--resource", "gpu=1", "--label", "head")
+        hosts.deploy(variant(tmp_path, "spread=True", "spread=False"))
+        job = Job(client, tmp_path / "job", 2)
+        hosts.add("c", "--resource", "gpu=3", "--label", "head")
+        assert {job.starts(trainer)[0].agent for trainer in job.trainers} == {"c"}
         job.finish()
 
 
