@@ -1,5 +1,6 @@
 //! The replicated state machine and agents' engines together, with model workers in a deterministic world of faults.
 
+mod agent;
 mod audit;
 mod jobs;
 mod replication;

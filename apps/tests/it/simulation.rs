@@ -2,22 +2,21 @@
 //! `SEEDS=N` runs more seeds; a failure names its seed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
-use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
-use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_apps::ProcessId;
+use rekindle_apps::frames::{Frame, InstanceId, ToWorker};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::{Action, AppCommand, Host, Start};
-use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
+use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
 use rekindle_statemachine::apps::journal::{Event, Record, Report};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::Generation;
 
+use crate::agent::{Agent, Workers, send_directives};
 use crate::audit;
 use crate::worker::{Instance, Outside};
 use crate::world::{self, Cluster};
@@ -34,18 +33,12 @@ struct Process {
     instances: BTreeMap<InstanceId, Instance>,
 }
 
-struct Agent {
-    host: Host,
-    engine: Engine,
-    processes: BTreeMap<ProcessId, Process>,
-    to_leader: VecDeque<Report>,
-    from_leader: VecDeque<ToAgent>,
-}
+type Processes = BTreeMap<ProcessId, Process>;
 
 struct World {
     random: StdRng,
     cluster: Cluster,
-    agents: Vec<Agent>,
+    agents: Vec<Agent<Processes>>,
     outside: Outside,
     created: BTreeSet<&'static str>,
     fired: BTreeSet<(Generation, String)>,
@@ -53,62 +46,17 @@ struct World {
     has_standby: bool,
 }
 
-impl Agent {
-    fn new(host: Host) -> Self {
-        let (to_leader, from_leader) = Default::default();
-        Agent { host, engine: Engine::default(), processes: BTreeMap::new(), to_leader, from_leader }
+impl Workers for Processes {
+    fn spawn(&mut self, process: ProcessId) {
+        self.insert(process, Process::default());
     }
 
-    fn direct(&mut self, cluster: &Cluster, generation: Generation) {
-        let apps = cluster.machine.apps();
-        match apps.session(generation).filter(|session| session.host() == Some(&self.host)) {
-            Some(session) => self.from_leader.extend([
-                ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))),
-                ToAgent::Assign(Box::new(session.into())),
-            ]),
-            None => self.from_leader.push_back(ToAgent::Revoke { session: generation, epoch: None }),
-        }
+    fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>) {
+        self.get_mut(&process).expect("it exists").inbox.push_back(frame);
     }
 
-    fn reconnect(&mut self, cluster: &Cluster) {
-        self.to_leader.clear();
-        self.from_leader.clear();
-        let sessions: BTreeSet<Generation> = cluster.machine.app_index().hosted(&self.host).collect();
-        for session in &sessions {
-            self.direct(cluster, *session);
-        }
-        self.from_leader.push_back(ToAgent::Synchronized(sessions));
-    }
-
-    fn poll(&mut self, cluster: &Cluster) {
-        let mut killed = Vec::new();
-        for effect in self.engine.poll(cluster.now).0 {
-            match effect {
-                Effect::Spawn { process, .. } => {
-                    self.processes.insert(process, Process::default());
-                    let hello = FromWorker::Hello { protocol: 2 };
-                    self.engine.accept(
-                        process,
-                        Frame { instance: InstanceId(0), header: hello, body: "".into() },
-                        cluster.now,
-                    );
-                }
-                Effect::Kill(process) => killed.push(process),
-                Effect::Write(process, frame) => {
-                    self.processes.get_mut(&process).expect("it exists").inbox.push_back(frame);
-                }
-                Effect::Tell(ToLeader::Report(report)) => self.to_leader.push_back(report),
-                Effect::Tell(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
-            }
-        }
-        for process in killed {
-            self.kill(process, cluster);
-        }
-    }
-
-    fn kill(&mut self, process: ProcessId, cluster: &Cluster) {
-        self.processes.remove(&process);
-        self.engine.exited(process, "was killed", cluster.now);
+    fn kill(&mut self, process: ProcessId) {
+        self.remove(&process);
     }
 }
 
@@ -132,23 +80,14 @@ impl World {
         match self.random.random_range(0..100) {
             0..45 => self.work(at),
             45..60 => self.report(at),
-            60..80 => {
-                let agent = &mut self.agents[at];
-                if let Some(directive) = agent.from_leader.pop_front() {
-                    agent.engine.obey(directive, self.cluster.now);
-                }
-            }
+            60..80 => self.agents[at].obey(&self.cluster),
             80..87 => self.cluster.now.0 += self.random.random_range(1..40),
             87..93 => self.wake(at),
             93..98 => self.act_as_client(),
             _ if faulty => self.fault(at),
             _ => self.agents[at].engine.set_draining(false),
         }
-        for (host, session) in std::mem::take(&mut self.cluster.directives) {
-            if let Some(agent) = self.agents.iter_mut().find(|agent| agent.host == host) {
-                agent.direct(&self.cluster, session);
-            }
-        }
+        send_directives(&mut self.cluster, &mut self.agents);
         self.agents[at].poll(&self.cluster);
         if self.has_standby {
             self.require_single_instances(at);
@@ -156,7 +95,7 @@ impl World {
     }
 
     fn require_single_instances(&mut self, at: usize) {
-        let instances = self.agents[at].processes.values().flat_map(|process| process.instances.values());
+        let instances = self.agents[at].workers.values().flat_map(|process| process.instances.values());
         let mut acting = BTreeSet::new();
         if let Some(twice) =
             instances.filter(|it| !it.gone).filter_map(|it| it.identity.as_ref()).find(|it| !acting.insert(*it))
@@ -167,7 +106,7 @@ impl World {
 
     fn corrupt(&mut self, at: usize) {
         if self.random.random_bool(0.05) {
-            let instances = self.agents[at].processes.values_mut().flat_map(|process| process.instances.values_mut());
+            let instances = self.agents[at].workers.values_mut().flat_map(|process| process.instances.values_mut());
             let faulty = instances.filter(|it| matches!(it.identity, Some((_, _, Some(FAULTY_COPY)))));
             faulty.choose(&mut self.random).map(Instance::corrupt);
         }
@@ -175,7 +114,7 @@ impl World {
 
     /// A worker reads a frame, or some of what one of its instances wrote reaches the agent.
     fn work(&mut self, at: usize) {
-        let Agent { engine, processes, .. } = &mut self.agents[at];
+        let Agent { engine, workers: processes, .. } = &mut self.agents[at];
         let busy =
             processes.iter_mut().filter(|(_, process)| !process.inbox.is_empty() || !process.instances.is_empty());
         let Some((id, process)) = busy.choose(&mut self.random) else { return };
@@ -199,26 +138,14 @@ impl World {
     }
 
     fn report(&mut self, at: usize) {
-        let Some(report) = self.agents[at].to_leader.pop_front() else { return };
-        let Report { session, epoch, sequence, .. } = report;
-        let position = |cluster: &Cluster| {
-            let session = cluster.machine.apps().session(session)?;
-            Some(rekindle_statemachine::apps::directive::Assignment::from(session).sequence)
-        };
-        let before = position(&self.cluster);
-        let applied = self.cluster.apply(AppCommand::Report(report.clone())).is_ok();
-        for record in report.records.iter().filter(|_| applied && position(&self.cluster) != before) {
+        let Some(Report { session, records, .. }) = self.agents[at].report(&mut self.cluster) else { return };
+        for record in &records {
             if let Record::Event { event: Event::Fired(timer), .. } = record
                 && !self.fired.insert((session, timer.key.clone()))
             {
                 self.outside.complaints.push(format!("timer {} fired twice", timer.key));
             }
         }
-        self.agents[at].from_leader.push_back(if applied {
-            ToAgent::Acknowledge { session, epoch, sequence }
-        } else {
-            ToAgent::Revoke { session, epoch: Some(epoch) }
-        });
     }
 
     /// The state machine has to tolerate a wake of any session at any time.
@@ -259,14 +186,14 @@ impl World {
         let agent = &mut self.agents[at];
         match self.random.random_range(0..40) {
             0..10 => {
-                if let Some(process) = agent.processes.keys().copied().choose(&mut self.random) {
+                if let Some(process) = agent.workers.keys().copied().choose(&mut self.random) {
                     agent.kill(process, &self.cluster);
                 }
             }
-            10..13 => *agent = Agent::new(self.cluster.register(&agent.host.agent.0, agent.host.instance.0 + 1)),
+            10..13 => agent.restart(&mut self.cluster),
             13..18 => agent.reconnect(&self.cluster),
             18..28 => {
-                let instances = agent.processes.values_mut().flat_map(|process| process.instances.values_mut());
+                let instances = agent.workers.values_mut().flat_map(|process| process.instances.values_mut());
                 instances.filter(|it| !it.out.is_empty()).choose(&mut self.random).map(Instance::glitch);
             }
             28..31 => drop(self.cluster.control(name, Action::Pause)),

@@ -1,0 +1,121 @@
+//! An agent's engine with its stream to the leader. A test decides when each side takes the next item of that stream.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_statemachine::apps::command::{AppCommand, Host};
+use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
+use rekindle_statemachine::apps::journal::Report;
+use rekindle_statemachine::ids::Generation;
+
+use crate::world::Cluster;
+
+/// A model of an agent's worker processes.
+pub(crate) trait Workers: Default {
+    fn spawn(&mut self, _process: ProcessId) {}
+    fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>);
+    fn kill(&mut self, process: ProcessId);
+}
+
+pub(crate) struct Agent<W> {
+    pub(crate) host: Host,
+    pub(crate) engine: Engine,
+    pub(crate) workers: W,
+    to_leader: VecDeque<Report>,
+    from_leader: VecDeque<ToAgent>,
+}
+
+impl<W: Workers> Agent<W> {
+    pub(crate) fn new(host: Host) -> Self {
+        let (engine, workers, to_leader, from_leader) = Default::default();
+        Agent { host, engine, workers, to_leader, from_leader }
+    }
+
+    /// It loses its memory and its workers.
+    pub(crate) fn restart(&mut self, cluster: &mut Cluster) {
+        *self = Agent::new(cluster.register(&self.host.agent.0, self.host.instance.0 + 1));
+    }
+
+    /// The stream breaks, and a new one starts.
+    pub(crate) fn reconnect(&mut self, cluster: &Cluster) {
+        self.to_leader.clear();
+        self.from_leader.clear();
+        let sessions: BTreeSet<Generation> = cluster.machine.app_index().hosted(&self.host).collect();
+        for session in &sessions {
+            self.direct(cluster, *session);
+        }
+        self.from_leader.push_back(ToAgent::Synchronized(sessions));
+    }
+
+    fn direct(&mut self, cluster: &Cluster, generation: Generation) {
+        let apps = cluster.machine.apps();
+        match apps.session(generation).filter(|session| session.host() == Some(&self.host)) {
+            Some(session) => self.from_leader.extend([
+                ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))),
+                ToAgent::Assign(Box::new(session.into())),
+            ]),
+            None => self.from_leader.push_back(ToAgent::Revoke { session: generation, epoch: None }),
+        }
+    }
+
+    /// The agent takes the next directive.
+    pub(crate) fn obey(&mut self, cluster: &Cluster) {
+        if let Some(directive) = self.from_leader.pop_front() {
+            self.engine.obey(directive, cluster.now);
+        }
+    }
+
+    /// The leader commits the next report. Returns it unless it was stale or repeated.
+    pub(crate) fn report(&mut self, cluster: &mut Cluster) -> Option<Report> {
+        let report = self.to_leader.pop_front()?;
+        let Report { session, epoch, sequence, .. } = report;
+        let is_new = cluster.machine.apps().session(session).is_some_and(|it| Assignment::from(it).sequence < sequence);
+        let applied = cluster.apply(AppCommand::Report(report.clone())).is_ok();
+        self.from_leader.push_back(if applied {
+            ToAgent::Acknowledge { session, epoch, sequence }
+        } else {
+            ToAgent::Revoke { session, epoch: Some(epoch) }
+        });
+        (applied && is_new).then_some(report)
+    }
+
+    pub(crate) fn poll(&mut self, cluster: &Cluster) {
+        let mut killed = Vec::new();
+        for effect in self.engine.poll(cluster.now).0 {
+            match effect {
+                Effect::Spawn { process, .. } => {
+                    self.workers.spawn(process);
+                    let header = FromWorker::Hello { protocol: VERSION };
+                    self.engine.accept(
+                        process,
+                        Frame { instance: InstanceId(0), header, body: "".into() },
+                        cluster.now,
+                    );
+                }
+                Effect::Kill(process) => killed.push(process),
+                Effect::Write(process, frame) => self.workers.write(process, frame),
+                Effect::Tell(ToLeader::Report(report)) => self.to_leader.push_back(report),
+                Effect::Tell(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
+            }
+        }
+        for process in killed {
+            self.kill(process, cluster);
+        }
+    }
+
+    pub(crate) fn kill(&mut self, process: ProcessId, cluster: &Cluster) {
+        self.workers.kill(process);
+        self.engine.exited(process, "was killed", cluster.now);
+    }
+}
+
+/// The leader sends the directives that its entries have caused.
+pub(crate) fn send_directives<W: Workers>(cluster: &mut Cluster, agents: &mut [Agent<W>]) {
+    for (host, session) in std::mem::take(&mut cluster.directives) {
+        if let Some(agent) = agents.iter_mut().find(|agent| agent.host == host) {
+            agent.direct(cluster, session);
+        }
+    }
+}
