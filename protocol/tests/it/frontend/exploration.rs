@@ -1,15 +1,21 @@
 //! Exhaustive exploration of a network with its own cursors, independent of the checker.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
 
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::{CRASH, Cursor, Network, Participant, Transition};
 
-/// How many messages a channel holds: one more than the checker's.
+/// How many messages a channel holds, and how many a quorum may leave outstanding in it: one more than the checker's capacity.
 const CAPACITY: usize = 2;
 
-/// The search is breadth first and stops here.
-const MAX_CONFIGURATIONS: usize = 4_000;
+/// The orders in which independent events are explored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Orders {
+    All,
+    /// A role moves alone if no other role can change what it may do. No fault goes away when others move, so this finds the same.
+    Representative,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Channel<'a> {
@@ -28,59 +34,98 @@ struct Configuration<'a> {
 
 /// Finds a deadlock, an unexpected message or an orphan message.
 pub(super) fn explore(network: &Network) -> Result<(), String> {
-    search(network).map(drop)
+    search(network, Orders::Representative).map(drop)
 }
 
-/// Like [`explore`]; `true` if every configuration was seen.
-pub(super) fn search(network: &Network) -> Result<bool, String> {
+/// Like [`explore`]. Returns the number of configurations.
+pub(super) fn search(network: &Network, orders: Orders) -> Result<usize, String> {
     let cursors = network.roles.iter().map(|role| Some(Cursor::at(role.initial))).collect();
-    let mut order = vec![Configuration { cursors, channels: BTreeMap::new() }];
-    let mut seen: HashSet<_> = order.iter().cloned().collect();
-    for next in 0..MAX_CONFIGURATIONS {
-        let Some(configuration) = order.get(next) else { return Ok(true) };
-        let successors = configuration.successors(network).map_err(|fault| format!("{fault} in {configuration:?}"))?;
-        order.extend(successors.into_iter().filter(|successor| seen.insert(successor.clone())));
+    let mut queue = vec![Rc::new(Configuration { cursors, channels: BTreeMap::new() })];
+    let mut places = HashMap::from([(Rc::clone(&queue[0]), 0)]);
+    let mut next = 0;
+    while let Some(configuration) = queue.get(next).cloned() {
+        let roles = configuration.options(network).map_err(|fault| format!("{fault} in {configuration:?}"))?;
+        // Returns whether a successor is still to be expanded: otherwise a role could loop while the others are ignored.
+        let mut expand = |options| {
+            configuration.successors(network, options).into_iter().fold(false, |is_open, successor| {
+                let place = places.entry(Rc::new(successor)).or_insert_with_key(|successor| {
+                    queue.push(Rc::clone(successor));
+                    queue.len() - 1
+                });
+                is_open || *place > next
+            })
+        };
+        let mut alone = roles.iter().filter(|role| role.is_settled && orders == Orders::Representative);
+        if !alone.any(&mut expand) {
+            roles.iter().for_each(|role| _ = expand(role));
+        }
+        next += 1;
     }
-    Ok(false)
+    Ok(queue.len())
+}
+
+/// What a role can do in a configuration.
+struct Options<'a> {
+    id: RoleId,
+    enabled: Vec<Transition<'a>>,
+    may_crash: bool,
+    /// No event of another role can enable a further transition.
+    is_settled: bool,
 }
 
 impl<'a> Configuration<'a> {
-    fn successors(&self, network: &'a Network) -> Result<Vec<Self>, String> {
-        let (mut successors, mut crashes, mut blocked) = (Vec::new(), Vec::new(), false);
-        let mut unfinished = None;
+    fn options(&self, network: &'a Network) -> Result<Vec<Options<'a>>, String> {
+        let (mut roles, mut is_over, mut unfinished) = (Vec::new(), true, None);
         for (id, role) in network.role_ids().zip(&network.roles) {
             let Some(cursor) = &self.cursors[id.index()] else { continue };
-            let transitions: Vec<_> = cursor.transitions(role).collect();
-            self.expects(id, role, &transitions)?;
-            let before = successors.len();
-            for transition in &transitions {
+            let mut enabled: Vec<_> = cursor.transitions(role).collect();
+            self.expects(id, role, &enabled)?;
+            let (may_crash, mut is_settled) = (role.may_crash && !enabled.is_empty(), true);
+            enabled.retain(|transition| {
                 let action = &transition.edge.action;
-                let enabled = match action.direction {
-                    Direction::Send => self.labels(id, action.peer).len() < CAPACITY,
-                    Direction::Receive => self.next(action.peer, id) == Some(action.label.as_str()),
+                let (is_decided, is_possible) = match action.direction {
+                    Direction::Send => (true, true),
+                    Direction::Receive => {
+                        let next = self.next(action.peer, id);
+                        (next.is_some(), next == Some(action.label.as_str()))
+                    }
                 };
-                blocked |= !enabled && action.direction == Direction::Send;
-                successors.extend(enabled.then(|| self.after(id, role, *transition)));
-            }
-            if successors.len() == before && !cursor.may_end(role) {
+                let is_held = is_possible && !self.has_capacity(id, role, *transition);
+                is_settled &= is_decided && !is_held;
+                is_over &= !is_possible;
+                is_possible && !is_held
+            });
+            if !cursor.may_end(role) {
                 unfinished = Some(&role.name);
             }
-            if role.may_crash && !transitions.is_empty() {
-                let mut after = self.clone();
-                after.cursors[id.index()] = None;
-                after.channels.retain(|(_, to), _| *to != id);
-                crashes.push(after);
-            }
+            roles.push(Options { id, is_settled: is_settled && !enabled.is_empty(), enabled, may_crash });
         }
-        if successors.is_empty() && !blocked {
-            if let Some(name) = unfinished {
-                return Err(format!("{name} waits for ever"));
-            }
-            if !self.channels.is_empty() {
-                return Err("a message is left over, or never comes".to_owned());
-            }
+        match unfinished {
+            Some(name) if is_over => Err(format!("{name} waits for ever")),
+            None if is_over && !self.channels.is_empty() => Err("a message is left over, or never comes".to_owned()),
+            _ => Ok(roles),
         }
-        Ok([successors, crashes].concat())
+    }
+
+    fn has_capacity(&self, id: RoleId, role: &Participant, transition: Transition<'_>) -> bool {
+        let action = &transition.edge.action;
+        if action.direction == Direction::Send {
+            return self.labels(id, action.peer).len() < CAPACITY;
+        }
+        let is_full = |peer| self.channels.get(&(peer, id)).is_some_and(|channel| channel.discards >= CAPACITY);
+        let late = || self.cursors[id.index()].clone().unwrap().take(role, transition);
+        !self.channels.values().any(|channel| channel.discards >= CAPACITY) || !late().into_iter().any(is_full)
+    }
+
+    fn successors(&self, network: &'a Network, options: &Options<'a>) -> Vec<Self> {
+        let (id, role) = (options.id, &network.roles[options.id.index()]);
+        let crashed = options.may_crash.then(|| {
+            let mut after = self.clone();
+            after.cursors[id.index()] = None;
+            after.channels.retain(|(_, to), _| *to != id);
+            after
+        });
+        options.enabled.iter().map(|transition| self.after(id, role, *transition)).chain(crashed).collect()
     }
 
     /// Fails if the role is done and has mail, or waits for a single peer whose next message it cannot take.

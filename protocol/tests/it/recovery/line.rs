@@ -198,7 +198,7 @@ fn line_is_the_greatest_valid_cut_with_families_too() {
     let images = Cell::new(0);
     for_seeds(600, |seed| {
         let mut rng = Rng::new(seed);
-        let Ok(image) = crate::frontend::composition::protocol(&mut rng).1.compile(None) else { return };
+        let Ok(image) = crate::frontend::composition::protocol(&mut rng).1.compile_for_analysis(None) else { return };
         images.set(images.get() + 1);
         let case = random_case(&mut rng, &image);
         let line = recovery_line(&run_of(&image, &case)).expect("a run of the protocol");

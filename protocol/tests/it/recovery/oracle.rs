@@ -127,8 +127,8 @@ impl Case {
 
     pub(crate) fn is_valid(&self, cut: &[usize]) -> bool {
         let mut pairs = self.roles().flat_map(|p| self.roles().map(move |q| (p, q)));
-        self.roles().all(|role| self.is_point(role, cut[role]))
-            && pairs.all(|(p, q)| self.receives(p, q, cut[q]) <= self.sends(p, q, cut[p]))
+        pairs.all(|(p, q)| self.receives(p, q, cut[q]) <= self.sends(p, q, cut[p]))
+            && self.roles().all(|role| self.is_point(role, cut[role]))
             && self.in_transit(cut).into_iter().all(|(p, q, i)| self.available(cut, p, q, i))
     }
 
