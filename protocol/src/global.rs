@@ -56,7 +56,8 @@ pub(crate) struct Global {
     pub(crate) triggers: BTreeMap<(NodeId, usize), (Trigger, Span)>,
     /// The names of the loops that are in no `par` and no `foreach`.
     pub(crate) loops: BTreeMap<NodeId, Name>,
-    /// No member of a family stands out: all are only named by `W[*]`, or by `W[i]` inside `par i in W`.
+    /// No member of a family stands out: all are only named by `W[*]`, or by `W[i]` inside `par i in W` or a
+    /// `foreach i in W` whose copies share no channel.
     pub(crate) symmetric: bool,
 }
 

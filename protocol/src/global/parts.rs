@@ -30,6 +30,11 @@ impl Global {
     /// The lanes of a node, if it is a `par` that has them.
     pub(crate) fn lanes(&self, node: NodeId) -> Option<&[Vec<NodeId>]> {
         let NodeKind::Par { blocks } = &self.node(node).kind else { return None };
+        self.have_disjoint_channels(blocks).then_some(blocks)
+    }
+
+    /// Whether no two of the sequences use the same channel.
+    pub(crate) fn have_disjoint_channels(&self, blocks: &[Vec<NodeId>]) -> bool {
         let mut disjoint = !self.uses(Feature::Connections) && !self.uses(Feature::Wrap);
         let mut owners = HashMap::new();
         for (lane, block) in blocks.iter().enumerate() {
@@ -39,7 +44,7 @@ impl Global {
                 }
             });
         }
-        disjoint.then_some(blocks)
+        disjoint
     }
 
     /// Every `par` of lanes in a sequence that is in no other `par`.

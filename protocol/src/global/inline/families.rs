@@ -4,7 +4,7 @@ use super::{Frame, Inlined, Inliner, MAX_ROLES};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
 use crate::global::sizes::Members;
-use crate::global::{Feature, Group, MessageId, NodeId, NodeKind, Role};
+use crate::global::{Feature, Group, MessageId, Node, NodeId, NodeKind, Role};
 use crate::syntax::ast::{Block, Expression, Ident, Index, Protocol, Range, RoleReference, Size, Term};
 use crate::syntax::names::Name;
 
@@ -12,7 +12,7 @@ use crate::syntax::names::Name;
 pub(super) struct Variable {
     name: Name,
     value: i64,
-    /// For the `i` of `par i in W`: the size of `W`.
+    /// For the `i` of `par i in W` and `foreach i in W`: the size of `W`.
     lanes: Option<u16>,
 }
 
@@ -169,7 +169,7 @@ impl Inliner<'_> {
         let (first, last, lanes) = match range {
             Range::Family(family) => {
                 let count = frame.members(*family).count;
-                (1, i64::from(count), parallel.then_some(count))
+                (1, i64::from(count), Some(count))
             }
             Range::Between(first, last) => (self.value(frame, first)?, self.value(frame, last)?, None),
         };
@@ -178,12 +178,19 @@ impl Inliner<'_> {
             let message = format!("the range {first}..{last} has more than {MAX_ROLES} indices");
             return Err(Diagnostic::new(Code::TooLarge, span, message).hint("use a `rec` loop for many rounds"));
         }
-        let mut copies = Vec::new();
+        let (mut copies, earlier_nodes) = (Vec::new(), self.global.nodes.len());
         for value in first..=last {
             self.charge(1 + body.len(), span)?;
             frame.variables.push(Variable { name: variable.name, value, lanes });
             copies.push(self.part(frame, body, span)?);
             frame.variables.pop();
+        }
+        // The copies of a `foreach` must be lanes in order: on a shared channel, a role could count the members.
+        if !parallel && self.global.symmetric {
+            let leaves =
+                |node: &Node| matches!(node.kind, NodeKind::Continue { target } if (target as usize) < earlier_nodes);
+            self.global.symmetric =
+                self.global.have_disjoint_channels(&copies) && !self.global.nodes[earlier_nodes..].iter().any(leaves);
         }
         Ok(copies)
     }

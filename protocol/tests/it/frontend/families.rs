@@ -91,6 +91,25 @@ fn a_thousand_members_take_a_constant_number_of_nodes_each() {
 }
 
 #[test]
+fn a_foreach_over_a_thousand_members_is_checked_with_three() {
+    // At full size, the search over the members' choices meets its bound.
+    let text = "protocol P(role A, role W[N]) { foreach i in W {
+        ask() from A to W[i]; choice at W[i] { yes() from W[i] to A; } or { no() from W[i] to A; } } }";
+    assert_eq!(role(&network(text, &[("W", 1_000)]), "A").nodes.len(), 2_001);
+}
+
+#[test]
+fn a_foreach_that_shares_a_channel_is_checked_at_full_size() {
+    // `B` tells the branches apart by counting, which fails only with four members.
+    let text = "protocol P(role A, role B, role W[N]) { choice at A {
+        foreach i in W { a() from A to W[i]; m() from A to B; } x() from A to B; y() from B to A;
+      } or { b() from A to W[*]; do Four(A, B); x() from A to B; z() from B to A; } }
+      aux protocol Four(role A, role B) { m() from A to B; m() from A to B; m() from A to B; m() from A to B; }";
+    assert_eq!(refusals(text, &[("W", 3)]), []);
+    assert_ne!(refusals(text, &[("W", 4)]), []);
+}
+
+#[test]
 fn a_multicast_and_a_gather_are_forks() {
     let network = network(TRAIN, &[("trainer", 8)]);
     let ps = role(&network, "ps");
