@@ -42,6 +42,12 @@ pub enum Mutant {
     StandbyActsEarly,
     /// The frame of a single copy of a replicated role takes effect.
     MinorityDelivered,
+    /// A checkpoint of an application's role does not store the last message that it sent on each channel.
+    InTransitNotStored,
+    /// A checkpoint of an application's role deletes the next message that it would receive.
+    StoredDeletedEarly,
+    /// A checkpoint of an application's role deletes no stored message.
+    StoredNeverDeleted,
 }
 
 impl Mutant {
@@ -51,6 +57,10 @@ impl Mutant {
 
     /// Those that it has to find with standbys and voting.
     pub const OF_REPLICATION: [Mutant; 2] = [Mutant::StandbyActsEarly, Mutant::MinorityDelivered];
+
+    /// Those that its comparison of checkpoints with brute force has to find.
+    pub const OF_CHECKPOINTS: [Mutant; 3] =
+        [Mutant::InTransitNotStored, Mutant::StoredDeletedEarly, Mutant::StoredNeverDeleted];
 
     /// All others.
     pub const ALL: [Mutant; 13] = [

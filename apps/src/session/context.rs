@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::{CRASH, Network, Transition};
 use rekindle_statemachine::apps::directive::StreamEvent;
 use rekindle_statemachine::apps::journal::{Event, FiredTimer, LogLine, Message, Progress, Record, Recovery, Signal};
@@ -87,6 +88,7 @@ impl Context {
     /// Stores the messages that a role has sent up to a place, unless their receivers' checkpoints are past them.
     pub(super) fn store_sent(&mut self, from: RoleId, progress: &Progress) {
         for (to, sent) in progress.sent.iter() {
+            let sent = sent - u64::from(Mutant::InTransitNotStored.is_in());
             for message in self.channels.get_mut(from, to).store_through(from, sent) {
                 self.reporter.push(Record::Store { to, message });
             }

@@ -1,5 +1,6 @@
 //! Families, pools, runtime-taken branches, on-demand roles, resizing and child sessions, under faults.
 
+mod cuts;
 mod run;
 mod sdk;
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rekindle_protocol::diagnostics::Report;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{
     Action, AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal, SignalRequest, Start,
@@ -25,15 +26,19 @@ pub(crate) fn spec() -> RevisionSpec {
 
 /// A revision of a protocol, at these sizes and with these external roles.
 pub(crate) fn spec_of(protocol: &str, sizes: &[(&str, u16)], external: &[&str]) -> RevisionSpec {
+    try_spec_of(protocol, sizes, external).unwrap_or_else(|it| panic!("{it}"))
+}
+
+pub(crate) fn try_spec_of(protocol: &str, sizes: &[(&str, u16)], external: &[&str]) -> Result<RevisionSpec, Report> {
     let main = "orders.scr".to_owned();
     let source = ProtocolSource { files: [(main.clone(), protocol.to_owned())].into(), main, ..<_>::default() };
     let sizes = sizes.iter().map(|(family, size)| ((*family).to_owned(), *size)).collect();
-    let network = source.load().and_then(|it| it.compile_network(None, &sizes)).unwrap_or_else(|it| panic!("{it}"));
+    let network = source.load().and_then(|it| it.compile_network(None, &sizes))?;
     let settings = |name: &str| {
         let hosting = if external.contains(&name) { Hosting::External } else { Hosting::Shared { processes: Some(2) } };
         RoleSettings { name: name.to_owned(), hosting, ..<_>::default() }
     };
-    RevisionSpec {
+    Ok(RevisionSpec {
         app: APP.to_owned(),
         roles: network.declared().into_iter().map(settings).collect(),
         result_role: network.declared()[0].to_owned(),
@@ -53,7 +58,7 @@ pub(crate) fn spec_of(protocol: &str, sizes: &[(&str, u16)], external: &[&str]) 
         durable_messages: false,
         spread: None,
         schedules: Vec::new(),
-    }
+    })
 }
 
 pub(crate) fn id(text: &str) -> SessionId {
@@ -76,9 +81,14 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn with(spec: RevisionSpec) -> Self {
+    pub(crate) fn new() -> Self {
         let mut cluster = Cluster { now: EntryTime(1_000_000), entries: 1, ..Cluster::default() };
         cluster.commit(Command::RaiseLevel { to: Level::HIGHEST });
+        cluster
+    }
+
+    pub(crate) fn with(spec: RevisionSpec) -> Self {
+        let mut cluster = Cluster::new();
         cluster.deploy(spec).expect("a valid revision");
         cluster
     }

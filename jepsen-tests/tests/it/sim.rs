@@ -40,7 +40,10 @@ fn every_mutant_is_caught() {
         | Mutant::TimerFiresTwice
         | Mutant::IdRunsTwice
         | Mutant::StandbyActsEarly
-        | Mutant::MinorityDelivered => unreachable!("not among these"),
+        | Mutant::MinorityDelivered
+        | Mutant::InTransitNotStored
+        | Mutant::StoredDeletedEarly
+        | Mutant::StoredNeverDeleted => unreachable!("not among these"),
     };
     let missed: Vec<Mutant> = Mutant::ALL.into_iter().filter(|it| caught(*it, seeds(*it)).is_none()).collect();
     assert_eq!(missed, []);

@@ -176,7 +176,8 @@ fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpo
             fold(&mut session.past_steps, role, &outcome.attempt, Some(&outcome));
         }
     }
-    journal.stored.retain(|stored| stored.index > checkpoint.progress.received.get(stored.from));
+    let received = |from| checkpoint.progress.received.get(from) + u64::from(Mutant::StoredDeletedEarly.is_in());
+    journal.stored.retain(|stored| stored.index > received(stored.from) || Mutant::StoredNeverDeleted.is_in());
     journal.checkpoint = Some(Box::new(checkpoint.clone()));
 }
 

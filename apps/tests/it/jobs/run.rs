@@ -6,9 +6,10 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_apps::ProcessId;
-use rekindle_apps::frames::{Frame, InstanceId, ToWorker};
+use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
+use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::Status;
@@ -32,17 +33,30 @@ pub(super) struct Run {
     agent: Agent<Instances>,
 }
 
-/// Each with its process and the frames that it has not read.
-type Instances = BTreeMap<InstanceId, (ProcessId, VecDeque<Frame<ToWorker>>, Instance)>;
+/// What an observer of the agent sees.
+pub(super) enum Seen {
+    Written(Frame<ToWorker>),
+    Read(InstanceId, FromWorker),
+    Committed(Report),
+}
+
+#[derive(Default)]
+struct Instances {
+    /// Each with its process and the frames that it has not read.
+    running: BTreeMap<InstanceId, (ProcessId, VecDeque<Frame<ToWorker>>, Instance)>,
+    /// During the current step.
+    seen: Vec<Seen>,
+}
 
 impl Workers for Instances {
     fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>) {
+        self.seen.push(Seen::Written(frame.clone()));
         let new = || (process, VecDeque::new(), Instance::default());
-        self.entry(frame.instance).or_insert_with(new).1.push_back(frame);
+        self.running.entry(frame.instance).or_insert_with(new).1.push_back(frame);
     }
 
     fn kill(&mut self, victim: ProcessId) {
-        self.retain(|_, (process, ..)| *process != victim);
+        self.running.retain(|_, (process, ..)| *process != victim);
     }
 }
 
@@ -68,12 +82,24 @@ impl Run {
     }
 
     /// Runs until every session has finished. `client` acts now and then.
-    pub(super) fn finish(&mut self, mut client: impl FnMut(&mut Run)) {
+    pub(super) fn finish(&mut self, client: impl FnMut(&mut Run)) {
+        self.watch(client, |_, _| Ok(())).expect("nothing is checked");
+    }
+
+    /// The same, but `observer` is called after each step and may end the run with an error.
+    pub(super) fn watch(
+        &mut self,
+        mut client: impl FnMut(&mut Run),
+        mut observer: impl FnMut(&mut Run, Vec<Seen>) -> Result<(), String>,
+    ) -> Result<(), String> {
         let mut faults = 0;
         for _ in 0..STEPS {
             match self.random.random_range(0..1_000) {
                 0..600 => self.work(),
-                600..720 => drop(self.agent.report(&mut self.cluster)),
+                600..720 => {
+                    let report = self.agent.report(&mut self.cluster);
+                    self.agent.workers.seen.extend(report.map(Seen::Committed));
+                }
                 720..900 => self.agent.obey(&self.cluster),
                 900..940 => self.cluster.now.0 += self.random.random_range(1..60),
                 940..985 => self.wake(),
@@ -87,8 +113,10 @@ impl Run {
             send_directives(&mut self.cluster, std::slice::from_mut(&mut self.agent));
             self.agent.poll(&self.cluster);
             if self.cluster.machine.apps().unfinished() == 0 {
-                return;
+                return Ok(());
             }
+            let seen = std::mem::take(&mut self.agent.workers.seen);
+            observer(self, seen)?;
         }
         panic!("it did not finish: {:?}", self.agent.engine);
     }
@@ -109,11 +137,12 @@ impl Run {
     }
 
     fn work(&mut self) {
-        self.agent.workers.retain(|_, (_, inbox, model)| !inbox.is_empty() || !model.is_over());
+        self.agent.workers.running.retain(|_, (_, inbox, model)| !inbox.is_empty() || !model.is_over());
         let idles = self.random.random_bool(0.1);
         let busy = self
             .agent
             .workers
+            .running
             .iter_mut()
             .filter(|(_, (_, inbox, model))| idles || !inbox.is_empty() || model.is_busy());
         let Some((id, (process, inbox, model))) = busy.choose(&mut self.random) else { return };
@@ -121,6 +150,7 @@ impl Run {
             return model.take(frame.header, &frame.body, self.program);
         }
         for (header, body) in model.frames(self.random.random_range(1..5)) {
+            self.agent.workers.seen.push(Seen::Read(*id, header.clone()));
             self.agent.engine.accept(*process, Frame { instance: *id, header, body }, self.cluster.now);
         }
     }
@@ -138,10 +168,19 @@ impl Run {
         drop(self.cluster.apply(AppCommand::Wake { session, host: Some(self.agent.host.clone()) }));
     }
 
-    fn fault(&mut self) {
+    /// A role raises an exception, and what it has not written yet is lost.
+    pub(super) fn raise(&mut self) {
+        let busy = self.agent.workers.running.values_mut().map(|(.., model)| model).filter(|model| model.is_busy());
+        if let Some(model) = busy.choose(&mut self.random) {
+            model.raise();
+        }
+    }
+
+    pub(super) fn fault(&mut self) {
         match self.random.random_range(0..10) {
             0..5 if self.kills_workers => {
-                let Some(victim) = self.agent.workers.values().map(|(process, ..)| *process).choose(&mut self.random)
+                let Some(victim) =
+                    self.agent.workers.running.values().map(|(process, ..)| *process).choose(&mut self.random)
                 else {
                     return;
                 };

@@ -98,10 +98,15 @@ impl Ctx {
     }
 
     pub(super) async fn take(&self, from: &str, take: Take) -> Vec<Message> {
+        self.take_from(Some(from), take).await
+    }
+
+    /// Without `from`, any role may be the sender.
+    pub(super) async fn take_from(&self, from: Option<&str>, take: Take) -> Vec<Message> {
         // Batches differ from run to run, so a receive must not use up a key.
         self.io.borrow_mut().requests += 1;
         let request = self.io.borrow().requests;
-        self.emit(FromWorker::Receive { request, from: Some(from.into()), take }, &Value::Null);
+        self.emit(FromWorker::Receive { request, from: from.map(Into::into), take }, &Value::Null);
         let mut messages = Vec::new();
         loop {
             let (ToWorker::Message { from, label, taken, more, ready, last, .. }, value) = self.answer().await else {
@@ -217,6 +222,13 @@ impl Instance {
             return vec![(FromWorker::Idle { seen: self.seen }, Bytes::new())];
         }
         out.drain(..most.min(out.len())).collect()
+    }
+
+    pub(super) fn raise(&mut self) {
+        if self.body.take().is_some() {
+            let failed = FromWorker::Failed { error: "injected".to_owned(), traceback: None };
+            self.io.borrow_mut().out = [(failed, Bytes::new())].into();
+        }
     }
 
     pub(super) fn is_busy(&self) -> bool {
