@@ -133,7 +133,7 @@ impl Track {
     pub(super) fn has_sent_since(&self, position: u64) -> bool {
         (self.base.position..)
             .zip(&self.events)
-            .any(|(at, event)| at >= position && matches!(event, Event::Sent { .. }))
+            .any(|(at, event)| at >= position && matches!(event, Event::Sent { .. } | Event::Taken(_)))
     }
 
     /// A checkpoint inside a round that the runtime may end would leave no earlier state to continue with.
