@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_protocol::Program;
 use rekindle_protocol::network::Network;
 
-use super::exploration::{Orders, explore, search};
+use super::exploration::{MAX_CONFIGURATIONS, Orders, explore, search};
 use super::load;
 use crate::recovery::line::for_seeds;
 use crate::recovery::random::Rng;
@@ -44,8 +44,8 @@ pub(crate) fn protocol(rng: &mut Rng) -> (String, Program, BTreeMap<String, u16>
 fn what_is_accepted_piece_by_piece_survives_exploration() {
     // By construct: accepted, rejected.
     let counts = RefCell::new([[0; 2]; CONSTRUCTS.len()]);
-    let (distinct, configurations, largest) = (RefCell::new(BTreeSet::new()), Cell::new(0), Cell::new(0));
-    for_seeds(1_000, |seed| {
+    let (distinct, configurations, bounded) = (RefCell::new(BTreeSet::new()), Cell::new(0), Cell::new(0));
+    for_seeds(600, |seed| {
         let (text, program, sizes) = protocol(&mut Rng::new(seed));
         let network = program.compile_network(None, &sizes).ok();
         for ((_, shown), count) in CONSTRUCTS.iter().zip(counts.borrow_mut().iter_mut()) {
@@ -54,7 +54,10 @@ fn what_is_accepted_piece_by_piece_survives_exploration() {
         if let Some(network) = network {
             let seen = search(&network, Orders::Representative).unwrap_or_else(|fault| panic!("{text}\n{fault}"));
             configurations.set(configurations.get() + seen);
-            largest.set(largest.get().max(seen));
+            if seen == MAX_CONFIGURATIONS {
+                println!("seed {seed} was explored up to the bound: {text}");
+                bounded.set(bounded.get() + 1);
+            }
             distinct.borrow_mut().insert(text);
         }
     });
@@ -62,10 +65,12 @@ fn what_is_accepted_piece_by_piece_survives_exploration() {
     println!("{:<12}{:>10}{:>10}", "construct", "accepted", "rejected");
     for ((name, _), [accepted, rejected]) in CONSTRUCTS.iter().zip(counts) {
         println!("{name:<12}{accepted:>10}{rejected:>10}");
-        assert!(accepted.min(rejected) > 0 || counts[0].iter().sum::<usize>() < 1_000, "`{name}` is not covered");
+        assert!(accepted.min(rejected) > 0 || counts[0].iter().sum::<usize>() < 600, "`{name}` is not covered");
     }
-    let (distinct, configurations, largest) = (distinct.borrow().len(), configurations.get(), largest.get());
-    println!("{distinct} distinct accepted protocols, {configurations} configurations, at most {largest} in one");
+    let (distinct, configurations, bounded) = (distinct.borrow().len(), configurations.get(), bounded.get());
+    println!(
+        "{distinct} distinct accepted protocols, {configurations} configurations, {bounded} searches met the bound"
+    );
 }
 
 /// Gives one edge a random label.

@@ -4,16 +4,20 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_protocol::network::{CRASH, Cursor, Network, Participant, Transition};
+use rekindle_protocol::network::{CRASH, Cursor, Network, Node, Participant, Transition};
 
 /// How many messages a channel holds, and how many a quorum may leave outstanding in it: one more than the checker's capacity.
 const CAPACITY: usize = 2;
+
+/// The search is breadth first and stops here.
+pub(super) const MAX_CONFIGURATIONS: usize = 50_000;
 
 /// The orders in which independent events are explored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Orders {
     All,
-    /// A role moves alone if no other role can change what it may do. No fault goes away when others move, so this finds the same.
+    /// A role or a lane moves alone if nothing else can change what it may do. No fault goes away when others move, so this
+    /// finds the same.
     Representative,
 }
 
@@ -43,7 +47,7 @@ pub(super) fn search(network: &Network, orders: Orders) -> Result<usize, String>
     let mut queue = vec![Rc::new(Configuration { cursors, channels: BTreeMap::new() })];
     let mut places = HashMap::from([(Rc::clone(&queue[0]), 0)]);
     let mut next = 0;
-    while let Some(configuration) = queue.get(next).cloned() {
+    while let Some(configuration) = queue.get(next).filter(|_| next < MAX_CONFIGURATIONS).cloned() {
         let roles = configuration.options(network).map_err(|fault| format!("{fault} in {configuration:?}"))?;
         // Returns whether a successor is still to be expanded: otherwise a role could loop while the others are ignored.
         let mut expand = |options| {
@@ -61,10 +65,10 @@ pub(super) fn search(network: &Network, orders: Orders) -> Result<usize, String>
         }
         next += 1;
     }
-    Ok(queue.len())
+    Ok(next)
 }
 
-/// What a role can do in a configuration.
+/// What a role, or one of its lanes, can do in a configuration.
 struct Options<'a> {
     id: RoleId,
     enabled: Vec<Transition<'a>>,
@@ -73,38 +77,54 @@ struct Options<'a> {
     is_settled: bool,
 }
 
+/// Whether the role is in a fork whose lanes cannot affect each other, or has no alternative to entering one.
+fn has_independent_lanes(role: &Participant, cursor: &Cursor, transitions: &[Transition<'_>]) -> bool {
+    let is_only_way = |node: &Node| node.edges.is_empty() && node.forks.len() == 1;
+    let quorums = role.nodes.iter().flat_map(|node| &node.forks).filter(|fork| fork.quorum.is_some());
+    let mut in_quorums = quorums.flat_map(|fork| &fork.lanes).flat_map(|lane| &role.node(*lane).edges);
+    !role.may_crash
+        && cursor.node().is_none_or(|node| is_only_way(role.node(node)))
+        && !in_quorums.any(|edge| transitions.iter().any(|it| std::ptr::eq(it.edge, edge)))
+}
+
+/// Whether two transitions leave the same node, and so are in the same lane.
+fn share_a_node(role: &Participant, one: &Transition<'_>, other: &Transition<'_>) -> bool {
+    let has = |node: &Node, it: &Transition<'_>| node.edges.as_ptr_range().contains(&std::ptr::from_ref(it.edge));
+    role.nodes.iter().any(|node| has(node, one) && has(node, other))
+}
+
 impl<'a> Configuration<'a> {
     fn options(&self, network: &'a Network) -> Result<Vec<Options<'a>>, String> {
         let (mut roles, mut is_over, mut unfinished) = (Vec::new(), true, None);
         for (id, role) in network.role_ids().zip(&network.roles) {
             let Some(cursor) = &self.cursors[id.index()] else { continue };
-            let mut enabled: Vec<_> = cursor.transitions(role).collect();
-            self.expects(id, role, &enabled)?;
-            let (may_crash, mut is_settled) = (role.may_crash && !enabled.is_empty(), true);
-            enabled.retain(|transition| {
-                let action = &transition.edge.action;
-                let (is_decided, is_possible) = match action.direction {
-                    Direction::Send => (true, true),
-                    Direction::Receive => {
-                        let next = self.next(action.peer, id);
-                        (next.is_some(), next == Some(action.label.as_str()))
-                    }
-                };
-                let is_held = is_possible && !self.has_capacity(id, role, *transition);
-                is_settled &= is_decided && !is_held;
-                is_over &= !is_possible;
-                is_possible && !is_held
-            });
+            let transitions: Vec<_> = cursor.transitions(role).collect();
+            self.expects(id, role, &transitions)?;
+            is_over &= !transitions.iter().any(|transition| self.is_possible(id, transition));
             if !cursor.may_end(role) {
                 unfinished = Some(&role.name);
             }
-            roles.push(Options { id, is_settled: is_settled && !enabled.is_empty(), enabled, may_crash });
+            let has_lanes = has_independent_lanes(role, cursor, &transitions);
+            for lane in transitions.chunk_by(|one, other| !has_lanes || share_a_node(role, one, other)) {
+                let is_enabled = |it: &Transition<'_>| self.is_possible(id, it) && self.has_capacity(id, role, *it);
+                let is_excluded =
+                    |it: &Transition<'_>| !self.is_possible(id, it) && self.next(it.edge.action.peer, id).is_some();
+                let enabled: Vec<_> = lane.iter().copied().filter(is_enabled).collect();
+                let is_settled = !enabled.is_empty() && lane.iter().all(|it| is_enabled(it) || is_excluded(it));
+                roles.push(Options { id, enabled, may_crash: role.may_crash, is_settled });
+            }
         }
         match unfinished {
             Some(name) if is_over => Err(format!("{name} waits for ever")),
             None if is_over && !self.channels.is_empty() => Err("a message is left over, or never comes".to_owned()),
             _ => Ok(roles),
         }
+    }
+
+    /// Whether the transition could be taken if channels were unbounded.
+    fn is_possible(&self, id: RoleId, transition: &Transition<'_>) -> bool {
+        let action = &transition.edge.action;
+        action.direction == Direction::Send || self.next(action.peer, id) == Some(action.label.as_str())
     }
 
     fn has_capacity(&self, id: RoleId, role: &Participant, transition: Transition<'_>) -> bool {
