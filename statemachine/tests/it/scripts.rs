@@ -129,6 +129,8 @@ scripts! {
     steps
     strategies
     tokens
+    transfer
+    transfer_aborted
 }
 
 fn run(name: &str) {
