@@ -100,10 +100,10 @@ impl Session {
         let channels = Channels::restore(&journals);
         let roles = network.role_ids().zip(&network.roles).zip(journals);
         let slots = roles.map(|((id, machine), mut journal)| {
-            let begun = std::mem::take(&mut journal.begun);
+            let past = (std::mem::take(&mut journal.begun), journal.failures);
             let interval_ms = spec.settings(&machine.name).and_then(|settings| settings.checkpoint_interval_ms);
             let track = Track::new(id, machine, journal, started);
-            let mut role = (!spec.is_external(&machine.name)).then(|| Role::new(begun, interval_ms, epoch.0 > 1, now));
+            let mut role = (!spec.is_external(&machine.name)).then(|| Role::new(past, interval_ms, epoch.0 > 1, now));
             match &mut role {
                 Some(role) if track.progress.down => role.life = Life::Finished,
                 Some(role) if machine.on_demand && track.len() == 0 && track.saved().is_none() => {
@@ -129,6 +129,7 @@ impl Session {
             reporter: Reporter::new(generation, epoch, sequence),
             streams: Vec::new(),
             stop: None,
+            cuts_replay: false,
             fired: Vec::new(),
             signals: Vec::new(),
             reshape: None,
@@ -159,6 +160,7 @@ impl Session {
         self.context.fired = notices.fired;
         self.context.fired.sort_by_key(|(_, timer)| timer.time);
         self.context.stop = self.context.stop.take().or(notices.stop);
+        self.context.cuts_replay = notices.cuts_replay;
         let (network, reshape) = (&self.context.network, notices.reshape.filter(|_| self.context.stop.is_none()));
         self.context.borders = reshape.iter().flat_map(|it| borders(network, &it.network)).cloned().collect();
         self.context.reshape = reshape;
@@ -237,6 +239,13 @@ impl Session {
         }
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         if let Err(violation) = role.accept(track, &mut self.context, header, body) {
+            self.reject(id, violation);
+        }
+    }
+
+    /// A running instance has broken the protocol or differs from its journal.
+    fn reject(&mut self, id: RoleId, violation: String) {
+        if !failures::cut_replay(&mut self.slots[id.index()], &mut self.context, &violation) {
             self.fail(id, Failure::Violation(violation));
         }
     }
@@ -406,12 +415,13 @@ impl Session {
                     let id = track.role;
                     match role.advance((track, candidate), &mut self.context, before.2) {
                         Ok(()) => out.extend((role.life == Life::Finished).then_some(Output::Ended(id))),
-                        Err(violation) => self.fail(id, Failure::Violation(violation)),
+                        Err(violation) => self.reject(id, violation),
                     }
                 }
             }
             let is_settled = std::mem::replace(&mut before, state(self)) == before
-                && !reshaping::release_laggards(&mut self.slots, network, &self.context);
+                && !reshaping::release_laggards(&mut self.slots, network, &self.context)
+                && !failures::cut_starved_replays(&mut self.slots, &mut self.context);
             if is_settled || !matches!(self.stage, Stage::Running) {
                 return;
             }

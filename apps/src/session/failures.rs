@@ -1,15 +1,19 @@
 //! What follows from the failure of a role's instance: a restart, a branch of the protocol, or a pause.
 
-use rekindle_statemachine::apps::journal::Release;
+use rekindle_statemachine::apps::journal::{Event, Record, Release, Retry};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
 
 use super::context::Context;
+use super::instance::Cancel;
 use super::role::{Life, NEVER};
 use super::runner::Violation;
 use super::slot::Slot;
 use super::{branches, dependencies};
 use crate::frames::{Restart, RestartKind};
+
+const NOT_REPEATED: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
+                            `retry=`, or make it idempotent and without a compensation";
 
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -53,7 +57,7 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
         Failure::Violation(what) => (what.clone(), format!("role `{name}` was stopped: {what}"), true, 1),
     };
     let kind = failure.kind();
-    let retry = matches!(failure, Failure::Exception { .. }).then_some(id);
+    let failed_steps = if kind == RestartKind::Exception { role.blame_steps(track) } else { Vec::new() };
     let text = match failure {
         Failure::Exception { traceback, .. } if !traceback.is_empty() => tail(&traceback),
         _ => truncated(cause.clone()),
@@ -85,10 +89,65 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
             format!("; its last message was `{}`, number {number} from `{}`", message.label, network.role_name(from))
         });
         let reason = format!("{cause} (failure {failures} at the same place){}", handling.unwrap_or_default());
-        return Some(Release::Paused { reason: truncated(reason), retry });
+        let retry = Retry { role: id, steps: slot.track.retractable(failed_steps.iter().map(|step| step.order)) };
+        slot.role.iter_mut().for_each(|role| role.failures.is_violation = kind == RestartKind::Violation);
+        record(slot, context, Vec::new());
+        return Some(Release::Paused { reason: truncated(reason), retry: Some(retry) });
+    } else {
+        let repeatable = failed_steps.iter().filter(|step| step.is_repeatable && is_running);
+        let retried = slot.track.retractable(repeatable.map(|step| step.order));
+        if is_running && failures == 1 && failed_steps.iter().any(|step| !step.is_repeatable) {
+            context.log(id, "warning", NOT_REPEATED.to_owned());
+        }
+        record(slot, context, retried);
     }
     context.report_recovery(id, cause);
     None
+}
+
+/// Stores the role's failure count, and deletes the outcomes of the steps that its next instance runs again.
+fn record(slot: &mut Slot, context: &mut Context, retried: Vec<u64>) {
+    let Some(failures) = slot.role.as_ref().map(|role| role.failures) else { return };
+    slot.track.retract(&retried);
+    context.reporter.push(Record::Failed { role: slot.track.role, failures, retried });
+}
+
+/// Cancels an instance that cannot continue its replay, if the session was stopped in spite of that. Returns whether it did.
+///
+/// The instance has registered the compensations of the steps that it has replayed, and of no later ones.
+pub(super) fn cut_replay(slot: &mut Slot, context: &mut Context, violation: &str) -> bool {
+    let Slot { track, role: Some(role), .. } = slot else { return false };
+    if !context.cuts_replay || role.life != Life::Running || role.instance.cancel != Cancel::NotSent {
+        return false;
+    }
+    let skipped = track.skip_to_cancellation();
+    role.instance.send_cancel(context.stop.clone().unwrap_or_default());
+    if track.recorded().is_some() {
+        track.pass(None);
+        return true;
+    }
+    context.record(track, Event::Cancelled);
+    context.reporter.mark_choice();
+    let name = context.network.role_name(track.role);
+    let steps = if skipped.is_empty() {
+        String::new()
+    } else {
+        format!(", without compensating `{}`", skipped.join("`, `"))
+    };
+    let cause = format!("role `{name}` was cancelled where its replay ended{steps}: {violation}");
+    context.log(track.role, "error", cause.clone());
+    context.report_recovery(track.role, cause);
+    true
+}
+
+/// Cancels the roles that wait in replay for messages which a cancelled role no longer repeats. Returns whether there were any.
+pub(super) fn cut_starved_replays(slots: &mut [Slot], context: &mut Context) -> bool {
+    let is_settled = |slot: &Slot| slot.is_blocked() && slot.role.as_ref().is_none_or(|it| !it.instance.is_out_of_credit());
+    if !context.cuts_replay || !slots.iter().all(is_settled) {
+        return false;
+    }
+    let starved = slots.iter_mut().filter(|slot| slot.track.recorded().is_some());
+    starved.fold(false, |any, slot| cut_replay(slot, context, "its next message was not sent again") | any)
 }
 
 /// The end of a traceback is its informative part.

@@ -20,6 +20,8 @@ pub(super) struct Instance {
     pub(super) receives: Vec<Receive>,
     pub(super) sleeps: Vec<Sleep>,
     pub(super) steps: Vec<Step>,
+    /// The failed steps after which it has requested and sent nothing. If it raises an exception now, they are the likely cause.
+    pub(super) failed_steps: Vec<FailedStep>,
     /// Keys of the timers that it abandoned during replay.
     pub(super) abandoned: Vec<String>,
     /// Frames for it, in order; each waits until its ticket is durable.
@@ -105,6 +107,13 @@ pub(super) struct Step {
 }
 
 #[derive(Clone, Copy, Debug)]
+pub(super) struct FailedStep {
+    pub(super) order: u64,
+    /// Whether running it again needs no operator's consent.
+    pub(super) is_repeatable: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Grant {
     pub(super) unknown: bool,
 }
@@ -136,6 +145,13 @@ impl Instance {
         self.receives.clear();
         self.sleeps.clear();
         self.steps.clear();
+    }
+
+    pub(super) fn send_cancel(&mut self, reason: String) {
+        self.forget_requests();
+        self.actions.retain(|action| matches!(action, Action::Done { compensations: false, .. }));
+        (self.cancel, self.has_returned) = (Cancel::Sent, false);
+        self.write(ToWorker::Cancel { reason });
     }
 
     pub(super) fn write(&mut self, header: ToWorker) {

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::journal::{Attempt, Record};
+use rekindle_statemachine::apps::journal::{Attempt, Failures, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
 use super::checkpoints::Candidate;
 use super::context::{Context, Need};
-use super::instance::{Action, Cancel, Instance, Sleep};
+use super::instance::{Action, Cancel, FailedStep, Instance, Sleep};
 use super::runner::{Reached, Runner, Violation};
 use super::steps::StepLog;
 use super::track::Track;
@@ -39,8 +39,9 @@ pub(super) struct Role {
     /// Why its next instance starts, if that is a restart.
     pub(super) restart: Option<Restart>,
     steps: StepLog,
-    /// Failures since the role last got further, and where that was.
-    failures: (u32, u64),
+    pub(super) failures: Failures,
+    /// The position of its last exception, and the failed steps that may have caused it.
+    blamed: (u64, Vec<FailedStep>),
     checkpoint_at: EntryTime,
     checkpoint_interval_ms: Option<u64>,
 }
@@ -62,14 +63,15 @@ fn next_checkpoint(interval_ms: Option<u64>, now: EntryTime) -> EntryTime {
 
 impl Role {
     /// A role that resumes saves at its first opportunity, so that each wake-up replays little.
-    pub(super) fn new(begun: Vec<Attempt>, checkpoint_interval_ms: Option<u64>, resumes: bool, now: EntryTime) -> Self {
+    pub(super) fn new((begun, failures): (Vec<Attempt>, Failures), checkpoint_interval_ms: Option<u64>, resumes: bool, now: EntryTime) -> Self {
         Role {
             life: Life::Absent(now),
             instance: Instance::default(),
             providers: Vec::new(),
             restart: None,
             steps: StepLog::new(begun),
-            failures: (0, 0),
+            failures,
+            blamed: (0, Vec::new()),
             checkpoint_at: if resumes { now } else { next_checkpoint(checkpoint_interval_ms, now) },
             checkpoint_interval_ms,
         }
@@ -113,6 +115,12 @@ impl Role {
         let instance = &mut self.instance;
         instance.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
         instance.spent += credit_cost(&header, &data);
+        if !matches!(
+            header,
+            FromWorker::Idle { .. } | FromWorker::Log { .. } | FromWorker::Stream { .. } | FromWorker::Complete { .. }
+        ) {
+            instance.failed_steps.clear();
+        }
         let payload = |content_type: Option<String>| Payload { content_type: content_type.unwrap_or_default(), data };
         let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
         let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());
@@ -291,11 +299,21 @@ impl Role {
         };
     }
 
+    /// The failed steps that may have caused the instance's exception.
+    ///
+    /// Replay can answer a step before its concurrent ones are requested, so the finding of an earlier instance stays valid.
+    pub(super) fn blame_steps(&mut self, track: &Track) -> Vec<FailedStep> {
+        if self.blamed.0 != track.progress.position || !self.instance.failed_steps.is_empty() {
+            self.blamed = (track.progress.position, std::mem::take(&mut self.instance.failed_steps));
+        }
+        self.blamed.1.clone()
+    }
+
     /// Counts a failure and schedules the next instance. Returns the number of failures at this place.
     pub(super) fn count_failure(&mut self, track: &Track, charged: bool, now: EntryTime) -> u32 {
-        let before = if track.achieved() > self.failures.1 { 0 } else { self.failures.0 };
+        let before = if track.achieved() > self.failures.position { 0 } else { self.failures.count };
         let failures = before + u32::from(charged);
-        self.failures = (failures, track.achieved());
+        self.failures = Failures { count: failures, position: track.achieved(), is_violation: false };
         let pause = failures.checked_sub(2).map_or(0, |doublings| BACKOFF_MS << doublings.min(16));
         self.restart_at(EntryTime(now.0 + pause.min(MAX_BACKOFF_MS)));
         failures

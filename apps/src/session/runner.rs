@@ -230,8 +230,8 @@ impl Runner<'_> {
             }
             (Event::Step(outcome), _) => {
                 let at = self.instance.steps.iter().position(|step| step.attempt.key == outcome.attempt.key);
-                let request = at.map(|at| self.instance.steps.remove(at).request);
-                request.map(|request| self.steps.answer(self.track, self.instance, request, *outcome)).is_some()
+                let step = at.map(|at| self.instance.steps.remove(at));
+                step.map(|step| self.steps.answer(self.track, self.instance, &step, *outcome)).is_some()
             }
             // The recorded run may not have checkpointed where this one abandoned the timer.
             (Event::Fired(timer), _) => self.fire(&timer) || self.instance.abandoned.contains(&timer.key),
@@ -336,11 +336,7 @@ impl Runner<'_> {
     }
 
     fn send_cancel(&mut self) {
-        self.instance.forget_requests();
-        self.instance.actions.retain(|action| matches!(action, Action::Done { compensations: false, .. }));
-        self.instance.cancel = Cancel::Sent;
-        self.instance.has_returned = false;
-        self.instance.write(ToWorker::Cancel { reason: self.context.stop.clone().unwrap_or_default() });
+        self.instance.send_cancel(self.context.stop.clone().unwrap_or_default());
     }
 
     fn register_timers(&mut self) {

@@ -5,7 +5,7 @@ use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, 
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 
 use super::context::Context;
-use super::instance::{Cancel, Grant, Instance};
+use super::instance::{Cancel, FailedStep, Grant, Instance, Step};
 use super::reporter::Ticket;
 use super::track::Track;
 use crate::frames::ToWorker;
@@ -91,18 +91,21 @@ impl StepLog {
         } else if *number > 1 {
             context.log(track.role, "info", format!("step `{name}` succeeded in attempt {number}"));
         }
-        let outcome = StepOutcome { attempt: step.attempt, verdict, value, error, order, time };
+        let outcome = StepOutcome { attempt: step.attempt.clone(), verdict, value, error, order, time };
         context.record(track, Event::Step(Box::new(outcome.clone())));
         self.recorded = context.reporter.flush();
-        self.answer(track, instance, request, outcome);
+        self.answer(track, instance, &step, outcome);
         Ok(())
     }
 
     /// Sends an outcome to the instance once it is durable.
-    pub(super) fn answer(&self, track: &mut Track, instance: &mut Instance, request: u64, outcome: StepOutcome) {
+    pub(super) fn answer(&self, track: &mut Track, instance: &mut Instance, step: &Step, outcome: StepOutcome) {
         let StepOutcome { verdict, value: Payload { content_type, data }, order, time, .. } = outcome;
-        let header =
-            ToWorker::Result { request, outcome: verdict, order, content_type, now: track.advance_clock(time) };
+        if verdict != Verdict::Ok {
+            instance.failed_steps.push(FailedStep { order, is_repeatable: verdict == Verdict::Error && !step.begin });
+        }
+        let (request, now) = (step.request, track.advance_clock(time));
+        let header = ToWorker::Result { request, outcome: verdict, order, content_type, now };
         instance.write_after(self.recorded, header, data);
     }
 

@@ -146,6 +146,33 @@ impl Track {
         })
     }
 
+    /// Those of these step outcomes that only other outcomes and timers follow, so that deleting them changes no message.
+    pub(super) fn retractable(&self, steps: impl Iterator<Item = u64>) -> Vec<u64> {
+        let tail = self.events.iter().rev().take_while(|event| matches!(event, Event::Step(_) | Event::Fired(_)));
+        let is_in_tail = |order: &u64| tail.clone().any(|event| event.is_outcome_of(&[*order]));
+        steps.filter(|order| self.recorded().is_none() && is_in_tail(order)).collect()
+    }
+
+    /// Deletes outcomes that [`Track::retractable`] has returned.
+    pub(super) fn retract(&mut self, steps: &[u64]) {
+        for event in self.events.extract_if(.., |event| event.is_outcome_of(steps)) {
+            self.event_bytes -= logged_bytes(&event);
+            self.progress.position -= 1;
+        }
+    }
+
+    /// Moves to the recorded cancellation, or else to the end. Returns the names of the successful steps in between.
+    pub(super) fn skip_to_cancellation(&mut self) -> Vec<String> {
+        let rest = &self.events[self.passed().len()..];
+        let skipped = &rest[..rest.iter().position(|event| *event == Event::Cancelled).unwrap_or(rest.len())];
+        self.progress.position += skipped.len() as u64;
+        let name = |event: &Event| match event {
+            Event::Step(outcome) if outcome.verdict == Verdict::Ok => Some(outcome.attempt.name.clone()),
+            _ => None,
+        };
+        skipped.iter().filter_map(name).collect()
+    }
+
     /// Moves past the recorded event, or past this new one.
     pub(super) fn pass(&mut self, new: Option<Event>) {
         if let Some(event) = new {

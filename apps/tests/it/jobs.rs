@@ -1,6 +1,7 @@
 //! Families, pools, runtime-taken branches, on-demand roles, resizing and child sessions, under faults.
 
 mod cuts;
+mod failures;
 mod run;
 mod sdk;
 

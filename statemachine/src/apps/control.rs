@@ -4,7 +4,7 @@ use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::Trigger;
 
 use super::command::{Action, AppReply, Refusal, SignalRequest};
-use super::journal::{DEADLINE_KEY, Event, Journal, Signal, Verdict};
+use super::journal::{DEADLINE_KEY, Signal};
 use super::payload::truncated;
 use super::revision::{RevisionSpec, unknown_app, unknown_role};
 use super::scheduling::{cancel, finish};
@@ -123,9 +123,10 @@ pub(super) fn control(
         })?,
         Action::Resume if session.pause.is_none() => return Err(Refusal::NotPaused(id.clone())),
         Action::Resume => context.change(generation, |session, _, effects| {
-            let retry = session.pause.take().and_then(|pause| pause.retry);
-            if let Some(role) = retry.and_then(|role| session.roles.get_mut(role.index())) {
-                retry_last_step(&mut role.journal);
+            if let Some(retry) = session.lift_pause().and_then(|pause| pause.retry)
+                && let Some(role) = session.roles.get_mut(retry.role.index())
+            {
+                role.journal.retract(&retry.steps);
             }
             if session.phase == Phase::Paused {
                 session.phase = if session.admitted { Phase::Ready } else { Phase::Delayed };
@@ -135,17 +136,6 @@ pub(super) fn control(
         Action::Upgrade => return upgrade(context, generation),
     }
     Ok(AppReply::Done)
-}
-
-/// Forgets the failed outcome on which a role crashed; replaying it would crash the role again. It is the role's last event, so
-/// nothing depends on it. An unknown outcome stays unknown.
-fn retry_last_step(journal: &mut Journal) {
-    let has_failed = |event: &mut Event| matches!(event, Event::Step(outcome) if outcome.verdict != Verdict::Ok);
-    if let Some(Event::Step(outcome)) = journal.events.pop_if(has_failed)
-        && outcome.verdict == Verdict::Unknown
-    {
-        journal.begun.push(outcome.attempt);
-    }
 }
 
 /// For a session whose families have the app's own sizes. The leader proposes `Reshape` for any other.

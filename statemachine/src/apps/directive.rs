@@ -104,6 +104,8 @@ pub struct Notices {
     pub version: u64,
     /// Why the session is stopping.
     pub stop: Option<String>,
+    /// Whether a role that cannot repeat its journal is cancelled where its replay ends.
+    pub cuts_replay: bool,
     /// Whether the agent is to release it.
     pub pause: bool,
     pub fired: Vec<(RoleId, FiredTimer)>,
@@ -118,6 +120,7 @@ impl From<&AppSession> for Notices {
         Notices {
             version: session.version,
             stop: session.stop.as_ref().map(|stop| stop.reason.clone()),
+            cuts_replay: session.stop.as_ref().is_some_and(|stop| stop.cuts_replay),
             pause: session.pause.is_some(),
             fired: fired
                 .map(|timer| {

@@ -26,9 +26,39 @@ pub struct Journal {
     pub begun: Vec<Attempt>,
     /// Messages to this role that it receives after its checkpoint and that their senders do not send again.
     pub stored: Vec<StoredMessage>,
+    pub failures: Failures,
+}
+
+/// A role's failures since it last got further.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Failures {
+    pub count: u32,
+    /// The position that it had reached.
+    pub position: u64,
+    /// The session is paused because the role breaks the protocol or differs from its journal.
+    pub is_violation: bool,
+}
+
+/// Failed steps that run again when their session is resumed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retry {
+    pub role: RoleId,
+    /// The `order` of each outcome.
+    pub steps: Vec<u64>,
 }
 
 impl Journal {
+    /// Deletes the failed outcomes with these `order`s, on which no event depends. An unknown outcome stays unknown.
+    pub(super) fn retract(&mut self, steps: &[u64]) {
+        for event in self.events.extract_if(.., |event| event.is_outcome_of(steps)) {
+            if let Event::Step(outcome) = event
+                && outcome.verdict == Verdict::Unknown
+            {
+                self.begun.push(outcome.attempt);
+            }
+        }
+    }
+
     pub fn bytes(&self) -> usize {
         let checkpoint = self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.state.size());
         let stored: usize = self.stored.iter().map(StoredMessage::bytes).sum();
@@ -109,6 +139,11 @@ pub struct Taken {
 }
 
 impl Event {
+    /// Whether it is a step outcome with one of these `order`s.
+    pub fn is_outcome_of(&self, steps: &[u64]) -> bool {
+        matches!(self, Event::Step(outcome) if steps.contains(&outcome.order))
+    }
+
     /// An estimate of the memory that it takes.
     pub fn bytes(&self) -> usize {
         size_of::<Event>()
@@ -329,6 +364,12 @@ pub enum Record {
     Finish {
         result: Option<Payload>,
     },
+    /// A role's instance has failed. The step outcomes with the `order`s in `retried` are deleted, so that those steps run again.
+    Failed {
+        role: RoleId,
+        failures: Failures,
+        retried: Vec<u64>,
+    },
 }
 
 impl Record {
@@ -353,8 +394,8 @@ pub enum Release {
     Evicted { seen: u64 },
     /// The agent is draining, or an operator has paused the session.
     Moved,
-    /// It cannot continue without an operator. On resume, `retry` runs its last step again if that had failed.
-    Paused { reason: String, retry: Option<RoleId> },
+    /// It cannot continue without an operator.
+    Paused { reason: String, retry: Option<Retry> },
     /// Every role is at the head of the loop `border`, as the pending change with this number requires.
     Reshaped { number: u64, border: String },
 }

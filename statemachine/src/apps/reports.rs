@@ -63,6 +63,7 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Child { role, .. }
         | Record::Store { to: role, .. }
         | Record::Checkpoint { role, .. }
+        | Record::Failed { role, .. }
         | Record::Question { role, .. } => Some(*role),
         Record::Recovery(_) | Record::Log(_) | Record::Fail { .. } | Record::Release(_) | Record::Finish { .. } => None,
     }
@@ -114,6 +115,11 @@ fn apply_record(
         }
         Record::Checkpoint { role, checkpoint } => store_checkpoint(session, *role, checkpoint),
         Record::Question { role, question } => session.roles[role.index()].question = Some(question.clone()),
+        Record::Failed { role, failures, retried } => {
+            let journal = &mut session.roles[role.index()].journal;
+            journal.failures = *failures;
+            journal.retract(retried);
+        }
         Record::Recovery(recovery) => session.note_recovery(recovery.clone()),
         Record::Log(line) => session.bytes += session.log.push(line.clone()),
         Record::Fail { reason } => {
@@ -183,7 +189,7 @@ fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpo
 
 fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
     if let Release::Paused { reason, retry } = release {
-        session.pause = Some(Box::new(Pause { reason: reason.clone(), retry: *retry }));
+        session.pause = Some(Box::new(Pause { reason: reason.clone(), retry: retry.clone() }));
     }
     match release {
         _ if session.pause.is_some() => Phase::Paused,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::children::{Child, Parent};
 use super::command::{AppEffect, Host, Start};
-use super::journal::{ChildOutcome, Journal, LogLine, Question, Recovery, Signal};
+use super::journal::{ChildOutcome, Failures, Journal, LogLine, Question, Recovery, Retry, Signal};
 use super::limits;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
@@ -92,11 +92,13 @@ pub(super) struct Stop {
     pub(super) status: Status,
     pub(super) reason: String,
     pub(super) reached_children: bool,
+    /// It was stopped while paused for a violation, so cleanup does not wait for a faithful replay.
+    pub(super) cuts_replay: bool,
 }
 
 impl Stop {
     pub(super) fn new(status: Status, reason: String) -> Self {
-        Stop { status, reason, reached_children: false }
+        Stop { status, reason, reached_children: false, cuts_replay: false }
     }
 }
 
@@ -112,7 +114,7 @@ pub struct Reshape {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Pause {
     pub(super) reason: String,
-    pub(super) retry: Option<RoleId>,
+    pub(super) retry: Option<Retry>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -274,8 +276,9 @@ impl AppSession {
 
     /// Begins a graceful stop. It overrides a pause, because cleanup has to run.
     pub(super) fn stop(&mut self, status: Status, reason: String, effects: &mut Vec<AppEffect>) {
-        self.stop.get_or_insert(Box::new(Stop::new(status, reason)));
-        self.pause = None;
+        let stop = self.stop.get_or_insert(Box::new(Stop::new(status, reason)));
+        stop.cuts_replay |= self.roles.iter().any(|role| role.journal.failures.is_violation);
+        self.lift_pause();
         if self.phase == Phase::Paused {
             self.phase = Phase::Ready;
         }
@@ -287,6 +290,13 @@ impl AppSession {
             self.branches.remove(0);
         }
         self.branches.push(branch);
+    }
+
+    /// Ends a pause, after which the roles' failures are counted from zero.
+    pub(super) fn lift_pause(&mut self) -> Option<Box<Pause>> {
+        let pause = self.pause.take()?;
+        self.roles.iter_mut().for_each(|role| role.journal.failures = Failures::default());
+        Some(pause)
     }
 
     pub(super) fn note_recovery(&mut self, recovery: Recovery) {

@@ -12,6 +12,7 @@ use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
 use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::session::Phase;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::Generation;
 use serde_json::Value;
@@ -83,7 +84,12 @@ impl Run {
 
     /// Runs until every session has finished. `client` acts now and then.
     pub(super) fn finish(&mut self, client: impl FnMut(&mut Run)) {
-        self.watch(client, |_, _| Ok(())).expect("nothing is checked");
+        assert_eq!(self.finish_or_pause(client), None);
+    }
+
+    /// The same, but returns the reason if the session pauses by itself.
+    pub(super) fn finish_or_pause(&mut self, client: impl FnMut(&mut Run)) -> Option<String> {
+        self.watch(client, |_, _| Ok(())).err()
     }
 
     /// The same, but `observer` is called after each step and may end the run with an error.
@@ -114,6 +120,11 @@ impl Run {
             self.agent.poll(&self.cluster);
             if self.cluster.machine.apps().unfinished() == 0 {
                 return Ok(());
+            }
+            let paused = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
+            let summaries = paused.filter(|it| it.phase == Phase::Paused).filter_map(|it| self.cluster.get(&it.id.0));
+            if let Some(reason) = summaries.map(|it| it.0.reason).find(|it| !it.starts_with("paused by a client")) {
+                return Err(reason);
             }
             let seen = std::mem::take(&mut self.agent.workers.seen);
             observer(self, seen)?;
@@ -162,7 +173,6 @@ impl Run {
         };
         let (summary, _) = self.cluster.get(&id).expect("it exists");
         if summary.status == Status::Paused {
-            assert!(summary.reason.starts_with("paused by a client"), "{}", summary.reason);
             self.cluster.control(&id, Action::Resume).expect("resumed");
         }
         drop(self.cluster.apply(AppCommand::Wake { session, host: Some(self.agent.host.clone()) }));

@@ -147,6 +147,32 @@ impl Ctx {
         self.answer().await.1
     }
 
+    /// Concurrent steps, of which the first fails unless `succeeds` returns true.
+    pub(super) async fn try_steps(
+        &self,
+        count: usize,
+        is_idempotent: bool,
+        succeeds: impl Fn() -> bool,
+    ) -> Result<(), String> {
+        let first = self.io.borrow().requests + 1;
+        for _ in 0..count {
+            let ((request, key), name, begin) = (self.request(), "try".to_owned(), !is_idempotent);
+            self.emit(FromWorker::Step { request, key, name, attempt: 1, begin, compensates: None }, &Value::Null);
+        }
+        let mut verdicts = Vec::new();
+        while verdicts.len() < count {
+            match self.answer().await.0 {
+                ToWorker::Run { request, unknown } => {
+                    let outcome = if request == first && (unknown || !succeeds()) { Verdict::Error } else { Verdict::Ok };
+                    self.emit(FromWorker::Complete { request, outcome, error: None, content_type: None }, &Value::Null);
+                }
+                ToWorker::Result { outcome, .. } => verdicts.push(outcome),
+                other => panic!("a step was answered by {other:?}"),
+            }
+        }
+        if verdicts.contains(&Verdict::Error) { Err("the step failed".to_owned()) } else { Ok(()) }
+    }
+
     /// Runs the inputs as children of the same app at once, and returns their results in order.
     pub(super) async fn call_all(&self, inputs: &[Value]) -> Vec<Value> {
         for input in inputs {

@@ -253,6 +253,26 @@ def test_a_lasting_exception_pauses_until_it_is_resumed(start, effects, tmp_path
     assert effects() == ["once"]
 
 
+@pytest.mark.parametrize(("idempotent", "calls"), [(True, 3), (False, 1)])
+def test_restarts_repeat_a_failed_step_if_it_is_idempotent_and_resume_always(start, effects, tmp_path, idempotent, calls):
+    handle = start("unreachable", idempotent)
+    assert "FileNotFoundError" in reaches(handle, "paused").reason
+    assert len(effects()) == calls
+    (tmp_path / "repaired").touch()
+    handle.resume()
+    assert handle.result(TIMEOUT, or_paused=True) == "reached"
+    assert len(effects()) == calls + 1
+
+
+def test_cancel_compensates_as_far_as_a_diverged_replay_gets(start, effects):
+    handle = start("diverging")
+    assert "replay differs" in reaches(handle, "paused").reason
+    handle.cancel()
+    causes = [recovery.cause for recovery in reaches(handle, "cancelled").recoveries]
+    assert effects() == ["early", "late", "undo early"]
+    assert any("without compensating `late`" in cause for cause in causes)
+
+
 def test_a_session_that_kills_its_process_is_isolated(start, tmp_path):
     handles = [start("crowd", number) for number in range(30)]
     culprit = start("crowd", "culprit")

@@ -171,6 +171,33 @@ async def broken(ctx, job):
 
 
 @scenario
+async def unreachable(ctx, job):
+    """One of two concurrent steps fails until the test repairs its cause. The value says whether it is idempotent."""
+
+    async def call():
+        job.record("call")
+        (job.directory / "repaired").stat()
+
+    async def slow():
+        await job.wait_for("effects")
+        await asyncio.sleep(0.05)
+
+    await asyncio.gather(ctx.step("call", call, idempotent=job.value), ctx.step("slow", slow))
+    return "reached"
+
+
+@scenario
+async def diverging(ctx, job):
+    def undo(name):
+        job.record(f"undo {name}")
+
+    await ctx.step("early", job.record, "early", compensate=undo)
+    await ping(ctx, ctx.incarnation)
+    await ctx.step("late", job.record, "late", compensate=undo)
+    job.crash_once("crash")
+
+
+@scenario
 async def crowd(ctx, job):
     await ctx.step("wait", job.wait_for, "go", idempotent=True)
     if job.value == "culprit":
