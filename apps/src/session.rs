@@ -8,6 +8,7 @@ mod channels;
 mod checkpoints;
 mod context;
 mod dependencies;
+mod draining;
 mod external;
 mod failures;
 mod instance;
@@ -38,7 +39,7 @@ use rekindle_statemachine::ids::{EntryTime, Generation};
 
 use self::channels::Channels;
 use self::checkpoints::Candidate;
-use self::context::Context;
+use self::context::{Context, Drain};
 pub(crate) use self::failures::Failure;
 use self::relocation::Relocation;
 use self::reporter::Reporter;
@@ -134,6 +135,7 @@ impl Session {
             signals: Vec::new(),
             reshape: None,
             borders: Vec::new(),
+            drain: Drain::default(),
             needs: BTreeMap::new(),
             checkpoint_bytes: 0,
             requested: assignment.children,
@@ -163,6 +165,9 @@ impl Session {
         self.context.cuts_replay = notices.cuts_replay;
         let (network, reshape) = (&self.context.network, notices.reshape.filter(|_| self.context.stop.is_none()));
         self.context.borders = reshape.iter().flat_map(|it| borders(network, &it.network)).cloned().collect();
+        if reshape.as_ref().map(|it| it.number) != self.context.reshape.as_ref().map(|it| it.number) {
+            self.context.drain = Drain::default();
+        }
         self.context.reshape = reshape;
         if notices.pause {
             self.release(Release::Moved);
@@ -421,6 +426,7 @@ impl Session {
             }
             let is_settled = std::mem::replace(&mut before, state(self)) == before
                 && !reshaping::release_laggards(&mut self.slots, network, &self.context)
+                && !reshaping::suspend_stuck_drain(&self.slots, network, &mut self.context)
                 && !failures::cut_starved_replays(&mut self.slots, &mut self.context);
             if is_settled || !matches!(self.stage, Stage::Running) {
                 return;

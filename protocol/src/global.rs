@@ -54,7 +54,7 @@ pub(crate) struct Global {
     pub(crate) groups: BTreeMap<NodeId, Group>,
     /// The branches that the runtime takes, by choice and block.
     pub(crate) triggers: BTreeMap<(NodeId, usize), (Trigger, Span)>,
-    /// The names of the loops that are in no `par` and no `foreach`.
+    /// The names of the loops that are in no `par` and no `foreach`. A pool counts as one: a `par` whose parts are loops of one name.
     pub(crate) loops: BTreeMap<NodeId, Name>,
     /// No member of a family stands out: all are only named by `W[*]`, or by `W[i]` inside `par i in W` or a
     /// `foreach i in W` whose copies share no channel.

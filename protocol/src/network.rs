@@ -50,7 +50,8 @@ pub struct Participant {
     pub initial: StateId,
     pub nodes: Vec<Node>,
     /// By `rec` label: where the role is when all roles are at the head of that loop and no message is in transit. Every role has the
-    /// same labels, also one that takes no part in the loop. A loop inside a lane has no entry.
+    /// same labels, also one that takes no part in the loop. A loop inside a lane has an entry only if it is all of every lane, as
+    /// in a pool; a role in several of those lanes is then at their fork.
     pub loops: BTreeMap<String, StateId>,
 }
 

@@ -27,6 +27,13 @@ pub(super) enum Need {
     Awaited,
 }
 
+/// The attempt to empty a pool for a pending change.
+#[derive(Debug, Default)]
+pub(super) struct Drain {
+    pub(super) rounds: u32,
+    pub(super) suspended_until: EntryTime,
+}
+
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) spec: Arc<RevisionSpec>,
@@ -45,6 +52,7 @@ pub(super) struct Context {
     /// A pending resize or upgrade, and the loops at whose head it can take effect.
     pub(super) reshape: Option<Box<Reshape>>,
     pub(super) borders: Vec<String>,
+    pub(super) drain: Drain,
     /// Roles whose next checkpoint another role's is waiting for.
     pub(super) needs: BTreeMap<RoleId, Need>,
     /// The size of the last checkpoints of all roles, as far as they were made on this agent.

@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::apps::revision::unknown_role;
 
 use super::context::Context;
+use super::draining;
 use super::instance::Instance;
 use super::track::Track;
 use crate::frames::{Take, ToWorker};
@@ -100,6 +101,7 @@ impl Receiver<'_> {
     pub(super) fn deliver(&mut self) -> bool {
         let mut senders = awaited(self.track, self.instance, self.network);
         let has_several_senders = senders.len() > 1;
+        let mut busy = draining::busy(self.track, self.network, self.context, &senders);
         senders.retain(|from| self.is_there(*from));
         // Those that were received from least often come first, so that none starves.
         senders.sort_by_key(|sender| self.track.progress.received.get(*sender));
@@ -108,7 +110,16 @@ impl Receiver<'_> {
         };
         let (take, is_race) = (self.instance.receives[at].take, self.instance.pending() > 1);
         senders.retain(|from| request_for(self.instance, self.network, *from) == Some(at));
-        let (mut senders, mut room) = (VecDeque::from(senders), BATCH_MESSAGES);
+        busy.retain(|from| take == Take::Available && request_for(self.instance, self.network, *from) == Some(at));
+        if !busy.iter().all(|from| self.is_there(*from)) {
+            return false;
+        }
+        let mut room = BATCH_MESSAGES;
+        if !busy.is_empty() {
+            draining::count_round(self.track.role, self.context);
+            room = usize::MAX;
+        }
+        let mut senders = VecDeque::from(senders);
         while let Some(from) = senders.pop_front() {
             let has_more = |this: &Self| {
                 room -= 1;

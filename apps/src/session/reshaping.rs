@@ -13,7 +13,7 @@ use rekindle_statemachine::apps::session::Reshape;
 use super::context::Context;
 use super::role::Life;
 use super::slot::Slot;
-use super::{checkpoints, receives};
+use super::{checkpoints, draining, external, receives};
 
 /// Lets the held roles continue that are behind the others, or all of them if no change is pending. Returns whether there were any.
 pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &Context) -> bool {
@@ -34,8 +34,11 @@ pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &
             .as_ref()
             .filter(|_| !slot.is_held() && !context.borders.iter().map(String::as_str).any(stands_aside))
         {
-            for peer in receives::awaited(&slot.track, &role.instance, network) {
-                behind[peer.index()] = true;
+            // A role that waits for a busy member of a pool needs nothing from the free ones.
+            let awaited = receives::awaited(&slot.track, &role.instance, network);
+            let busy = draining::busy(&slot.track, network, context, &awaited);
+            for peer in if busy.is_empty() { awaited } else { busy } {
+                behind[peer.index()] |= context.receivable(&slot.track, network, peer).is_none();
             }
         }
         // Its checkpoint cannot be committed, so holding it would block the session permanently.
@@ -43,6 +46,25 @@ pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &
     }
     let held = slots.iter_mut().zip(behind).filter(|(slot, behind)| *behind && slot.is_held());
     held.filter_map(|(slot, _)| slot.role.as_mut()).map(|role| role.instance.held = false).count() > 0
+}
+
+/// Suspends the draining of a pool if it has stopped every role, because one lane depends on another. Returns whether it did.
+pub(super) fn suspend_stuck_drain(slots: &[Slot], network: &Network, context: &mut Context) -> bool {
+    let is_stopped = |slot: &Slot| match &slot.role {
+        Some(role) => slot.is_held() || (role.is_blocked() && role.instance.sleeps.is_empty()),
+        None => !external::awaits_signal(&slot.track, network),
+    };
+    if context.borders.is_empty() || !slots.iter().all(is_stopped) {
+        return false;
+    }
+    let is_waiting = |slot: &&Slot| {
+        let role = slot.role.as_ref().filter(|_| !slot.is_held());
+        let awaited = role.map(|role| receives::awaited(&slot.track, &role.instance, network)).unwrap_or_default();
+        !draining::busy(&slot.track, network, context, &awaited).is_empty()
+    };
+    let Some(slot) = slots.iter().find(is_waiting) else { return false };
+    draining::suspend(slot.track.role, context);
+    true
 }
 
 /// If all roles are at one border and their checkpoints are on their way to the log: the record that makes the change.
@@ -73,7 +95,7 @@ fn is_unchanged(slot: &Slot, network: &Network, reshape: &Reshape) -> bool {
 }
 
 fn stands_at(slot: &Slot, machine: &Participant, border: &str) -> bool {
-    slot.track.recorded().is_none() && slot.track.progress.cursor.node() == machine.loops.get(border).copied()
+    slot.track.recorded().is_none() && slot.track.progress.cursor.head(machine) == machine.loops.get(border).copied()
 }
 
 fn is_at(slot: &Slot, network: &Network, reshape: &Reshape, (border, result_role): (&str, RoleId)) -> bool {
@@ -91,7 +113,8 @@ fn is_at(slot: &Slot, network: &Network, reshape: &Reshape, (border, result_role
 /// Whether a role needs no checkpoint: the change leaves its machine as it is, and it may wait for many rounds.
 fn stands_aside(slot: &Slot, network: &Network, reshape: &Reshape, border: &str) -> bool {
     let machine = slot.track.machine(network);
-    let waits = slot.role.as_ref().is_some_and(|role| role.instance.only_receives());
+    let waits = slot.role.as_ref().is_some_and(|role| role.instance.only_receives())
+        && slot.track.progress.cursor.node().is_some();
     let Some(&head) = machine.loops.get(border).filter(|_| waits && stands_at(slot, machine, border)) else {
         return false;
     };

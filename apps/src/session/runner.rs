@@ -175,7 +175,7 @@ impl Runner<'_> {
         if self.track.recorded().is_some() || !self.track.may_checkpoint(machine) {
             return;
         }
-        let node = self.track.progress.cursor.node();
+        let node = self.track.progress.cursor.head(machine);
         self.instance.held = context.borders.iter().any(|border| machine.loops.get(border).copied() == node);
         if self.candidate.is_none() || was_requested || self.instance.held || self.instance.has_stopped() {
             let checkpoint = Checkpoint { progress: self.track.progress.clone(), state };

@@ -99,8 +99,11 @@ const POISON: [u64; 2] = [7, 30];
 
 async fn read(ctx: &Ctx) {
     let all = || (1..=ctx.size("worker")).map(|at| format!("worker[{at}]")).collect();
-    let (mut next, mut active, mut free): (u64, u64, Vec<String>) =
-        serde_json::from_value(ctx.restored.clone()).unwrap_or_else(|_| (0, ctx.size("worker"), all()));
+    let (mut next, mut active, mut free, size): (u64, u64, Vec<String>, u64) =
+        serde_json::from_value(ctx.restored.clone()).unwrap_or_default();
+    if size != ctx.size("worker") {
+        (active, free) = (ctx.size("worker"), all());
+    }
     loop {
         for worker in free.drain(..) {
             let is_left = next < number(&ctx.input);
@@ -110,8 +113,8 @@ async fn read(ctx: &Ctx) {
         if active == 0 {
             return;
         }
-        ctx.checkpoint(json!([next, active, free]));
         free.extend(ctx.take("worker", Take::Available).await.into_iter().filter(|it| it.ready).map(|it| it.from));
+        ctx.checkpoint(json!([next, active, free, ctx.size("worker")]));
     }
 }
 
@@ -171,6 +174,86 @@ fn a_pool_handles_each_item_once_and_only_poison_is_a_dead_letter() {
             assert_eq!(keys.len(), 40, "two items had the same idempotency key");
         });
     }
+}
+
+/// Now and then asks for another size, unless a change is pending. Returns whether it did.
+fn resize_pool(run: &mut Run, protocol: &str) -> bool {
+    let session = run.cluster.machine.apps().find(&id(SESSION)).filter(|it| it.reshape.is_none());
+    let Some(revision) = session.map(|it| it.revision).filter(|_| run.random.random_bool(0.3)) else { return false };
+    let network = spec_of(protocol, &[("worker", run.random.random_range(1..=6))], &[]).network;
+    run.cluster.apply(AppCommand::Reshape { id: id(SESSION), revision, network }).expect("accepted");
+    true
+}
+
+#[test]
+fn resizing_a_pool_loses_no_item_and_repeats_no_key() {
+    for_seeds(&patient(spec_of(SCORE, &[("worker", 3)], &[])), score, &json!(120), |run| {
+        let mut requests = 0;
+        run.finish(|run| requests += usize::from(resize_pool(run, SCORE)));
+        let outputs = run.outputs("writer");
+        let item = |it: &Value| number(if it["key"].is_string() { &it["item"] } else { &it["message"]["payload"] });
+        assert_eq!((outputs.len(), outputs.iter().map(item).collect::<BTreeSet<_>>()), (120, (0..120).collect()));
+        let keys: BTreeSet<&str> = outputs.iter().filter_map(|it| it["key"].as_str()).collect();
+        assert_eq!(keys.len(), 120 - POISON.len());
+        assert!(requests > 3, "only {requests} changes were made");
+    });
+}
+
+const ASK: &str = "global protocol Ask(role boss, role worker[K], role client) {
+  par i in worker {
+    rec Next {
+      want() from worker[i] to boss;
+      choice at boss { task(int) from boss to worker[i]; answer(int) from worker[i] to boss; continue Next; }
+      or { enough() from boss to worker[i]; }
+    }
+  }
+  over() from boss to client;
+}";
+
+fn ask(ctx: Ctx) -> Body {
+    Box::pin(async move {
+        if ctx.role == "client" {
+            ctx.receive("boss").await;
+        } else if ctx.role == "boss" {
+            let (mut next, mut stopped): (u64, u64) = serde_json::from_value(ctx.restored.clone()).unwrap_or_default();
+            while stopped < ctx.size("worker") {
+                ctx.checkpoint(json!([next, stopped]));
+                for message in ctx.take("worker", Take::Available).await {
+                    if message.label == "answer" {
+                        ctx.output(message.value);
+                        continue;
+                    }
+                    let is_left = next < number(&ctx.input);
+                    ctx.send(&message.from, if is_left { "task" } else { "enough" }, next);
+                    (next, stopped) = (next + u64::from(is_left), stopped + u64::from(!is_left));
+                }
+            }
+            ctx.send("client", "over", 0);
+        } else {
+            loop {
+                ctx.checkpoint(0);
+                ctx.send("boss", "want", 0);
+                let task = ctx.receive("boss").await;
+                if task.label == "enough" {
+                    break;
+                }
+                ctx.step().await;
+                ctx.send("boss", "answer", task.value);
+            }
+        }
+        Ok(Value::Null)
+    })
+}
+
+#[test]
+fn a_pool_whose_members_ask_for_work_is_resized_too() {
+    for_seeds(&patient(spec_of(ASK, &[("worker", 3)], &[])), ask, &json!(120), |run| {
+        let mut requests = 0;
+        run.finish(|run| requests += usize::from(resize_pool(run, ASK)));
+        let answers = run.outputs("boss");
+        assert_eq!((answers.len(), answers.iter().map(number).collect::<BTreeSet<_>>()), (120, (0..120).collect()));
+        assert!(requests > 3, "only {requests} changes were made");
+    });
 }
 
 const RACE: &str = "global protocol Race(role shop, role manager, role audit) {

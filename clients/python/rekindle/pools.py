@@ -28,6 +28,7 @@ class _Position:
     taken: int = 0
     holding: dict[str, int] = field(default_factory=dict)
     """The number of the item that each busy member has."""
+    size: int = 0
 
 
 async def dispatch(
@@ -44,11 +45,12 @@ async def dispatch(
     # A role resumes from its first line, so it may save here only if it knows how to come back.
     is_first = not progress.has_called_agent and (progress.dispatching is not None or not progress.checkpoint_calls)
     may_save = state is not ... or is_first
-    if (saved := progress.resume_dispatch()) is not None:
-        position = _Position(deque(saved[0]), *saved[1:])
-    else:
+    saved = progress.resume_dispatch() or ((), 0)
+    position = _Position(deque(saved[0]), *saved[1:])
+    if position.size != size:
+        # At the start and after a resize, every lane is at the head of its loop.
         members = () if pool["asks_first"] else (f"{family}[{index}]" for index in range(1, size + 1))
-        position = _Position(deque(members), size)
+        position = _Position(deque(members), size, position.taken, size=size)
     source = _from(items, position.taken)
     replies: list[tuple[int, Message[Any]]] = []
     while True:
@@ -77,7 +79,7 @@ async def dispatch(
             elif header.get("ended") and position.holding.pop(sender, None) is not None:
                 position.active -= 1
         if may_save and not replies:
-            progress.dispatching = (list(position.free), position.active, position.taken, position.holding)
+            progress.dispatching = (list(position.free), position.active, position.taken, position.holding, size)
             try:
                 await ctx.checkpoint(None if state is ... else state)
             finally:

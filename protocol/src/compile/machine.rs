@@ -170,20 +170,31 @@ impl<'a> Projector<'a> {
                 nfa.repeat(entry, *target);
                 Ok(None)
             }
-            NodeKind::Par { blocks } => match self.parts.get(&(id, self.role)).map_or(&[][..], Vec::as_slice) {
-                [] => Ok(Some(entry)),
-                [only] => self.sequence(nfa, &blocks[*only], entry),
-                own => {
-                    let span = global.node(id).span;
-                    let mut lanes = Vec::new();
-                    for part in own {
-                        lanes.extend(self.lanes(&blocks[*part], span)?);
-                    }
-                    Ok(Some(self.fork(nfa, entry, (lanes, None), span)))
-                }
-            },
+            NodeKind::Par { blocks } => self.par(nfa, id, blocks, entry),
             _ => Ok(Some(self.act(id).map_or(entry, |act| nfa.step(entry, Symbol::Act(act))))),
         }
+    }
+
+    /// The head of a pool is that of the loop for a role in one part, and the entry for any other.
+    fn par(&mut self, nfa: &mut Nfa, id: NodeId, blocks: &[Vec<NodeId>], entry: u32) -> Exit {
+        let global = self.global;
+        let is_pool = global.loops.contains_key(&id) && global.root.contains(&id);
+        let own = self.parts.get(&(id, self.role)).map_or(&[][..], Vec::as_slice);
+        if let [only] = own {
+            let exit = self.sequence(nfa, &blocks[*only], entry)?;
+            if let Some(head) = nfa.head(blocks[*only][0]).filter(|_| is_pool) {
+                nfa.mark(head, Symbol::Head(id));
+            }
+            return Ok(exit);
+        }
+        if is_pool {
+            nfa.mark(entry, Symbol::Head(id));
+        }
+        let (span, mut lanes) = (global.node(id).span, Vec::new());
+        for part in own {
+            lanes.extend(self.lanes(&blocks[*part], span)?);
+        }
+        Ok(Some(self.fork(nfa, entry, (lanes, None), span)))
     }
 
     /// What the role does in a message.

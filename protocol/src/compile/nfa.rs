@@ -90,6 +90,10 @@ impl Nfa {
         OpenLoop { head, id, steps: self.steps, continued: std::mem::replace(&mut self.continued, NodeId::MAX) }
     }
 
+    pub(super) fn head(&self, id: NodeId) -> Option<u32> {
+        self.heads.get(&id).copied()
+    }
+
     pub(super) fn repeat(&mut self, from: u32, target: NodeId) {
         self.continued = self.continued.min(target);
         self.skip(from, self.heads.get(&target).copied().unwrap_or(from));

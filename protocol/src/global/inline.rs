@@ -76,7 +76,7 @@ pub(crate) fn expand(
         symmetric: true,
     };
     let (calls, continued, capped) = (HashMap::new(), HashSet::new(), sizing.cap.is_some());
-    let mut inliner = Inliner { program, global, calls, continued, depth: 0, parts: 0, capped, budget };
+    let mut inliner = Inliner { program, global, calls, continued, inner_loops: HashMap::new(), depth: 0, parts: 0, capped, budget };
     for role in &protocol.roles {
         let family = role.size.map(|_| role.name.span);
         for (feature, span) in
@@ -129,6 +129,8 @@ struct Inliner<'a> {
     calls: HashMap<Call, NodeId>,
     /// Loops that something continues.
     continued: HashSet<NodeId>,
+    /// The names of the loops that are in a `par` or a `foreach`.
+    inner_loops: HashMap<NodeId, Name>,
     depth: usize,
     /// How many `par` and `foreach` enclose the current place.
     parts: usize,
@@ -184,6 +186,8 @@ impl Inliner<'_> {
         }
         if self.parts == 0 {
             self.global.loops.insert(node, name);
+        } else {
+            self.inner_loops.insert(node, name);
         }
         out.push(node);
     }
@@ -266,9 +270,12 @@ impl Inliner<'_> {
     fn par(&mut self, mut blocks: Vec<Vec<NodeId>>, span: Span, out: &mut Vec<NodeId>) -> Inlined<()> {
         self.feature(Feature::Par, span);
         blocks.retain(|block| !block.is_empty());
-        if !blocks.is_empty() {
-            out.push(self.push(NodeKind::Par { blocks }, span)?);
-        }
+        let name_of = |block: &Vec<NodeId>| self.inner_loops.get(&block[0]).copied().filter(|_| block.len() == 1);
+        let Some(first) = blocks.first().map(name_of) else { return Ok(()) };
+        let name = first.filter(|_| self.parts == 0 && blocks.iter().all(|block| name_of(block) == first));
+        let node = self.push(NodeKind::Par { blocks }, span)?;
+        self.global.loops.extend(name.map(|name| (node, name)));
+        out.push(node);
         Ok(())
     }
 

@@ -44,6 +44,19 @@ impl Cursor {
         self.open.is_none().then_some(self.node)
     }
 
+    /// The node, also if the role is inside a fork and can do the same as before it, because every lane is back at its start.
+    pub fn head(&self, role: &Participant) -> Option<StateId> {
+        let node = role.node(self.node);
+        let is_back = |open: &OpenFork| node.edges.is_empty() && matches!(&node.forks[..], [it] if it.lanes == open.lanes);
+        self.open.as_deref().is_none_or(is_back).then_some(self.node)
+    }
+
+    /// Whether the role is inside a fork of this node, in which a lane with the peer is not at its start.
+    pub fn is_mid_lane(&self, role: &Participant, node: StateId, peer: RoleId) -> bool {
+        let Some(((_, fork), open)) = self.forks(role).next().zip(self.open.as_ref()) else { return false };
+        self.node == node && fork.lanes_with(peer).map(usize::from).any(|lane| open.lanes[lane] != fork.lanes[lane])
+    }
+
     pub fn is_final(&self, role: &Participant) -> bool {
         role.node(self.node).is_final()
     }

@@ -46,7 +46,7 @@ pub(super) fn request(
         } else {
             format!(
                 "session `{id}` cannot change to another protocol or size: that needs a `rec` loop, with the same label before and \
-                 after, whose head all roles pass together\nhint: let it finish; new sessions can have any size"
+                 after, whose head all roles pass together, or a pool\nhint: let it finish; new sessions can have any size"
             )
         }));
     }

@@ -107,10 +107,13 @@ impl<'a> Family<'a> {
             Error::new(ErrorKind::Usage, format!("`dispatch` needs {needed}; the protocol has none"))
         })?;
         let resumed = context.instance.enter_protocol("dispatch")?.requests.progress.resume_dispatch();
-        let mut position = resumed.unwrap_or_else(|| {
+        let mut position = resumed.unwrap_or_default();
+        if position.size != info.size {
+            // At the start and after a resize, every lane is at the head of its loop.
             let free = (1..=info.size).filter(|_| !pool.asks_first).map(|index| self.member(index)).collect();
-            Dispatching { free, active: info.size, ..Dispatching::default() }
-        });
+            let (size, sent) = (info.size, position.sent);
+            position = Dispatching { free, active: size, sent, size, ..Dispatching::default() };
+        }
         let (mut items, mut replies) = (items.into_iter().skip(position.sent).fuse(), Vec::new());
         loop {
             while let Some(member) = position.free.pop_front() {

@@ -33,6 +33,8 @@ pub(crate) struct Dispatching {
     pub(crate) sent: usize,
     /// The number of the item that each member got last.
     pub(crate) holding: BTreeMap<String, usize>,
+    #[serde(default)]
+    pub(crate) size: usize,
 }
 
 #[derive(Default)]

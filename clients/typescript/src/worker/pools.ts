@@ -13,6 +13,7 @@ export interface Dispatching {
   sent: number;
   /** The number of the item that each busy member has. */
   holding: Map<string, number>;
+  size: number;
 }
 
 /** See `Context.dispatch`. */
@@ -36,7 +37,10 @@ export async function dispatch(
   const { dispatching, checkpointCalls } = progress.position;
   let maySave = "state" in options || (!progress.hasCalledAgent && (dispatching !== undefined || checkpointCalls === 0));
   const free = pool.asks_first ? [] : Array.from({ length: size }, (_, index) => `${family}[${index + 1}]`);
-  const position: Dispatching = progress.resumeDispatch() ?? { free, active: size, sent: 0, holding: new Map() };
+  const resumed = progress.resumeDispatch();
+  // At the start and after a resize, every lane is at the head of its loop.
+  const position: Dispatching =
+    resumed?.size === size ? resumed : { free, active: size, sent: resumed?.sent ?? 0, holding: new Map(), size };
   const source = skipping(items, position.sent);
   const replies: { item: number; delivery: Delivery }[] = [];
   for (;;) {

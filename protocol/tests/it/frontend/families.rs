@@ -121,14 +121,14 @@ fn a_multicast_and_a_gather_are_forks() {
 }
 
 #[test]
-fn a_pool_has_a_fallback_for_each_worker_and_no_common_loop() {
+fn a_pool_has_a_fallback_for_each_worker_and_a_head_where_every_lane_starts() {
     let network = network(SCORE, &[("worker", 5)]);
     let worker = role(&network, "worker[5]");
     let fallback = worker.nodes.iter().flat_map(|node| &node.fallbacks).next().unwrap();
     let sends: Vec<_> = fallback.sends.iter().map(|send| (network.role_name(send.peer), send.label.as_str())).collect();
     assert_eq!(sends, [("writer", "failed"), ("reader", "ready")]);
     assert_eq!((&fallback.trigger, fallback.to), (&Trigger::Failure { count: 3 }, worker.initial));
-    assert!(worker.loops.is_empty());
+    assert!(network.roles.iter().all(|role| role.loops == BTreeMap::from([("Next".to_owned(), role.initial)])));
     assert_eq!(role(&network, "reader").pool(&network.families[0]).unwrap().item, "item");
 }
 

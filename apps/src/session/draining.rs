@@ -1,0 +1,40 @@
+//! Empties a pool, so that a pending resize or upgrade finds every lane at the head of its loop.
+//!
+//! A role that takes the members' messages as they arrive gets none until each busy member has answered. It then has no item in
+//! flight at its next checkpoint. That is only one possible timing of the messages, so the role needs no code for it.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::ids::EntryTime;
+
+use super::context::{Context, Drain};
+use super::track::Track;
+
+/// Draining costs throughput. After so many rounds without success it is suspended for this long.
+const ROUNDS: u32 = 32;
+const SUSPENSION_MS: u64 = 60_000;
+
+/// Those of a role's peers that are in the middle of a round of a pool that is being drained.
+pub(super) fn busy(track: &Track, network: &Network, context: &Context, peers: &[RoleId]) -> Vec<RoleId> {
+    if context.borders.is_empty() || context.now < context.drain.suspended_until {
+        return Vec::new();
+    }
+    let machine = track.machine(network);
+    let heads = || context.borders.iter().filter_map(|border| machine.loops.get(border));
+    let is_busy = |peer: &RoleId| heads().any(|head| track.progress.cursor.is_mid_lane(machine, *head, *peer));
+    peers.iter().copied().filter(is_busy).collect()
+}
+
+/// Every busy member has answered this role.
+pub(super) fn count_round(role: RoleId, context: &mut Context) {
+    context.drain.rounds += 1;
+    if context.drain.rounds > ROUNDS {
+        suspend(role, context);
+    }
+}
+
+pub(super) fn suspend(role: RoleId, context: &mut Context) {
+    context.drain = Drain { rounds: 0, suspended_until: EntryTime(context.now.0 + SUSPENSION_MS) };
+    let text = "the resize or upgrade is still pending: it needs a checkpoint of every role of the pool while no item is in flight";
+    context.log(role, "warning", text.to_owned());
+}
