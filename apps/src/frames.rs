@@ -180,6 +180,9 @@ pub enum FromWorker {
         content_type: Option<String>,
         #[serde(default, skip_serializing_if = "is_default")]
         stopped: bool,
+        /// It stays in the agent's memory, and only shortens the replay of a role that restarts there.
+        #[serde(default, skip_serializing_if = "is_default")]
+        local: bool,
     },
     Log {
         level: String,

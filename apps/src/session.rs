@@ -376,6 +376,7 @@ impl Session {
             // A checkpoint must not be committed ahead of the instance that replays towards it.
             *candidate = None;
             *incarnation += 1;
+            track.rewind();
             let info = |family: &Family| FamilyInfo { size: family.members.len(), pool: machine.pool(family) };
             let joined = track.base().joined;
             let start = ToWorker::Start {
@@ -385,12 +386,12 @@ impl Session {
                 incarnation: *incarnation,
                 // A member that joins again must not repeat the idempotency keys of its earlier life.
                 seed: if joined == 0 { identity.seed.clone() } else { format!("{}{joined:016x}", identity.seed) },
-                now: track.base().now.0,
+                now: track.progress.now.0,
                 stopping: context.stop.is_some(),
                 content_type: identity.input.content_type.clone(),
                 families: network.families.iter().map(|family| (family.name.clone(), info(family))).collect(),
                 joined: joined > 0,
-                recovery: role.restart.take().map(|restart| Box::new(Restart { replay: track.len(), ..restart })),
+                recovery: role.restart.take().map(|restart| Box::new(Restart { replay: track.remaining(), ..restart })),
                 replica: None,
             };
             role.start(track, start, identity.input.data.clone());

@@ -68,6 +68,7 @@ pub(super) enum Action {
         state: Payload,
         abandoned: Vec<Sleep>,
     },
+    LocalCheckpoint(Payload),
     Log {
         level: String,
         text: String,
@@ -77,6 +78,13 @@ pub(super) enum Action {
         compensations: bool,
         error: Option<String>,
     },
+}
+
+impl Action {
+    /// Whether the journal has no event for it.
+    pub(super) fn is_unrecorded(&self) -> bool {
+        matches!(self, Action::Stream(_) | Action::Checkpoint { .. } | Action::LocalCheckpoint(_) | Action::Log { .. })
+    }
 }
 
 #[derive(Debug)]

@@ -77,8 +77,7 @@ impl Role {
         }
     }
 
-    pub(super) fn start(&mut self, track: &mut Track, start: ToWorker, input: Bytes) {
-        track.rewind();
+    pub(super) fn start(&mut self, track: &Track, start: ToWorker, input: Bytes) {
         (self.life, self.instance) = (Life::Running, Instance::default());
         if let Some(Payload { content_type, data }) = track.saved().cloned() {
             self.instance.write_after(<_>::default(), ToWorker::Restore { content_type }, data);
@@ -159,7 +158,8 @@ impl Role {
             }
             FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),
             FromWorker::Stream { content_type, .. } => Action::Stream(streamed(payload(content_type))?),
-            FromWorker::Checkpoint { content_type, stopped } => {
+            FromWorker::Checkpoint { content_type, local: true, .. } => Action::LocalCheckpoint(payload(content_type)),
+            FromWorker::Checkpoint { content_type, stopped, .. } => {
                 if let Some(relocation) = &mut instance.relocation {
                     relocation.note_checkpoint(stopped);
                 }

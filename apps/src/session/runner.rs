@@ -45,7 +45,7 @@ impl Runner<'_> {
         while !self.instance.held {
             self.drop_late_actions();
             let moved = match self.instance.actions.front() {
-                Some(Action::Stream(_) | Action::Checkpoint { .. } | Action::Log { .. }) => self.act(network)?,
+                Some(action) if action.is_unrecorded() => self.act(network)?,
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
                 _ if self.track.recorded().is_some() => self.replay(network)?,
                 Some(_) => self.act(network)?,
@@ -73,9 +73,7 @@ impl Runner<'_> {
             self.drop_late_actions();
             let moved = match (self.track.recorded(), self.instance.actions.front()) {
                 (None, Some(Action::Done { .. })) => return self.finish(network),
-                (None, Some(_)) | (_, Some(Action::Stream(_) | Action::Checkpoint { .. } | Action::Log { .. })) => {
-                    self.act(network)?
-                }
+                (recorded, Some(action)) if recorded.is_none() || action.is_unrecorded() => self.act(network)?,
                 (Some(Event::Sent { .. } | Event::Output), Some(_)) | (Some(Event::Taken(_)), _) => {
                     self.replay(network)?
                 }
@@ -157,6 +155,11 @@ impl Runner<'_> {
             Some(Action::Checkpoint { state, abandoned }) => {
                 self.drop_timers(abandoned);
                 self.save(network, state);
+            }
+            Some(Action::LocalCheckpoint(state)) => {
+                if is_live && self.track.may_checkpoint(self.track.machine(network)) {
+                    self.track.keep_local(state);
+                }
             }
             Some(Action::Log { level, text }) => {
                 if is_live && self.context.reporter.queued_bytes() < LOG_BACKLOG_BYTES {

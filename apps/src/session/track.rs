@@ -23,6 +23,8 @@ pub(super) struct Track {
     saved: Option<Payload>,
     /// Its size, if this agent has seen it saved.
     pub(super) saved_bytes: usize,
+    /// A later checkpoint that is not in the log. The channels still hold what the role sent before it.
+    local: Option<Box<Checkpoint>>,
     events: Vec<Event>,
     event_bytes: usize,
     pub(super) progress: Progress,
@@ -51,6 +53,7 @@ impl Track {
             base,
             saved,
             saved_bytes: 0,
+            local: None,
             events,
             event_bytes,
             hidden,
@@ -65,7 +68,7 @@ impl Track {
     }
 
     pub(super) fn rewind(&mut self) {
-        (self.progress, self.ended) = (self.base.clone(), false);
+        (self.progress, self.ended) = (self.local.as_ref().map_or(&self.base, |it| &it.progress).clone(), false);
         self.heads.iter_mut().for_each(|(_, left)| *left = None);
     }
 
@@ -73,8 +76,19 @@ impl Track {
         &self.base
     }
 
+    /// The state with which the next instance starts.
     pub(super) fn saved(&self) -> Option<&Payload> {
-        self.saved.as_ref().filter(|state| state.size() > 0)
+        self.local.as_ref().map(|it| &it.state).or(self.saved.as_ref()).filter(|state| state.size() > 0)
+    }
+
+    /// Later instances on this agent start from the current place, with this state.
+    pub(super) fn keep_local(&mut self, state: Payload) {
+        self.local = Some(Box::new(Checkpoint { progress: self.progress.clone(), state }));
+    }
+
+    /// The number of recorded events that the instance has yet to repeat.
+    pub(super) fn remaining(&self) -> usize {
+        self.events.len() - self.passed().len()
     }
 
     /// Events since the checkpoint.
@@ -177,7 +191,10 @@ impl Track {
     pub(super) fn pass(&mut self, new: Option<Event>) {
         if let Some(event) = new {
             self.event_bytes += logged_bytes(&event);
-            self.hidden.extend(hidden_round(&event, self.progress.position));
+            if let Some((from, to)) = hidden_round(&event, self.progress.position) {
+                self.hidden.insert(from, to);
+                self.local.take_if(|local| local.progress.position > from);
+            }
             self.events.push(event);
         }
         self.progress.position += 1;
@@ -193,6 +210,7 @@ impl Track {
         let passed = usize::try_from(checkpoint.progress.position - self.base.position).unwrap_or(usize::MAX);
         self.event_bytes -= self.events.drain(..passed).map(|event| logged_bytes(&event)).sum::<usize>();
         self.hidden.retain(|from, _| *from >= checkpoint.progress.position);
+        self.local.take_if(|local| local.progress.position <= checkpoint.progress.position);
         self.is_repeated = self.saved.is_some() && checkpoint.progress == self.base;
         (self.base, self.saved) = (checkpoint.progress.clone(), Some(checkpoint.state.clone()));
     }

@@ -205,7 +205,7 @@ impl Instance {
     fn checkpoint(&mut self) -> bool {
         let Some(stopped) = self.due.take() else { return true };
         let state = serde_json::to_vec(&self.state).expect("plain data");
-        self.out.push_back((FromWorker::Checkpoint { content_type: None, stopped }, state.into()));
+        self.out.push_back((FromWorker::Checkpoint { content_type: None, stopped, local: false }, state.into()));
         !stopped
     }
 

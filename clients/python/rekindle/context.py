@@ -434,6 +434,8 @@ class Context:
             await directories.call(load, restored.path)
         if is_new and self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
             instance.checkpoint_due = True
+        if is_new and not instance.checkpoint_due and state is None and load is None:
+            instance.checkpoint_locally()
         if not (is_new and instance.checkpoint_due and instance.can_checkpoint()):
             return
         directory = None

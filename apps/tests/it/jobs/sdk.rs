@@ -85,9 +85,9 @@ impl Ctx {
     pub(super) fn checkpoint(&self, state: impl Into<Value>) {
         let keys = self.io.borrow().keys;
         let due = std::mem::take(&mut self.io.borrow_mut().due);
-        if due {
+        if due || keys.0.is_multiple_of(3) {
             self.emit(
-                FromWorker::Checkpoint { content_type: content_type(), stopped: false },
+                FromWorker::Checkpoint { content_type: content_type(), stopped: false, local: !due },
                 &json!([state.into(), keys]),
             );
         }

@@ -104,6 +104,9 @@ class Session:
     def _on_write(self, id: int, header: str, parts: Sequence[Part]) -> None:
         frame = Frame(id, json.loads(header), b"".join(parts))
         kind, player = frame.header["type"], self._by_instance.get(id)
+        if frame.header.get("local"):
+            # The real clock decides when a role saves locally, so that would make runs differ.
+            return
         if kind == "complete":
             self._attempts.complete(frame)
         elif player is not None and kind not in ("idle", "log"):

@@ -32,6 +32,7 @@ _FRAME_COST_BYTES = 64
 _RECANCEL_INTERVAL = 0.05
 _UNWIND_ITERATIONS = 20
 _TIME_SLICE = 0.01
+_LOCAL_CHECKPOINT_INTERVAL = 0.1
 _LOG_CHARACTERS = 16_000
 _NO_VALUE: Encoded = ("", ())
 
@@ -72,6 +73,7 @@ class Instance:
         self._answers: deque[tuple[str, Header, Body]] = deque()
         self._concurrent = False
         self._slice_end = time.monotonic() + _TIME_SLICE
+        self._local_checkpoint_at = time.monotonic() + _LOCAL_CHECKPOINT_INTERVAL
         self._changed: Answer | None = None
         context = host.context.copy()
         context.run(current_instance.set, self)
@@ -131,6 +133,17 @@ class Instance:
     def log(self, level: str, text: str) -> None:
         """Adds a line to the session's log."""
         self.write(f'{{"type":"log","level":{quote(level)},"text":{quote(text[:_LOG_CHARACTERS])}}}')
+
+    def checkpoint_locally(self) -> None:
+        """Tells the agent where a role without state is, so that a crash repeats only the round that it interrupts."""
+        now = time.monotonic()
+        # The copies of a voting role would each choose their own moments.
+        if now < self._local_checkpoint_at or self.compensations or self.timers or "replica" in self.start:
+            return
+        if self.can_checkpoint():
+            self._local_checkpoint_at = now + _LOCAL_CHECKPOINT_INTERVAL
+            content_type, parts = self.progress.save(None, None, [])
+            self.write(f'{{"type":"checkpoint","content_type":"{content_type}","local":true}}', parts)
 
     def _spend(self, fields: str, encoded: Encoded) -> None:
         self._credit_bytes -= codecs.size(encoded) + _FRAME_COST_BYTES

@@ -273,6 +273,12 @@ def test_cancel_compensates_as_far_as_a_diverged_replay_gets(start, effects):
     assert any("without compensating `late`" in cause for cause in causes)
 
 
+def test_a_role_without_state_repeats_only_the_interrupted_round(start, deploy_variant, effects):
+    deploy_variant("seldom", "checkpoint_every=3", 'checkpoint_every="1h"')
+    start("stateless", app="seldom").result(TIMEOUT, or_paused=True)
+    assert effects() == ["0", "1", "2", "3", "3"]
+
+
 def test_a_session_that_kills_its_process_is_isolated(start, tmp_path):
     handles = [start("crowd", number) for number in range(30)]
     culprit = start("crowd", "culprit")

@@ -187,6 +187,22 @@ async def unreachable(ctx, job):
 
 
 @scenario
+async def stateless(ctx, job):
+    """Computes outside a step, so a replay repeats the work."""
+    while True:
+        await ctx.checkpoint()
+        number = int(await ctx.step("count", count_rounds, job))
+        await asyncio.sleep(0.11)
+        job.record(number)
+        if number == 3:
+            return job.crash_once("crash")
+
+
+def count_rounds(job):
+    return len((job.directory / "effects").read_text().splitlines())
+
+
+@scenario
 async def diverging(ctx, job):
     def undo(name):
         job.record(f"undo {name}")
