@@ -51,7 +51,7 @@ def main() -> int:
     training = add_check("training", "data-parallel training under kills and resizes gives bit-identical weights")
     restart_all = add_check("restart-all", "training with crashes, against restarting all roles from a snapshot")
     restart_all.add_argument("--crash-steps", type=size, default=100, help="steps for each crash")
-    restart_all.add_argument("--snapshot-steps", type=size, default=50, help="steps between snapshots of restart-all")
+    restart_all.add_argument("--snapshot-steps", type=size, default=50, help="steps between checkpoints, on both sides")
     for check, trainers, steps, gradient_mb in ((training, 8, 60, 4), (restart_all, 16, 500, 0.1)):
         check.add_argument("--trainers", type=size, default=trainers, help="also the number of shards")
         check.add_argument("--steps", type=size, default=steps, help="of each job")
@@ -66,6 +66,9 @@ def main() -> int:
     for check, workers, items in ((pool, 64, 1_000_000), (pool_speed, 8, 50_000)):
         check.add_argument("--workers", type=size, default=workers, help="members of the pool")
         check.add_argument("--items", type=size, default=items, help="of the job")
+
+    start = add_check("start", "time from the start of a gather or a pool to its result, at four sizes")
+    start.add_argument("--members", type=size, default=1000, help="the largest size; each other is half the next")
 
     races = add_check("races", "races between a deadline and a message, under kills")
     races.add_argument("--sessions", type=size, default=10_000, help="races")

@@ -25,12 +25,16 @@ async def start(client: rekindle.AsyncClient, job: training.Job, trainers: int) 
 
 async def reach(job: training.Job, step: int) -> None:
     """Returns once the server has finished this step for the first time."""
-    await processes.until(
-        lambda: any(mark.counted == SERVER and mark.round >= step for mark in work.marks(job.progress)),
-        f"step {step}",
-        timeout=900,
-        interval=0.02,
-    )
+    seen = 0
+
+    def is_reached() -> bool:
+        # Reading the whole file each time would take a large share of a core from the job.
+        nonlocal seen
+        new = work.marks(job.progress, seen)
+        seen += len(new)
+        return any(mark.counted == SERVER and mark.round >= step for mark in new)
+
+    await processes.until(is_reached, f"step {step}", timeout=900, interval=0.02)
 
 
 async def kill(job: training.Job, index: int) -> None:

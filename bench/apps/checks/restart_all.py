@@ -1,7 +1,7 @@
 """Training with crashes of trainers: restarting only that trainer, against restarting all from the last snapshot.
 
-Both run the same program on the same cluster, and crash at the same steps. For restart-all the server also saves
-snapshots to a file, and each crash ends the session and starts a new one from that file.
+Both run the same program on the same cluster, crash at the same steps, and save at the same interval. For restart-all
+the server also saves snapshots to a file, and each crash ends all processes and starts a new session from that file.
 """
 
 import argparse
@@ -24,7 +24,7 @@ async def main(options: argparse.Namespace) -> bool:
     expected = training.reference(jobs.create(options))
     cluster = Cluster(options, blobs=True)
     await cluster.start()
-    await cluster.deploy("training.py")
+    await cluster.deploy("training.py", {"CHECKPOINT_EVERY": f"{round(options.snapshot_steps * options.step_ms)}ms"})
     client = rekindle.AsyncClient(await cluster.endpoints())
     chooser, period = random.Random(options.seed), options.crash_steps
     last = options.steps - max(period // 10, 2)
@@ -35,11 +35,12 @@ async def main(options: argparse.Namespace) -> bool:
     print(f"crashes after the steps {[step for step, _ in crashes]}")
 
     async def train(name: str, job: training.Job) -> tuple[bool, float]:
-        started = time.monotonic()
+        cpu_before, started = processes.cpu_seconds(), time.monotonic()
         handle = await jobs.start(client, job, options.trainers)
         for step, victim in crashes:
             await jobs.reach(job, step)
             if job.snapshot:
+                processes.cpu_seconds()
                 await handle.terminate()
                 await processes.until(lambda: not _runs(job), "the workers to exit", interval=0.01)
                 handle = await jobs.start(client, job, options.trainers)
@@ -48,6 +49,7 @@ async def main(options: argparse.Namespace) -> bool:
         actual, seconds = await handle.result(or_paused=True), time.monotonic() - started
         repeated = sum(count for index, count in jobs.repeats(job).items() if index != jobs.SERVER)
         print(f"{name}: {seconds:.1f} s, {repeated:,} trainer steps repeated, weights {actual} (expected {expected})")
+        print(f"  CPU {processes.describe(processes.growth(cpu_before, processes.cpu_seconds(), 1), 's')}")
         return actual == expected, seconds
 
     own_is_right, own = await train("restart one", jobs.create(options))

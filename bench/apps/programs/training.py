@@ -15,6 +15,7 @@ from programs import work
 Array = NDArray[np.float32]
 
 app = rekindle.App("training", protocol="jobs.scr", global_protocol="Train", hosting="process")
+CHECKPOINT_EVERY = os.environ.get("CHECKPOINT_EVERY")
 
 
 @dataclass
@@ -78,7 +79,7 @@ def load_snapshot(job: Job) -> tuple[int, Array]:
         return int(saved["step"]), saved["state"]
 
 
-@app.role()
+@app.role(checkpoint_every=CHECKPOINT_EVERY)
 async def server(ctx: rekindle.Context, job: Job) -> str:
     step, state = ctx.restored or load_snapshot(job)
     state = np.array(state)
@@ -96,7 +97,7 @@ async def server(ctx: rekindle.Context, job: Job) -> str:
     return digest(state)
 
 
-@app.role(count=8)
+@app.role(count=8, checkpoint_every=CHECKPOINT_EVERY)
 async def trainer(ctx: rekindle.Context, job: Job) -> None:
     while True:
         await ctx.checkpoint()

@@ -72,9 +72,10 @@ def mark_count(path: str) -> int:
     return os.path.getsize(path) // _RECORD.size
 
 
-def marks(path: str) -> list[Mark]:
+def marks(path: str, skipped: int = 0) -> list[Mark]:
     with open(path, "rb") as file:
-        return [Mark(*fields) for fields in _RECORD.iter_unpack(file.read(mark_count(path) * _RECORD.size))]
+        file.seek(skipped * _RECORD.size)
+        return [Mark(*fields) for fields in _RECORD.iter_unpack(file.read((mark_count(path) - skipped) * _RECORD.size))]
 
 
 @functools.cache
