@@ -129,11 +129,8 @@ pub(super) fn cut_replay(slot: &mut Slot, context: &mut Context, violation: &str
     context.record(track, Event::Cancelled);
     context.reporter.mark_choice();
     let name = context.network.role_name(track.role);
-    let steps = if skipped.is_empty() {
-        String::new()
-    } else {
-        format!(", without compensating `{}`", skipped.join("`, `"))
-    };
+    let steps =
+        if skipped.is_empty() { String::new() } else { format!(", without compensating `{}`", skipped.join("`, `")) };
     let cause = format!("role `{name}` was cancelled where its replay ended{steps}: {violation}");
     context.log(track.role, "error", cause.clone());
     context.report_recovery(track.role, cause);
@@ -142,7 +139,8 @@ pub(super) fn cut_replay(slot: &mut Slot, context: &mut Context, violation: &str
 
 /// Cancels the roles that wait in replay for messages which a cancelled role no longer repeats. Returns whether there were any.
 pub(super) fn cut_starved_replays(slots: &mut [Slot], context: &mut Context) -> bool {
-    let is_settled = |slot: &Slot| slot.is_blocked() && slot.role.as_ref().is_none_or(|it| !it.instance.is_out_of_credit());
+    let is_settled =
+        |slot: &Slot| slot.is_blocked() && slot.role.as_ref().is_none_or(|it| !it.instance.is_out_of_credit());
     if !context.cuts_replay || !slots.iter().all(is_settled) {
         return false;
     }

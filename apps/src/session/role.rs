@@ -63,7 +63,12 @@ fn next_checkpoint(interval_ms: Option<u64>, now: EntryTime) -> EntryTime {
 
 impl Role {
     /// A role that resumes saves at its first opportunity, so that each wake-up replays little.
-    pub(super) fn new((begun, failures): (Vec<Attempt>, Failures), checkpoint_interval_ms: Option<u64>, resumes: bool, now: EntryTime) -> Self {
+    pub(super) fn new(
+        (begun, failures): (Vec<Attempt>, Failures),
+        checkpoint_interval_ms: Option<u64>,
+        resumes: bool,
+        now: EntryTime,
+    ) -> Self {
         Role {
             life: Life::Absent(now),
             instance: Instance::default(),

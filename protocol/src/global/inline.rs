@@ -76,7 +76,8 @@ pub(crate) fn expand(
         symmetric: true,
     };
     let (calls, continued, capped) = (HashMap::new(), HashSet::new(), sizing.cap.is_some());
-    let mut inliner = Inliner { program, global, calls, continued, inner_loops: HashMap::new(), depth: 0, parts: 0, capped, budget };
+    let mut inliner =
+        Inliner { program, global, calls, continued, inner_loops: HashMap::new(), depth: 0, parts: 0, capped, budget };
     for role in &protocol.roles {
         let family = role.size.map(|_| role.name.span);
         for (feature, span) in

@@ -47,7 +47,8 @@ impl Cursor {
     /// The node, also if the role is inside a fork and can do the same as before it, because every lane is back at its start.
     pub fn head(&self, role: &Participant) -> Option<StateId> {
         let node = role.node(self.node);
-        let is_back = |open: &OpenFork| node.edges.is_empty() && matches!(&node.forks[..], [it] if it.lanes == open.lanes);
+        let is_back =
+            |open: &OpenFork| node.edges.is_empty() && matches!(&node.forks[..], [it] if it.lanes == open.lanes);
         self.open.as_deref().is_none_or(is_back).then_some(self.node)
     }
 

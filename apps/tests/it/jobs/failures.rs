@@ -43,9 +43,11 @@ fn attempt(ctx: Ctx) -> Body {
 
 #[test]
 fn on_failure_gives_only_an_idempotent_step_that_many_attempts() {
-    for (input, result, calls) in
-        [(json!([3, true]), "done", 3..=99), (json!([99, true]), "failed", 3..=98), (json!([2, false]), "failed", 0..=1)]
-    {
+    for (input, result, calls) in [
+        (json!([3, true]), "done", 3..=99),
+        (json!([99, true]), "failed", 3..=98),
+        (json!([2, false]), "failed", 0..=1),
+    ] {
         for_seeds(&patient(spec_of(ATTEMPTS, &[], &[])), attempt, &input, |run| {
             run.kills_workers = false;
             CALLS.set(0);

@@ -163,7 +163,8 @@ impl Ctx {
         while verdicts.len() < count {
             match self.answer().await.0 {
                 ToWorker::Run { request, unknown } => {
-                    let outcome = if request == first && (unknown || !succeeds()) { Verdict::Error } else { Verdict::Ok };
+                    let outcome =
+                        if request == first && (unknown || !succeeds()) { Verdict::Error } else { Verdict::Ok };
                     self.emit(FromWorker::Complete { request, outcome, error: None, content_type: None }, &Value::Null);
                 }
                 ToWorker::Result { outcome, .. } => verdicts.push(outcome),
