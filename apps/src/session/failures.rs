@@ -144,8 +144,11 @@ pub(super) fn cut_starved_replays(slots: &mut [Slot], context: &mut Context) -> 
     if !context.cuts_replay || !slots.iter().all(is_settled) {
         return false;
     }
-    let starved = slots.iter_mut().filter(|slot| slot.track.recorded().is_some());
-    starved.fold(false, |any, slot| cut_replay(slot, context, "its next message was not sent again") | any)
+    let mut any = false;
+    for slot in slots.iter_mut().filter(|slot| slot.track.recorded().is_some()) {
+        any |= cut_replay(slot, context, "its next message was not sent again");
+    }
+    any
 }
 
 /// The end of a traceback is its informative part.

@@ -254,7 +254,9 @@ def test_a_lasting_exception_pauses_until_it_is_resumed(start, effects, tmp_path
 
 
 @pytest.mark.parametrize(("idempotent", "calls"), [(True, 3), (False, 1)])
-def test_restarts_repeat_a_failed_step_if_it_is_idempotent_and_resume_always(start, effects, tmp_path, idempotent, calls):
+def test_restarts_repeat_a_failed_step_if_it_is_idempotent_and_resume_always(
+    start, effects, tmp_path, idempotent, calls
+):
     handle = start("unreachable", idempotent)
     assert "FileNotFoundError" in reaches(handle, "paused").reason
     assert len(effects()) == calls
