@@ -35,7 +35,7 @@ fn attempt(ctx: Ctx) -> Body {
             return Ok(ctx.receive("worker").await.label.into());
         }
         ctx.receive("boss").await;
-        ctx.try_steps(3, ctx.input[1] == true, || count_call() >= number(&ctx.input[0])).await?;
+        ctx.try_steps(1, ctx.input[1] == true, || count_call() >= number(&ctx.input[0])).await?;
         ctx.send("boss", "done", 0);
         Ok(Value::Null)
     })
