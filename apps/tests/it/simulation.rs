@@ -18,7 +18,7 @@ use rekindle_statemachine::ids::Generation;
 
 use crate::agent::{Agent, Workers, send_directives};
 use crate::audit;
-use crate::worker::{Instance, Outside};
+use crate::worker::{GLITCH, Instance, Outside};
 use crate::world::{self, Cluster};
 
 const SESSIONS: [&str; 3] = ["a", "b", "c"];
@@ -160,7 +160,9 @@ impl World {
         let name = SESSIONS[self.random.random_range(0..SESSIONS.len())];
         match self.cluster.get(name) {
             Some((summary, _)) if summary.status == Status::Paused => {
-                if summary.reason.contains("differs") || summary.reason.contains("deadlock") {
+                // Two injected glitches at one place pause a session rightly.
+                let has_diverged = summary.reason.contains("differs") && !summary.reason.contains(GLITCH);
+                if has_diverged || summary.reason.contains("deadlock") {
                     self.outside.complaints.push(summary.reason);
                 }
                 drop(self.cluster.control(name, Action::Resume));
