@@ -85,10 +85,12 @@ impl Ctx {
     pub(super) fn checkpoint(&self, state: impl Into<Value>) {
         let keys = self.io.borrow().keys;
         let due = std::mem::take(&mut self.io.borrow_mut().due);
-        if due || keys.0.is_multiple_of(3) {
+        // A role whose state is one number also saves locally.
+        let state = state.into();
+        if due || (state.is_number() && keys.0.is_multiple_of(3)) {
             self.emit(
                 FromWorker::Checkpoint { content_type: content_type(), stopped: false, local: !due },
-                &json!([state.into(), keys]),
+                &json!([state, keys]),
             );
         }
     }
