@@ -10,7 +10,6 @@ pub(crate) mod demo;
 pub(crate) mod health;
 pub(crate) mod init;
 pub(crate) mod node;
-pub(crate) mod outside;
 pub(crate) mod protocol;
 pub(crate) mod recovery;
 pub(crate) mod run;

@@ -2,13 +2,8 @@
 
 mod args;
 mod commands;
-mod der;
 mod descriptors;
 mod embedded;
-mod join_token;
-mod monitoring;
-mod preflight;
-mod traces;
 mod trust;
 
 use std::process::ExitCode;
@@ -80,8 +75,8 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Deploy(deploy) => commands::apps::deploy::run(&deploy, &global, output),
         Command::App(app) => commands::apps::manage(&app, &global, output),
         Command::Test(test) => commands::test::run(&test, &global, output),
-        Command::Outside { part } => commands::outside::run(&part),
-        Command::StandIn(stand_in) => commands::test::stand_in::run(&stand_in),
+        Command::Outside { part } => rekindle_client::external_role::worker::run(&part),
+        Command::StandIn(stand_in) => commands::test::stand_in(&stand_in),
         Command::Node(node) => commands::node::run(node, &settings, &global, output),
         Command::Agent(agent) => commands::agent::run(agent, &settings, &global, output),
         Command::Cluster(cluster) => commands::cluster::run(&cluster, &global, output),

@@ -1,5 +1,7 @@
 //! Roles that a person or an external system plays, through the worker `rekindle outside`.
 
+pub mod worker;
+
 use anyhow::{Context, Result};
 use rekindle_protocol::image::{Image, Machine, RoleId};
 use rekindle_protocol::recovery::policy::Mode;

@@ -335,3 +335,13 @@ fn wire_secret(secret: &Secret) -> v1::Secret {
     };
     v1::Secret { from: Some(from) }
 }
+
+/// Rejects a role that a flag names and the protocol does not have.
+pub fn known_role(image: &Image, flag: &str, role: &str) -> Result<()> {
+    if image.role(role).is_some() {
+        return Ok(());
+    }
+    let roles = image.roles.join(", ");
+    Err(crate::exit::usage(format!("{flag}: protocol `{}` has no role `{role}`\nhint: its roles are {roles}", image.name)))
+}
+

@@ -1,5 +1,6 @@
 //! A whole installation on this machine: nodes as child processes, the agent in this process.
 
+pub mod crash_test;
 mod nodes;
 pub mod secret;
 pub mod simulated;

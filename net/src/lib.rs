@@ -2,6 +2,7 @@
 //!
 //! * [`transport`]: connections, plain or over TLS.
 //! * [`secret`]: the cluster secret and client tokens.
+//! * [`pki`]: the built-in certificate authority, and join tokens.
 //! * [`server`]: limits on connections and on partly received requests.
 //! * [`relaying`]: request metadata for calls that a node forwards to the leader.
 //! * [`backoff`]: delays between retries.
@@ -9,6 +10,7 @@
 
 pub mod backoff;
 pub mod log_throttle;
+pub mod pki;
 pub mod relaying;
 pub mod secret;
 pub mod server;

@@ -1,7 +1,5 @@
 //! `rekindle agent …`
 
-mod counters;
-
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -17,13 +15,14 @@ use rekindle_proto::v1;
 use rekindle_statemachine::command::Duty;
 use rekindle_statemachine::ids::AgentId;
 use rekindle_statemachine::traits::namespace_label;
+use rekindle_telemetry::agent_metrics::Counters;
+use rekindle_telemetry::monitoring;
 use serde::Serialize;
 
-use self::counters::Counters;
 use super::{Interrupts, block_on, block_on_beside_workers, client, config};
 use crate::args::settings::Setting;
 use crate::args::{Agent, AgentStart, Global};
-use crate::{descriptors, monitoring};
+use crate::descriptors;
 
 pub(crate) fn run(agent: Agent, settings: &[Setting], global: &Global, output: &Output) -> Result<ExitCode> {
     match agent {
@@ -186,7 +185,7 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
     config.resources = Some(start.resources.into_iter().collect());
     config.log = workers::log();
     let monitor = monitoring::listen(start.monitoring.metrics)?;
-    let counters = Counters::new();
+    let counters = Counters::default();
     let counted = counters.clone();
     config.hook = Arc::new(move |event| counted.count(event));
     let address = match start.advertise {

@@ -6,6 +6,8 @@ use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use rekindle_net::pki::join_token::{JoinToken, Unpacked};
+use rekindle_telemetry::{monitoring, traces};
 use anyhow::{Context, Result, ensure};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
@@ -15,7 +17,7 @@ use rekindle_client::terminal::output::Output;
 use rekindle_client::terminal::stderr_log;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
-use rekindle_node::{Level, NodeConfig, NodeId, Observer};
+use rekindle_node::{Level, NodeConfig, NodeId};
 use rekindle_proto::client::Client;
 use rekindle_web::{Site, Visitors};
 
@@ -23,9 +25,7 @@ use super::cluster::members::follow;
 use super::{Interrupts, block_on, client_of, config};
 use crate::args::settings::Setting;
 use crate::args::{Global, Node, NodeJoin, NodeStart};
-use crate::join_token::{JoinToken, Unpacked};
-use crate::monitoring::{self, Observed};
-use crate::{descriptors, traces};
+use crate::descriptors;
 
 const LEAST: Duration = Duration::from_millis(1);
 
@@ -162,16 +162,6 @@ async fn identify(
         None => address.to_string(),
     };
     Ok(rekindle_node::join(folder, &endpoint, start.join.clone(), secret, transport).await?)
-}
-
-impl Observed for Observer {
-    fn metrics(&self) -> String {
-        Observer::metrics(self)
-    }
-
-    fn ready(&self) -> Result<(), String> {
-        Observer::ready(self)
-    }
 }
 
 /// Of a node that joins: how far it is. One that has its vote already says nothing.

@@ -1,9 +1,8 @@
 //! `rekindle recovery …`
 
-mod strategies;
-
 use std::process::ExitCode;
 
+use rekindle_client::recovery_cost::{self, Cost};
 use anyhow::{Context, Result};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_client::watch::{self, RecoverySummary};
@@ -12,7 +11,6 @@ use rekindle_proto::v1;
 use rekindle_statemachine::recovery::Stage;
 use serde::Serialize;
 
-use self::strategies::Cost;
 use super::{apps, block_on, changes, client};
 use crate::args::{Global, Recovery};
 
@@ -111,14 +109,14 @@ fn explain(recovery: &v1::Recovery, session: &v1::Session, output: &Output) -> R
         state: &line.state,
         because: &line.because,
     });
-    let (took_ms, strategies) = (took_ms(recovery), strategies::costs(recovery, session));
+    let (took_ms, strategies) = (took_ms(recovery), recovery_cost::costs(recovery, session));
     let explained = Explained { number: recovery.number, reasons: lines.collect(), took_ms, strategies };
     output.value(&explained, |explained| {
         if explained.reasons.is_empty() {
             return format!("recovery {} is not decided yet", explained.number);
         }
         let (roles, costs) =
-            (watch::recovery_lines(recovery, output), strategies::text(&explained.strategies, took_ms));
+            (watch::recovery_lines(recovery, output), recovery_cost::text(&explained.strategies, took_ms));
         if costs.is_empty() { roles } else { format!("{}\n\n{costs}", roles.trim_end()) }
     })
 }

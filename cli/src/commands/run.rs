@@ -61,19 +61,10 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
     if let Some(from) = &args.from {
         prepared.begin(Snapshot::read(from)?);
     }
-    args.crash.iter().try_for_each(|crash| known_role(&prepared.image, "--crash", &crash.role))?;
-    crate::preflight::check_scripts(&prepared)?;
+    args.crash.iter().try_for_each(|crash| rekindle_client::start::known_role(&prepared.image, "--crash", &crash.role))?;
+    rekindle_client::preflight::check_scripts(&prepared)?;
     prepared.warnings().iter().for_each(|warning| say(&warning.text(output)));
     block_on_beside_workers(supervise(args, global, prepared, output))
-}
-
-/// Refuses a role that a flag names and the protocol does not have.
-pub(super) fn known_role(image: &Image, flag: &str, role: &str) -> Result<()> {
-    if image.role(role).is_some() {
-        return Ok(());
-    }
-    let roles = image.roles.join(", ");
-    Err(exit::usage(format!("{flag}: protocol `{}` has no role `{role}`\nhint: its roles are {roles}", image.name)))
 }
 
 async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &Output) -> Result<ExitCode> {

@@ -1,43 +1,22 @@
 //! `rekindle tls create`: certificates for a cluster that has none from elsewhere.
 
-mod existing;
-
-use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result, bail};
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
-};
+use anyhow::{Context, Result};
 use rekindle_client::terminal::output::{Output, shell_word};
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_net::pki::join_token::{JoinToken, Unpacked};
+use rekindle_net::pki::{Authority, CA_KEY, existing};
 use rekindle_files::Links;
 use rekindle_net::secret::{ClusterSecret, SecretError};
 use serde::Serialize;
 
 use crate::args::{Tls, TlsCreate};
-use crate::join_token::{JoinToken, Unpacked};
-use rekindle_client::terminal::stderr_log::say;
 
-const DAY: Duration = Duration::from_hours(24);
 /// How a machine is reached from itself.
 const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// What nobody but the authority needs.
-const AUTHORITY_KEY: &str = "ca-key.pem";
-/// Clocks differ.
-const EARLIER: Duration = Duration::from_hours(1);
-/// Bytes of a key, many times what it takes.
-const KEY: u64 = 16 << 10;
-
-/// Who a certificate is for. Nodes and agents listen, and call each other; clients only call.
-const PARTS: [(&str, &[ExtendedKeyUsagePurpose]); 3] = [
-    ("node", &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
-    ("agent", &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
-    ("client", &[ExtendedKeyUsagePurpose::ClientAuth]),
-];
 
 #[derive(Serialize)]
 struct Made<'a> {
@@ -51,7 +30,7 @@ struct Made<'a> {
 
 pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
     let Tls::Create(TlsCreate { folder, hosts, days }) = tls;
-    rekindle_files::own_folder(folder, &[AUTHORITY_KEY], Links::Followed)
+    rekindle_files::own_folder(folder, &[CA_KEY], Links::Followed)
         .with_context(|| format!("cannot use the folder {}", folder.display()))?;
     let issued = existing::is_issued(folder);
     let authority = Authority::open(folder, *days)?;
@@ -66,9 +45,7 @@ pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
         Ok(()) | Err(SecretError::Exists { .. }) => {}
         Err(error) => return Err(error.into()),
     }
-    for (part, purposes) in PARTS {
-        authority.certify(&folder.join(part), hosts, purposes)?;
-    }
+    authority.issue(folder, hosts)?;
     let absolute = folder.canonicalize()?;
     let token = absolute.join("join-token");
     JoinToken::pack(nodes(hosts), &Unpacked { secret_file: secret, tls_dir: folder.join("node") })?.write(&token)?;
@@ -76,7 +53,7 @@ pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
     output.value(&made, |made| {
         let (folder, start) = (made.folder.display(), made.start.join("\n"));
         format!(
-            "{folder} holds an authority, certificates for {}, and a secret. Whoever has {AUTHORITY_KEY} can make others: keep it \
+            "{folder} holds an authority, certificates for {}, and a secret. Whoever has {CA_KEY} can make others: keep it \
              apart.\nEach host needs the folder that its command names, and the secret:\n\n{start}\n\n\
              If the cluster runs already, its nodes keep their commands, and a further one needs only the token. Guard that as the \
              secret:\n\n{}\n",
@@ -104,79 +81,6 @@ fn hosts_for(folder: &Path, given: &[String]) -> Result<Vec<String>> {
         ));
     }
     Ok(given)
-}
-
-/// The key that signs certificates, and how long these are to be good.
-struct Authority {
-    issuer: Issuer<'static, KeyPair>,
-    certificate: String,
-    days: u32,
-}
-
-impl Authority {
-    /// That of the folder; a new one if there is none.
-    fn open(folder: &Path, days: u32) -> Result<Self> {
-        let file = folder.join(AUTHORITY_KEY);
-        if file.symlink_metadata().is_err() && existing::is_issued(folder) {
-            bail!(
-                "{} is missing, and a running cluster would reject certificates of a new CA\n\
-                 hint: put the key back to renew the certificates, or name an empty directory to create a new CA",
-                file.display()
-            );
-        }
-        let key = key(&file)?;
-        existing::check_ca(folder, key.public_key_raw())?;
-        let mut params = lasting(days)?;
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        // Authorities differ in their names, too, and one of the same key has the same name.
-        let number: String = params.key_identifier(&key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
-        params.distinguished_name.push(DnType::CommonName, format!("Rekindle {number}"));
-        let certificate = params.self_signed(&key)?.pem();
-        Ok(Authority { issuer: Issuer::new(params, key), certificate, days })
-    }
-
-    /// Makes what one part needs, or makes it last longer. Keys stay, so whoever reads it now finds what fits.
-    fn certify(&self, folder: &Path, hosts: &[String], purposes: &[ExtendedKeyUsagePurpose]) -> Result<()> {
-        rekindle_files::own_folder(folder, &["key.pem"], Links::Followed)?;
-        let key = key(&folder.join("key.pem"))?;
-        let mut params = lasting(self.days)?;
-        params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
-        params.extended_key_usages = purposes.to_vec();
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.use_authority_key_identifier_extension = true;
-        let certificate = params.signed_by(&key, &self.issuer)?.pem();
-        for (name, text) in [("ca.pem", &self.certificate), ("cert.pem", &certificate)] {
-            let file = folder.join(name);
-            rekindle_files::replace(&file, text.as_bytes())
-                .with_context(|| format!("cannot write {}", file.display()))?;
-        }
-        Ok(())
-    }
-}
-
-/// The key in a file, or a new one.
-fn key(file: &Path) -> Result<KeyPair> {
-    match rekindle_files::read_text(file, KEY, Links::Refused) {
-        Ok(text) => KeyPair::from_pem(&text).with_context(|| format!("{} holds no key", file.display())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let key = KeyPair::generate()?;
-            rekindle_files::replace(file, key.serialize_pem().as_bytes())
-                .with_context(|| format!("cannot write {}", file.display()))?;
-            Ok(key)
-        }
-        Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
-    }
-}
-
-/// Good from now on, for so long.
-fn lasting(days: u32) -> Result<CertificateParams> {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).context("the clock is wrong")?;
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.not_before = date_time_ymd(1970, 1, 1) + now.saturating_sub(EARLIER);
-    params.not_after = date_time_ymd(1970, 1, 1) + (now + DAY * days);
-    Ok(params)
 }
 
 fn is_at_home(hosts: &[String]) -> bool {

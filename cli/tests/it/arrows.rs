@@ -46,11 +46,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "rekindle-client",
         &[
             "rekindle-os",
-            "rekindle-files",
-            "rekindle-protocol",
-            "rekindle-statemachine",
-            "rekindle-proto",
-            "rekindle-agent",
+"rekindle-files","rekindle-keeper","rekindle-net","rekindle-protocol","rekindle-statemachine","rekindle-proto","rekindle-agent",
         ],
     ),
     (
@@ -58,8 +54,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "rekindle-apps",
             "rekindle-files",
-            "rekindle-keeper",
-            "rekindle-statemachine",
+"rekindle-keeper","rekindle-protocol","rekindle-statemachine",
             "rekindle-proto",
             "rekindle-node",
             "rekindle-agent",
@@ -68,9 +63,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rekindle-web", &["rekindle-statemachine", "rekindle-proto", "rekindle-net", "rekindle-client"]),
-    (
-        "rekindle-bench",
-        &[
+("rekindle-telemetry", &["rekindle-files","rekindle-proto","rekindle-node","rekindle-agent","rekindle-net","rekindle-client","rekindle-web"]),
+("rekindle-bench", &[
             "rekindle-os",
             "rekindle-keeper",
             "rekindle-protocol",
@@ -82,11 +76,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "rekindle",
-        &[
-            "rekindle-os",
-            "rekindle-files",
-            "rekindle-keeper",
+        "rekindle", &["rekindle-os","rekindle-files",
             "rekindle-protocol",
             "rekindle-statemachine",
             "rekindle-proto",
@@ -95,7 +85,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-net",
             "rekindle-client",
             "rekindle-local",
-            "rekindle-web",
+"rekindle-web","rekindle-telemetry",
             "rekindle-bench",
             "rekindle-worker",
         ],

@@ -23,6 +23,7 @@ const CRATES: &[&str] = &[
     "protocol",
     "session",
     "statemachine",
+    "telemetry",
     "web",
 ];
 

@@ -52,7 +52,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/services/apps/hosts.rs", "serve", &[For("reports, their answers, and changes")]),
     ("node/src/services/apps/scheduler.rs", "lead", &[Retries("backoff.next_wait()")]),
     ("node/src/services/apps/scheduler.rs", "run", &[For("leadership")]),
-    ("cli/src/commands/agent/counters.rs", "follow", &[For("the next look at the sessions")]),
+    ("telemetry/src/agent_metrics.rs", "follow", &[For("the next look at the sessions")]),
     ("bench/src/cluster.rs", "ask", &[For("answers: it is a load")]),
     ("bench/src/cluster.rs", "lose_leader", &[For("answers: it is a load"), For("the first of them")]),
     ("bench/src/cluster.rs", "round", &[For("clients to be through")]),
@@ -86,10 +86,10 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("cli/src/commands/cluster/checkpoints.rs", "renew", &[For("the next renewal of a hold")]),
     ("cli/src/commands/cluster/snapshots.rs", "save", &[Retries("backoff.next_wait()")]),
     ("cli/src/commands/cluster/snapshots.rs", "download", &[For("pieces of a state, each with a deadline")]),
-    ("cli/src/commands/outside.rs", "run", &[For("events of a role, one after the other")]),
-    ("cli/src/commands/outside.rs", "say", &[Retries("backoff.next_wait()")]),
-    ("cli/src/commands/outside.rs", "hear", &[For("a message")]),
-    ("cli/src/commands/outside.rs", "number", &[Retries("backoff.next_wait()")]),
+    ("client/src/external_role/worker.rs", "run", &[For("events of a role, one after the other")]),
+    ("client/src/external_role/worker.rs", "say", &[Retries("backoff.next_wait()")]),
+    ("client/src/external_role/worker.rs", "hear", &[For("a message")]),
+    ("client/src/external_role/worker.rs", "number", &[Retries("backoff.next_wait()")]),
     ("cli/src/commands/run/outputs.rs", "follow", &[For("outputs to be released, looked at"), For("their reader")]),
     ("cli/src/commands/run.rs", "play", &[For("events of a session; the client retries")]),
     ("cli/src/commands/session.rs", "once_it_runs", &[Retries("backoff.next_wait()")]),
@@ -97,7 +97,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("cli/src/commands/session/logs.rs", "logs", &[For("pieces of logs")]),
     ("cli/src/commands/session/output.rs", "output", &[For("outputs to be released, looked at")]),
     ("cli/src/commands/session/say.rs", "say", &[For("a role that is being restarted, looked at, with a deadline")]),
-    ("cli/src/commands/test/rehearsal.rs", "watch", &[For("the end of a session, looked at")]),
+    ("local/src/crash_test/sessions.rs", "watch", &[For("the end of a session, looked at")]),
     ("web/src/connection_limit.rs", "accept", &[For("a connection")]),
     ("client/src/terminal/live.rs", "keep", &[For("the next look at a session")]),
     ("local/src/lib.rs", "start", &[For("faults to inject")]),
@@ -110,8 +110,8 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("client/src/logs.rs", "read", &[For("an agent to answer, looked at, with a deadline")]),
     ("client/src/outputs.rs", "rest", &[For("pieces of outputs")]),
     ("client/src/terminal/queue.rs", "flushed", &[For("lines to be written")]),
-    ("cli/src/traces.rs", "export", &[For("recoveries to tell of")]),
-    ("cli/src/traces/exporter.rs", "send", &[Retries("backoff.next_wait()")]),
+    ("telemetry/src/traces.rs", "export", &[For("recoveries to tell of")]),
+    ("telemetry/src/traces/exporter.rs", "send", &[Retries("backoff.next_wait()")]),
     ("client/src/watch.rs", "follow_lines", &[For("events of a session; the client retries")]),
     ("web/src/routes.rs", "logs", &[For("pieces of logs")]),
     ("web/src/recorder.rs", "watch", &[For("the next look at a session")]),
@@ -206,7 +206,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
 ];
 
 /// Folders whose loops are listed.
-const FOLDERS: [&str; 11] = [
+const FOLDERS: [&str; 12] = [
     "agent/src",
     "bench/src",
     "cli/src",
@@ -217,6 +217,7 @@ const FOLDERS: [&str; 11] = [
     "net/src",
     "node/src",
     "proto/src",
+    "telemetry/src",
     "web/src",
 ];
 /// A loop with any of these waits.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use rekindle_client::preflight;
 use anyhow::{Context, Result};
 use rekindle_client::start::{Warning, prepare_sized};
 use rekindle_client::terminal::output::{Output, Tone};
@@ -18,7 +19,6 @@ use rekindle_statemachine::printable;
 use serde::Serialize;
 
 use crate::args::{Deny, ProtocolCheck};
-use crate::preflight;
 
 /// Most of the size of a manifest or a baseline.
 const LIST_BYTES: u64 = 16 << 20;

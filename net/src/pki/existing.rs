@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use rekindle_net::transport::certificates;
+use crate::transport::certificates;
 
-use super::{AUTHORITY_KEY, PARTS};
-use crate::der::element;
+use super::{CA_KEY, PARTS};
+use super::der::element;
 
 /// The DER encoding of the object identifier of the extension `subjectAltName`.
 const SUBJECT_ALT_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];
@@ -21,7 +21,7 @@ fn files(directory: &Path, name: &str) -> impl Iterator<Item = PathBuf> {
 }
 
 /// Whether certificates were issued into the directory before.
-pub(super) fn is_issued(directory: &Path) -> bool {
+pub fn is_issued(directory: &Path) -> bool {
     files(directory, "ca.pem").chain(files(directory, "cert.pem")).next().is_some()
         || directory.join("join-token").exists()
 }
@@ -33,7 +33,7 @@ pub(super) fn check_ca(directory: &Path, public_key: &[u8]) -> Result<()> {
         let Ok(trusted) = certificates(&file) else { continue };
         ensure!(
             trusted.iter().any(|ca| ca.windows(public_key.len()).any(|bytes| bytes == public_key)),
-            "{AUTHORITY_KEY} belongs to another CA than {}\n\
+            "{CA_KEY} belongs to another CA than {}\n\
              hint: put the right key back to renew the certificates, or name an empty directory to create a new CA",
             file.display()
         );
@@ -42,7 +42,7 @@ pub(super) fn check_ca(directory: &Path, public_key: &[u8]) -> Result<()> {
 }
 
 /// The host names and addresses of the existing certificates, in their order. Empty if there are no certificates.
-pub(super) fn hosts(directory: &Path) -> Result<Vec<String>> {
+pub fn hosts(directory: &Path) -> Result<Vec<String>> {
     let Some(file) = files(directory, "cert.pem").next() else { return Ok(Vec::new()) };
     let names = certificates(&file)?.first().and_then(|certificate| alternative_names(certificate));
     names.with_context(|| format!("{} names no hosts", file.display()))

@@ -6,7 +6,7 @@ const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;
 
 /// The end of a certificate's validity, in seconds of Unix time.
-pub(crate) fn not_after(certificate: &[u8]) -> Option<i64> {
+pub fn not_after(certificate: &[u8]) -> Option<i64> {
     let (_, mut fields, _) = element(element(certificate)?.1)?;
     // The optional version, the serial number, the algorithm and the issuer precede the validity.
     for _ in 0..3 + usize::from(fields.first() == Some(&VERSION)) {
@@ -24,7 +24,7 @@ pub(crate) fn not_after(certificate: &[u8]) -> Option<i64> {
 }
 
 /// Splits the first DER element off: its tag, its content, and what follows it.
-pub(crate) fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+pub(super) fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let ([tag, first], rest) = bytes.split_first_chunk()?;
     let (length, rest) = if *first < 0x80 {
         (usize::from(*first), rest)

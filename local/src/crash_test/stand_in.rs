@@ -16,23 +16,7 @@ use rekindle_keeper::lookup::Places;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::script::{self, Event};
-use crate::args::test::StandIn;
-
-/// Is one of them.
-pub(crate) fn run(args: &StandIn) -> Result<ExitCode> {
-    match args {
-        StandIn::Record { folder, command } => record(&script::said(folder, &own("REKINDLE_ROLE")?), command),
-        StandIn::Play { folder, ends } => {
-            let (session, role) = (own("REKINDLE_SESSION")?, own("REKINDLE_ROLE")?);
-            play(&script::said(folder, &role), &script::heard(folder, &session, &role), *ends)
-        }
-        StandIn::Cluster => {
-            rekindle_local::simulated::serve(std::io::stdin().lock(), std::io::stdout().lock())?;
-            Ok(ExitCode::SUCCESS)
-        }
-    }
-}
+use super::recording::{self, Event};
 
 /// What every worker is told by its environment.
 fn own(variable: &str) -> Result<String> {
@@ -103,14 +87,16 @@ impl Notes {
 
     fn write(&mut self) -> io::Result<()> {
         while let Some(Some(event)) = self.open.front() {
-            script::append(&mut self.file, event)?;
+            recording::append(&mut self.file, event)?;
             self.open.pop_front();
         }
         Ok(())
     }
 }
 
-fn record(script: &Path, command: &[String]) -> Result<ExitCode> {
+/// Runs a worker, and records its messages in the directory.
+pub fn record(folder: &Path, command: &[String]) -> Result<ExitCode> {
+    let script = recording::said(folder, &own("REKINDLE_ROLE")?);
     let (program, arguments) = command.split_first().context("it has no command")?;
     let path = std::env::var_os("PATH");
     let program = Places::new(&std::env::current_dir()?, path.as_deref()).find(program);
@@ -152,8 +138,11 @@ fn same_end(status: ExitStatus) -> ExitCode {
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }
 
-fn play(script: &Path, heard: &Path, ends: bool) -> Result<ExitCode> {
-    let script = script::read(script)?;
+/// Replays a role's recording from the directory. `ends`: the recorded session ran to completion.
+pub fn play(folder: &Path, ends: bool) -> Result<ExitCode> {
+    let (session, role) = (own("REKINDLE_SESSION")?, own("REKINDLE_ROLE")?);
+    let heard = &recording::heard(folder, &session, &role);
+    let script = recording::read(&recording::said(folder, &role))?;
     let mut input = io::stdin().lock();
     let Heard::Start { position } = next(&mut input)? else { return Err(anyhow!("no start line")) };
     let mut notes = go_on_writing(heard, position, &script)?;
@@ -169,7 +158,7 @@ fn play(script: &Path, heard: &Path, ends: bool) -> Result<ExitCode> {
             output.flush()?;
             message(&mut input)?
         };
-        script::append(&mut notes, &now)?;
+        recording::append(&mut notes, &now)?;
         as_before = now.label == event.label;
         if !as_before {
             break;
@@ -184,11 +173,11 @@ fn play(script: &Path, heard: &Path, ends: bool) -> Result<ExitCode> {
 
 /// Keeps what stands: the first events. One that was done and not written down before an end went as it should.
 fn go_on_writing(file: &Path, position: usize, script: &[Event]) -> Result<File> {
-    let mut standing = script::read(file)?;
+    let mut standing = recording::read(file)?;
     standing.truncate(position);
     standing.extend(script.iter().take(position).skip(standing.len()).cloned());
     let mut file = File::create(file)?;
-    standing.iter().try_for_each(|event| script::append(&mut file, event))?;
+    standing.iter().try_for_each(|event| recording::append(&mut file, event))?;
     Ok(file)
 }
 

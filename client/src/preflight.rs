@@ -11,13 +11,13 @@ use rekindle_keeper::lookup::Places;
 use rekindle_keeper::script;
 use rekindle_statemachine::spec::{RoleSpec, Secret};
 
-use rekindle_client::start::{Prepared, Warning};
+use crate::start::{Prepared, Warning};
 
 /// An argument with one of these extensions, directly after the program, is the script that the program runs.
 const SCRIPT_EXTENSIONS: [&str; 7] = ["py", "js", "mjs", "ts", "rb", "pl", "sh"];
 
 /// Fails if a role's program is a script that cannot start on any host.
-pub(crate) fn check_scripts(prepared: &Prepared) -> Result<()> {
+pub fn check_scripts(prepared: &Prepared) -> Result<()> {
     for (name, role) in local_roles(prepared) {
         let Some(program) = role.command.first() else { continue };
         let found = places(prepared, role).find(program).ok();
@@ -29,7 +29,7 @@ pub(crate) fn check_scripts(prepared: &Prepared) -> Result<()> {
 }
 
 /// Runs every check, and returns the warnings.
-pub(crate) fn check(prepared: &Prepared) -> Result<Vec<Warning>> {
+pub fn check(prepared: &Prepared) -> Result<Vec<Warning>> {
     check_scripts(prepared)?;
     let mut warnings = Vec::new();
     for (name, role) in local_roles(prepared) {

@@ -20,7 +20,7 @@ type Level = Gauge<u64, AtomicU64>;
 
 /// Clones share it.
 #[derive(Clone)]
-pub(super) struct Counters(Arc<Inner>);
+pub struct Counters(Arc<Inner>);
 
 struct Inner {
     registry: Registry,
@@ -38,8 +38,8 @@ struct Inner {
     led: AtomicBool,
 }
 
-impl Counters {
-    pub(super) fn new() -> Self {
+impl Default for Counters {
+    fn default() -> Self {
         let mut registry = Registry::with_prefix("rekindle_agent");
         let (workers_started, leader_changes, suspended) = (Counter::default(), Counter::default(), Counter::default());
         let (leases_lost, reports_refused, holds_lease) = (Counter::default(), Counter::default(), Gauge::default());
@@ -71,9 +71,11 @@ impl Counters {
             led,
         }))
     }
+}
 
+impl Counters {
     /// Keeps the figures of its sessions up to date.
-    pub(super) async fn follow(&self, agent: &RunningAgent) -> Infallible {
+    pub async fn follow(&self, agent: &RunningAgent) -> Infallible {
         loop {
             let figures = agent.figures().await;
             self.0.roles.set(figures.roles);
@@ -84,7 +86,7 @@ impl Counters {
         }
     }
 
-    pub(super) fn count(&self, event: &LocalEvent) {
+    pub fn count(&self, event: &LocalEvent) {
         let counters = &*self.0;
         match event {
             LocalEvent::WorkerStarted { .. } => {

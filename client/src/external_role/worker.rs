@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rekindle_agent::signals::{self, Answer, Question, Saying};
-use rekindle_client::external_role::Part;
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::{Direction, Edge, StateId};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::block_on;
+use super::Part;
+use crate::runtime::block_on;
 
 /// Between two looks for something to say.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -42,7 +42,7 @@ struct Message {
 }
 
 /// Plays the role.
-pub(crate) fn run(part: &str) -> Result<ExitCode> {
+pub fn run(part: &str) -> Result<ExitCode> {
     let part: Part = serde_json::from_str(part).context("not what a deployment gives to `rekindle outside`")?;
     let own = |variable: &str| {
         std::env::var(variable).with_context(|| format!("`{variable}` is not set: only agents start this"))

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_statemachine::printable;
 use serde_json::Value;
 
-use super::script::Event;
+use super::recording::Event;
 
 /// Characters of a value that are shown.
 const VALUE_CHARS: usize = 80;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rekindle_files::Links;
-use rekindle_net::secret::{SecretError, read_private};
-use rekindle_net::transport::TlsFiles;
+use crate::secret::{SecretError, read_private};
+use crate::transport::TlsFiles;
 use serde::{Deserialize, Serialize};
 
 /// Many times what it takes.
@@ -17,9 +17,9 @@ const BYTES: u64 = 1 << 20;
 const UNPACKED: &str = "trust";
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct JoinToken {
+pub struct JoinToken {
     /// Nodes of the cluster.
-    pub(crate) endpoints: Vec<String>,
+    pub endpoints: Vec<String>,
     secret: String,
     ca: String,
     certificate: String,
@@ -27,14 +27,14 @@ pub(crate) struct JoinToken {
 }
 
 /// What the flags of the same names would say.
-pub(crate) struct Unpacked {
-    pub(crate) secret_file: PathBuf,
-    pub(crate) tls_dir: PathBuf,
+pub struct Unpacked {
+    pub secret_file: PathBuf,
+    pub tls_dir: PathBuf,
 }
 
 impl JoinToken {
     /// Of what a node of the cluster is started with.
-    pub(crate) fn pack(endpoints: Vec<String>, from: &Unpacked) -> Result<Self> {
+    pub fn pack(endpoints: Vec<String>, from: &Unpacked) -> Result<Self> {
         let read = |file: &Path| {
             rekindle_files::read_text(file, BYTES, Links::Followed)
                 .with_context(|| format!("cannot read {}", file.display()))
@@ -44,12 +44,12 @@ impl JoinToken {
         Ok(JoinToken { endpoints, secret, ca: read(&ca)?, certificate: read(&certificate)?, key: read(&key)? })
     }
 
-    pub(crate) fn write(&self, file: &Path) -> Result<()> {
+    pub fn write(&self, file: &Path) -> Result<()> {
         replace(file, &serde_json::to_string(self)?)
     }
 
     /// An error repeats nothing of what is in the file.
-    pub(crate) fn read(file: &Path) -> Result<Self, SecretError> {
+    pub fn read(file: &Path) -> Result<Self, SecretError> {
         let malformed = || SecretError::Malformed {
             path: file.to_owned(),
             expected: "join token: `rekindle tls create` writes one",
@@ -58,7 +58,7 @@ impl JoinToken {
     }
 
     /// Puts secret and certificates into the data folder of a node. Nobody else does while the file that is returned is open.
-    pub(crate) fn unpack(&self, data_dir: &Path) -> Result<(Unpacked, File)> {
+    pub fn unpack(&self, data_dir: &Path) -> Result<(Unpacked, File)> {
         let tls_dir = data_dir.join(UNPACKED);
         rekindle_files::own_folder(data_dir, &[UNPACKED], Links::Followed)
             .and_then(|()| rekindle_files::own_folder(&tls_dir, &[], Links::Refused))

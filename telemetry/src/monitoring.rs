@@ -12,10 +12,11 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use rekindle_client::terminal::stderr_log;
+use rekindle_net::pki::der;
 use rekindle_net::transport::Transport;
+use rekindle_node::Observer;
 use rekindle_web::connection_limit::Door;
 
-use crate::der;
 
 /// Of the text format, in the version that Prometheus reads.
 const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -23,7 +24,7 @@ const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const END: &str = "# EOF\n";
 
 /// A process that can be looked at.
-pub(crate) trait Observed: Send + Sync + 'static {
+pub trait Observed: Send + Sync + 'static {
     /// Its metrics, in the text format of Prometheus.
     fn metrics(&self) -> String;
 
@@ -31,8 +32,18 @@ pub(crate) trait Observed: Send + Sync + 'static {
     fn ready(&self) -> Result<(), String>;
 }
 
+impl Observed for Observer {
+    fn metrics(&self) -> String {
+        Observer::metrics(self)
+    }
+
+    fn ready(&self) -> Result<(), String> {
+        Observer::ready(self)
+    }
+}
+
 /// Binds the address, so that one that is taken is an error at once.
-pub(crate) fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
+pub fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
     let Some(address) = address else { return Ok(None) };
     let listener = rekindle_net::server::bind(address, " for --metrics")?;
     listener.set_nonblocking(true)?;
@@ -40,7 +51,7 @@ pub(crate) fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>>
 }
 
 /// Answers for as long as the process runs.
-pub(crate) fn serve(listener: Option<TcpListener>, observed: impl Observed, transport: Transport) -> Result<()> {
+pub fn serve(listener: Option<TcpListener>, observed: impl Observed, transport: Transport) -> Result<()> {
     let Some(listener) = listener else { return Ok(()) };
     let door = Door::new(listener)?;
     let observed: Arc<dyn Observed> = Arc::new(observed);

@@ -26,7 +26,7 @@ const MAX_RETRY_AFTER: Duration = Duration::from_hours(1);
 const PEM_BYTES: u64 = 4 << 20;
 
 /// The URL for traces at the collector with this base URL.
-pub(crate) fn collector(url: &str) -> Result<String, String> {
+pub fn collector(url: &str) -> Result<String, String> {
     let is_web = |uri: Uri| matches!(uri.scheme_str(), Some("http" | "https")) && uri.query().is_none();
     if !url.parse().is_ok_and(is_web) {
         return Err("write it like http://localhost:4318".to_owned());
@@ -35,7 +35,7 @@ pub(crate) fn collector(url: &str) -> Result<String, String> {
 }
 
 /// Sends traces to one collector.
-pub(crate) struct Exporter {
+pub struct Exporter {
     url: String,
     agent: ureq::Agent,
     headers: Vec<(HeaderName, HeaderValue)>,
@@ -48,7 +48,7 @@ pub(crate) struct Exporter {
 
 impl Exporter {
     /// `None` if traces are off. `flag` is the value of `--otlp`, which overrides the endpoint variables.
-    pub(crate) fn from_environment(flag: Option<&str>) -> Option<Self> {
+    pub fn from_environment(flag: Option<&str>) -> Option<Self> {
         Self::new(flag, &|name| std::env::var(name).ok()).unwrap_or_else(|error| {
             tracing::warn!(error = format!("{error:#}"), "no traces are exported");
             None

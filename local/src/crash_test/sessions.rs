@@ -1,11 +1,13 @@
 //! Sessions in which other roles are recorded, or played.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use rekindle_client::outputs::Reader;
 use rekindle_client::start::{Prepared, prepare_sized};
+use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{Closed, SessionPhase};
 use rekindle_proto::v1;
@@ -15,10 +17,8 @@ use rekindle_statemachine::spec::{ProcessSpec, RoleSpec};
 use tokio::time::sleep;
 
 use super::compare::{Difference, Outputs, Places, differences, other_outputs};
-use super::script::{self, Event};
-use crate::args::Sizes;
-use crate::args::test::Test;
-use rekindle_client::terminal::stderr_log::say;
+use super::recording::{self, Event};
+use super::Options;
 
 /// Between two looks at a session.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -41,7 +41,7 @@ pub(super) struct Cast {
     own: Prepared,
     /// Roles whose messages come from `session signal`.
     external: Vec<String>,
-    deployment: (PathBuf, Vec<(String, String)>, Sizes),
+    deployment: (PathBuf, Vec<(String, String)>, BTreeMap<String, u16>),
 }
 
 /// What the others said and heard in the first session.
@@ -80,27 +80,27 @@ pub(super) struct Played {
 }
 
 impl Cast {
-    pub(super) fn new(args: &Test, folder: &Path) -> Result<Self> {
-        let mut own = prepare_sized(&args.file, &args.env, &args.sizes.by_family())?;
-        crate::preflight::check_scripts(&own)?;
+    pub(super) fn new(args: &Options, folder: &Path) -> Result<Self> {
+        let mut own = prepare_sized(&args.file, &args.env, &args.sizes)?;
+        rekindle_client::preflight::check_scripts(&own)?;
         let external = own.roles().filter(|(_, role)| role.is_outside());
         let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
-        if external.iter().any(|name| name == args.role()) {
+        if external.iter().any(|name| *name == args.role) {
             bail!(
                 "role `{}` is external, so it has no worker to test\nhint: name another role with --role",
-                args.role()
+                args.role
             );
         }
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
         let notes = folder.to_str().context("the path of the temporary folder is not UTF-8")?.to_owned();
         own.change_roles(|name, role| {
-            if name != args.role() {
+            if name != args.role {
                 let recorder = [&program, "stand-in", "record", &notes, "--"].map(str::to_owned);
                 role.command.splice(0..0, recorder);
             }
         });
         let deployment = (args.file.clone(), args.env.clone(), args.sizes.clone());
-        Ok(Cast { tested: args.role().to_owned(), folder: folder.to_owned(), own, external, deployment })
+        Ok(Cast { tested: args.role.clone(), folder: folder.to_owned(), own, external, deployment })
     }
 
     pub(super) fn image(&self) -> &Image {
@@ -134,7 +134,7 @@ impl Cast {
             ),
         };
         let others = self.image().roles.iter().filter(|name| **name != self.tested);
-        let lines = others.map(|name| Ok((name.clone(), script::read(&script::said(&self.folder, name))?)));
+        let lines = others.map(|name| Ok((name.clone(), recording::read(&recording::said(&self.folder, name))?)));
         let lines: Vec<(String, Vec<Event>)> = lines.collect::<Result<_>>()?;
         let with_it = lines.iter().flat_map(|(_, events)| events).filter(|event| event.peer == self.tested);
         let events = u64::try_from(with_it.count())?;
@@ -153,7 +153,7 @@ impl Cast {
 
     /// The deployment with everybody but the role played.
     fn played(&self, ends: bool) -> Result<Prepared> {
-        let mut prepared = prepare_sized(&self.deployment.0, &self.deployment.1, &self.deployment.2.by_family())?;
+        let mut prepared = prepare_sized(&self.deployment.0, &self.deployment.1, &self.deployment.2)?;
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
         let notes = self.folder.to_str().context("the path of the temporary folder is not UTF-8")?.to_owned();
         let mut command = vec![program, "stand-in".to_owned(), "play".to_owned(), notes];
@@ -195,7 +195,7 @@ impl Cast {
 
     /// Plays one session.
     pub(super) async fn play(&self, client: &Client, session: &str, script: &Script) -> Result<Played> {
-        let heard = |name: &str| script::read(&script::heard(&self.folder, session, name));
+        let heard = |name: &str| recording::read(&recording::heard(&self.folder, session, name));
         let differ = || -> Result<Vec<Difference>> {
             let each = script.lines.iter().map(|(name, said)| Ok(differences(&self.tested, name, said, &heard(name)?)));
             Ok(each.collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())

@@ -17,7 +17,7 @@ use rekindle_node::{NodeId, Recovered};
 use rekindle_proto::v1;
 use serde_json::{Value, json};
 
-pub(crate) use self::exporter::{Exporter, collector};
+pub use self::exporter::{Exporter, collector};
 
 /// Recoveries in one request.
 const AT_ONCE: usize = 64;
@@ -25,7 +25,7 @@ const AT_ONCE: usize = 64;
 const INTERNAL: u8 = 1;
 
 /// Sends the recoveries of a node until there are no more.
-pub(crate) async fn export(
+pub async fn export(
     exporter: Exporter,
     (cluster, node): (String, NodeId),
     recoveries: impl Stream<Item = Recovered>,

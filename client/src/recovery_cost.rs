@@ -6,18 +6,19 @@
 //! The baseline is to restart all roles from their last common checkpoint, the stable line. A recovery does not record that line,
 //! so its cost is estimated from below: it is no later than where this recovery restarted roles, nor than the stable line now.
 
-use rekindle_client::terminal::output::columns;
 use rekindle_proto::convert::closed::Closed;
 use rekindle_proto::v1;
 use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
+
+use crate::terminal::output::columns;
 
 const THIS: &str = "this";
 const RESTART_ALL: &str = "restart-all";
 
 /// What one way to recover costs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Cost {
+pub struct Cost {
     /// `this` for what was done.
     strategy: &'static str,
     restarted: Vec<String>,
@@ -29,7 +30,7 @@ pub(super) struct Cost {
 }
 
 /// This recovery, the baseline, and each fixed rule; nothing before the decision, or if the session has forgotten it.
-pub(super) fn costs(recovery: &v1::Recovery, session: &v1::Session) -> Vec<Cost> {
+pub fn costs(recovery: &v1::Recovery, session: &v1::Session) -> Vec<Cost> {
     // The launch is a recovery in which nobody failed.
     let is_decided = !recovery.line.is_empty() && !recovery.failed.is_empty();
     let Some(since_start_ms) = recovery.detected_ms.filter(|_| is_decided) else { return Vec::new() };
@@ -105,7 +106,7 @@ fn restart_all(recovery: &v1::Recovery, session: &v1::Session, since_start_ms: u
 }
 
 /// As a table.
-pub(super) fn text(costs: &[Cost], took_ms: Option<u64>) -> String {
+pub fn text(costs: &[Cost], took_ms: Option<u64>) -> String {
     let Some(all) = costs.last().map(|all| all.restarted.len()) else { return String::new() };
     let heading = ["STRATEGY", "RESTARTS", "FROM", "WORK DONE AGAIN", ""].map(str::to_owned).to_vec();
     let rows = costs.iter().map(|cost| {

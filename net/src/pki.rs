@@ -1,0 +1,108 @@
+//! A certificate authority for clusters that have no other: a CA key, and certificates for nodes, agents and clients.
+
+pub mod der;
+pub mod existing;
+pub mod join_token;
+
+use std::io;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result, bail};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, date_time_ymd,
+};
+use rekindle_files::Links;
+
+const DAY: Duration = Duration::from_hours(24);
+/// The file with the private key of the CA. No node, agent or client needs it.
+pub const CA_KEY: &str = "ca-key.pem";
+/// Certificates are backdated by this much, because clocks differ.
+const CLOCK_SKEW: Duration = Duration::from_hours(1);
+const MAX_KEY_BYTES: u64 = 16 << 10;
+
+/// Who a certificate is for. Nodes and agents listen, and call each other; clients only call.
+const PARTS: [(&str, &[ExtendedKeyUsagePurpose]); 3] = [
+    ("node", &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
+    ("agent", &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
+    ("client", &[ExtendedKeyUsagePurpose::ClientAuth]),
+];
+
+/// The key that signs certificates, and how long these are to be good.
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    certificate: String,
+    days: u32,
+}
+
+impl Authority {
+    /// Opens the CA of the directory, or creates one.
+    pub fn open(folder: &Path, days: u32) -> Result<Self> {
+        let file = folder.join(CA_KEY);
+        if file.symlink_metadata().is_err() && existing::is_issued(folder) {
+            bail!(
+                "{} is missing, and a running cluster would reject certificates of a new CA\n\
+                 hint: put the key back to renew the certificates, or name an empty directory to create a new CA",
+                file.display()
+            );
+        }
+        let key = key(&file)?;
+        existing::check_ca(folder, key.public_key_raw())?;
+        let mut params = lasting(days)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        // Authorities differ in their names, too, and one of the same key has the same name.
+        let number: String = params.key_identifier(&key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        params.distinguished_name.push(DnType::CommonName, format!("Rekindle {number}"));
+        let certificate = params.self_signed(&key)?.pem();
+        Ok(Authority { issuer: Issuer::new(params, key), certificate, days })
+    }
+
+    /// Issues or renews the certificates in the subdirectories `node`, `agent` and `client`.
+    pub fn issue(&self, folder: &Path, hosts: &[String]) -> Result<()> {
+        PARTS.into_iter().try_for_each(|(part, purposes)| self.certify(&folder.join(part), hosts, purposes))
+    }
+
+    /// An existing key is kept, so that a concurrent reader always finds a matching key and certificate.
+    fn certify(&self, folder: &Path, hosts: &[String], purposes: &[ExtendedKeyUsagePurpose]) -> Result<()> {
+        rekindle_files::own_folder(folder, &["key.pem"], Links::Followed)?;
+        let key = key(&folder.join("key.pem"))?;
+        let mut params = lasting(self.days)?;
+        params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
+        params.extended_key_usages = purposes.to_vec();
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.use_authority_key_identifier_extension = true;
+        let certificate = params.signed_by(&key, &self.issuer)?.pem();
+        for (name, text) in [("ca.pem", &self.certificate), ("cert.pem", &certificate)] {
+            let file = folder.join(name);
+            rekindle_files::replace(&file, text.as_bytes())
+                .with_context(|| format!("cannot write {}", file.display()))?;
+        }
+        Ok(())
+    }
+}
+
+/// The key in a file, or a new one.
+fn key(file: &Path) -> Result<KeyPair> {
+    match rekindle_files::read_text(file, MAX_KEY_BYTES, Links::Refused) {
+        Ok(text) => KeyPair::from_pem(&text).with_context(|| format!("{} holds no key", file.display())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let key = KeyPair::generate()?;
+            rekindle_files::replace(file, key.serialize_pem().as_bytes())
+                .with_context(|| format!("cannot write {}", file.display()))?;
+            Ok(key)
+        }
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
+    }
+}
+
+/// Good from now on, for so long.
+fn lasting(days: u32) -> Result<CertificateParams> {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).context("the clock is wrong")?;
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    params.not_before = date_time_ymd(1970, 1, 1) + now.saturating_sub(CLOCK_SKEW);
+    params.not_after = date_time_ymd(1970, 1, 1) + (now + DAY * days);
+    Ok(params)
+}
