@@ -37,7 +37,7 @@ test: test-rust test-python test-typescript test-conformance test-docs compat
 # The `crowd` tests run alone, because they starve the tests beside them.
 test-rust: setup venv
 	$(IN_VENV) $(CARGO) test --locked --workspace --no-fail-fast
-	$(IN_VENV) $(CARGO) test --locked --workspace --test it -- --ignored crowd::
+	$(IN_VENV) $(CARGO) test --locked --workspace --test it -- --ignored many_workers::
 
 test-python: build venv
 	cd clients/python && $(IN_VENV) python -m pytest tests

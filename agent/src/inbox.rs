@@ -1,6 +1,6 @@
 //! What comes to a session's actor.
 
-use rekindle_keeper::orders::Obstacle;
+use rekindle_keeper::messages::Obstacle;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_session::store::KeptRole;

@@ -19,7 +19,7 @@ use hdrhistogram::Histogram;
 use rekindle_client::runtime::block_on;
 use rekindle_client::terminal::output::Output;
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_keeper::family::Process;
+use rekindle_keeper::process_tree::Process;
 use rekindle_local::LocalNodes;
 use rekindle_local::secret;
 use rekindle_net::secret::ClusterSecret;

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rekindle_client::runtime::block_on;
 use rekindle_client::terminal::output::{Output, columns};
-use rekindle_keeper::family::Process;
+use rekindle_keeper::process_tree::Process;
 use rekindle_local::LocalNodes;
 use rekindle_local::secret;
 use rekindle_net::backoff::Backoff;

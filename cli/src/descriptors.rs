@@ -4,12 +4,12 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rekindle_net::server::incoming::Bounds;
 
 /// More than any node needs.
-const ENOUGH: u64 = 1 << 16;
+const MAX_OPEN_FILES: u64 = 1 << 16;
 
 /// Raises the soft limit as far as the hard one allows. Not for a process that starts workers: they would inherit it.
 pub(crate) fn raise() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(soft, hard)| {
-        let wanted = ENOUGH.min(hard);
+        let wanted = MAX_OPEN_FILES.min(hard);
         if soft < wanted { setrlimit(Resource::RLIMIT_NOFILE, wanted, hard) } else { Ok(()) }
     });
     if let Err(error) = raised {

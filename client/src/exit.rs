@@ -17,7 +17,7 @@ use crate::terminal::output::{Output, Tone};
 use crate::terminal::stderr_log::say_error;
 
 /// Characters of an error that are shown.
-const LONGEST: usize = 20_000;
+const MAX_ERROR_CHARS: usize = 20_000;
 /// Characters that are shown of one line of it.
 const LINE_CHARS: usize = 2_000;
 /// Exit status of wrong usage.
@@ -107,7 +107,7 @@ impl Failure {
 /// An error message of limited length, however much input it repeats.
 pub fn bounded(message: &str) -> String {
     let lines: Vec<_> = message.split('\n').map(|line| rekindle_files::abridge(line, LINE_CHARS)).collect();
-    rekindle_files::abridge(&lines.join("\n"), LONGEST).into_owned()
+    rekindle_files::abridge(&lines.join("\n"), MAX_ERROR_CHARS).into_owned()
 }
 
 /// What stands in front of a hint in a message.
@@ -122,7 +122,7 @@ pub fn report(error: &anyhow::Error, status: Option<u8>, output: &Output) -> Exi
         say_error(invalid.render(output.colour_on_stderr()).trim_end());
     } else {
         // It may repeat what others named.
-        let text = printable::lines(&failure.text(), LONGEST);
+        let text = printable::lines(&failure.text(), MAX_ERROR_CHARS);
         say_error(&format!("{} {text}", output.paint_error(Tone::Bad, "error:")));
     }
     if output.format() == Format::Json

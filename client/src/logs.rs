@@ -25,11 +25,11 @@ const CHANCE: Duration = Duration::from_secs(3);
 /// Between two questions to an agent that did not answer.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Between two looks at a session that is followed.
-const PACE: Duration = Duration::from_millis(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long workers of a session that is over may still say something.
-const LAST_WORDS: Duration = Duration::from_secs(10);
+const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Processes that are asked for at once.
-const PLACES: usize = 64;
+const MAX_PROCESSES_PER_REQUEST: usize = 64;
 
 /// Which words of a session are wanted.
 #[derive(Clone, Debug, Default)]
@@ -137,11 +137,11 @@ impl Reader {
             told = unheard;
             if self.is_over(until)? {
                 let since = *over_since.get_or_insert_with(Instant::now);
-                if self.merge.is_complete() || since.elapsed() > LAST_WORDS {
+                if self.merge.is_complete() || since.elapsed() > LOG_DRAIN_TIMEOUT {
                     return Ok(());
                 }
             }
-            sleep(PACE).await;
+            sleep(POLL_INTERVAL).await;
             self.look().await?;
         }
     }
@@ -221,7 +221,7 @@ impl Reader {
     /// Reads more of what one agent keeps.
     async fn read(&mut self, agent: String, mut places: Vec<v1::LogPlace>) -> Result<()> {
         // The others come in the next round.
-        places.truncate(PLACES);
+        places.truncate(MAX_PROCESSES_PER_REQUEST);
         let patience = if self.silent.contains(&agent) { Duration::ZERO } else { CHANCE };
         let deadline = Instant::now() + patience;
         let (session, generation) = (self.session.clone(), self.seen.generation);

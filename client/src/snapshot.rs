@@ -17,7 +17,7 @@ use serde_json::value::RawValue;
 use self::states::{Large, States};
 
 /// The format of a file that has all states in it.
-const WHOLE: u32 = 1;
+const INLINE_FORMAT: u32 = 1;
 /// That of one with states beside it. A release that knows nothing of those must not begin without them.
 const WITH_LARGE_STATES: u32 = 2;
 /// The format of a file with steps. A release that ignored them would repeat their side effects.
@@ -93,8 +93,8 @@ impl Snapshot {
             serde_json::from_str(&text).with_context(|| format!("{} is no snapshot of a session", path.display()))?;
         let found = file.rekindle_snapshot;
         ensure!(
-            (WHOLE..=WITH_STEPS).contains(&found),
-            "{} has format {found}, this release reads {WHOLE} to {WITH_STEPS}",
+            (INLINE_FORMAT..=WITH_STEPS).contains(&found),
+            "{} has format {found}, this release reads {INLINE_FORMAT} to {WITH_STEPS}",
             path.display()
         );
         let states = States::beside(path);
@@ -154,7 +154,7 @@ impl File {
             } else if saved.roles.iter().any(|role| role.blob.is_some()) {
                 WITH_LARGE_STATES
             } else {
-                WHOLE
+                INLINE_FORMAT
             },
             session: saved.session.clone(),
             generation: saved.generation,

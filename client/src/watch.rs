@@ -71,7 +71,7 @@ pub enum Ending {
 }
 
 /// A session that pauses and says nothing more for so long needs a decision.
-pub(crate) const QUIET: Duration = Duration::from_millis(250);
+pub(crate) const PAUSE_SETTLE_TIME: Duration = Duration::from_millis(250);
 /// In the place of the time in front of a line.
 pub const GAP: &str = "             ";
 /// How long this host may take to be able to start a role after all.
@@ -291,7 +291,7 @@ impl Watcher {
     pub async fn pauses(&mut self) -> Summary {
         let stuck = self.unstartable.iter().flatten().next();
         let (reason, patience) = match (&self.paused, stuck) {
-            (Some(reason), _) => (reason.clone(), QUIET),
+            (Some(reason), _) => (reason.clone(), PAUSE_SETTLE_TIME),
             (None, Some((role, why))) => (format!("role `{role}` {why}"), CHANCE),
             (None, None) => return std::future::pending().await,
         };

@@ -177,7 +177,7 @@ pub fn volume(folder: &Path) -> io::Result<Volume> {
 }
 
 /// Folders that are for everybody.
-const EVERYBODYS: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
+const SHARED_DIRECTORIES: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
 
 /// Makes a folder for this user alone, or makes one that exists so.
 ///
@@ -205,7 +205,7 @@ fn tighten(path: &Path, marks: &[&str], links: Links) -> io::Result<()> {
     let refused = |why: &str| Err(io::Error::new(ErrorKind::PermissionDenied, why.to_owned()));
     let shared = metadata.mode() & 0o002 != 0;
     let is = |known: &fs::Metadata| (known.dev(), known.ino()) == (metadata.dev(), metadata.ino());
-    if shared && EVERYBODYS.iter().any(|known| fs::metadata(known).is_ok_and(|known| is(&known))) {
+    if shared && SHARED_DIRECTORIES.iter().any(|known| fs::metadata(known).is_ok_and(|known| is(&known))) {
         return refused("everybody may write in it; name a folder of its own below it");
     }
     let own = fs::read_dir(path)?.next().is_none() || marks.iter().any(|mark| path.join(mark).exists());
@@ -313,7 +313,7 @@ mod tests {
         fs::set_permissions(&foreign, Permissions::from_mode(0o1777)).expect("a mode");
         assert!(own_folder(&foreign, &["mark"], Links::Followed).is_err());
         let everybodys =
-            EVERYBODYS.map(Path::new).into_iter().filter(|known| known.exists() && mode(known) & 0o002 != 0);
+            SHARED_DIRECTORIES.map(Path::new).into_iter().filter(|known| known.exists() && mode(known) & 0o002 != 0);
         for known in everybodys {
             assert!(own_folder(known, &["mark"], Links::Followed).is_err(), "{}", known.display());
         }

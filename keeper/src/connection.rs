@@ -12,8 +12,8 @@ use std::sync::{Mutex, PoisonError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::orders::{Event, Order, Program};
-use crate::{family, frames};
+use crate::messages::{Event, Order, Program};
+use crate::{process_tree, frames};
 
 /// A running keeper. Dropping it ends the keeper and all that it started.
 ///
@@ -99,6 +99,6 @@ impl Drop for Connection {
 fn wake(guard: &mut Child) {
     // The id of one that is reaped may be somebody else's.
     if matches!(guard.try_wait(), Ok(None)) {
-        let _ = kill(Pid::from_raw(family::pid(guard)), Signal::SIGCONT);
+        let _ = kill(Pid::from_raw(process_tree::pid(guard)), Signal::SIGCONT);
     }
 }

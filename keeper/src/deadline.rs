@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::inherited;
-use crate::orders::since_boot;
+use crate::messages::since_boot;
 
 /// Holds milliseconds on the clock of [`since_boot`].
 #[derive(Debug)]

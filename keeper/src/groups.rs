@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{AccessFlags, Pid, access, getppid};
 
-use crate::family;
-use crate::orders::since_boot;
+use crate::process_tree;
+use crate::messages::since_boot;
 
 /// What the names of all groups made here begin with.
 const PREFIX: &str = "rekindle-";
 /// What the names of those end with in which supervisors are.
 const SUPERVISOR: &str = "-supervisor";
 /// How long processes that an earlier keeper left are waited for, once they are killed.
-const PATIENCE: Duration = Duration::from_secs(2);
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 const TRIES: u32 = 5;
 /// What limits are made of.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
@@ -118,8 +118,8 @@ impl Groups {
         let failed = |error: io::Error| format!("the agent cannot move to a control group of its own: {error}");
         // The parent of the keeper is the guard, whose parent is the supervisor.
         let guard = getppid().as_raw();
-        let supervisor = family::Process::find(guard).map_or(guard, |guard| guard.parent);
-        let mut ours: Vec<i32> = family::descendants(&[supervisor]).into_iter().map(|process| process.pid).collect();
+        let supervisor = process_tree::Process::find(guard).map_or(guard, |guard| guard.parent);
+        let mut ours: Vec<i32> = process_tree::descendants(&[supervisor]).into_iter().map(|process| process.pid).collect();
         ours.push(supervisor);
         let strangers = self.above.own_members().into_iter().filter(|pid| !ours.contains(pid)).count();
         if strangers > 0 {
@@ -277,7 +277,7 @@ impl Group {
 
     /// Kills all that is in it, waits for that, and removes it.
     fn end(&self) {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + KILL_TIMEOUT;
         while !self.is_empty() && Instant::now() < end {
             self.kill();
             std::thread::sleep(Duration::from_millis(1));

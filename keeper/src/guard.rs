@@ -18,12 +18,12 @@ use rekindle_os::priority;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
-use crate::family::Process;
+use crate::process_tree::Process;
 use crate::groups::Groups;
 use crate::sentinel::Sentinel;
 use crate::stopped::Stopped;
 use crate::variables::{DEADLINE, ENTERS, GROUPS, GUARDED_BY, SENTINEL, WORKER_NICE};
-use crate::{family, inherited, keeper, launcher};
+use crate::{process_tree, inherited, keeper, launcher};
 
 /// How long to wait for killed processes to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -78,7 +78,7 @@ pub fn run() -> io::Result<()> {
     command.envs(sentinel.iter().map(|sentinel| (SENTINEL, sentinel.name()))).env(WORKER_NICE, worker_nice.to_string());
     let keeper = command.stdin(Stdio::from(socket)).spawn();
     let outcome = keeper.and_then(|keeper| watch(keeper, &deadline, groups.as_ref()));
-    family::end_all(EXIT_TIMEOUT);
+    process_tree::end_all(EXIT_TIMEOUT);
     if let Some(groups) = groups {
         groups.remove();
     }
@@ -91,7 +91,7 @@ pub fn run() -> io::Result<()> {
 
 /// Returns when the keeper has exited, with the reason if it had to be killed while its agent was running.
 fn watch(mut keeper: Child, deadline: &Deadline, groups: Option<&Groups>) -> io::Result<Option<&'static str>> {
-    let pid = family::pid(&keeper);
+    let pid = process_tree::pid(&keeper);
     let known = pidfd_open(rustix::process::Pid::from_child(&keeper), PidfdFlags::empty())?;
     let agent = io::stdin();
     let mut freezer = Freezer { keeper: pid, groups, stopped: None };

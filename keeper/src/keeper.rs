@@ -21,37 +21,37 @@ use rekindle_os::load::Load;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
-use crate::family::{self, Process};
+use crate::process_tree::{self, Process};
 use crate::frames;
 use crate::groups::Groups;
 use crate::launcher::Launcher;
 use crate::lineage;
-use crate::orders::{End, Event, Obstacle, Order, Program, since_boot};
+use crate::messages::{End, Event, Obstacle, Order, Program, since_boot};
 use crate::pacing::Pacer;
-use crate::starvation::Starvation;
+use crate::oom_kills::Starvation;
 use crate::stopped::Stopped;
 use crate::worker::{self, Born, Start};
 
 /// How often the lease is looked at. The machine may have been suspended, which no timer notices.
-const LOOK: Duration = Duration::from_millis(50);
+const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often it is looked whether killed processes are gone.
-const GLANCE: Duration = Duration::from_millis(2);
+const KILL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How often it is looked whether those have ended that were asked to.
-const REMINDER: Duration = Duration::from_millis(10);
+const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often orphans that have ended are buried.
 const ROUND: Duration = Duration::from_millis(500);
 /// A process that was killed so long ago hangs.
 const LINGERS: Duration = Duration::from_secs(2);
-/// Concurrent starts. Hundreds would leave the keeper no CPU time to process lease renewals. One more is allowed every [`LOOK`], because
+/// Concurrent starts. Hundreds would leave the keeper no CPU time to process lease renewals. One more is allowed every [`LEASE_CHECK_INTERVAL`], because
 /// a start may hang.
 const STARTS: usize = 16;
 /// Launchers that wait for the next processes, while there are others: a crash may take several with it.
 const LAUNCHERS: usize = 2;
 /// They are started once nothing else has been for so long.
-const CALM: Duration = Duration::from_millis(30);
+const IDLE_DELAY: Duration = Duration::from_millis(30);
 const LONGEST_CALM: Duration = Duration::from_secs(5);
 /// How long the end of killed processes is waited for at the end.
-const PATIENCE: Duration = Duration::from_secs(2);
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the keeper hears.
 enum Heard {
@@ -134,7 +134,7 @@ pub(crate) fn run(supervisor: OwnedFd, guard: i32, groups: Option<Groups>, deadl
         launchers: Vec::new(),
         next_group: 1,
         last_start: Instant::now(),
-        calm: CALM,
+        calm: IDLE_DELAY,
         lease: None,
         deadline,
         starvation: Starvation::begin(),
@@ -144,7 +144,7 @@ pub(crate) fn run(supervisor: OwnedFd, guard: i32, groups: Option<Groups>, deadl
         last_round: Instant::now(),
     };
     keeper.run(&inbox);
-    family::end_all(PATIENCE);
+    process_tree::end_all(KILL_TIMEOUT);
     // A process may be being started, with them: then the guard removes what is left.
     if let Some(groups) = groups.and_then(Arc::into_inner) {
         groups.remove();
@@ -201,13 +201,13 @@ impl Keeper {
     /// How long nothing needs to be looked at.
     fn patience(&self) -> Duration {
         if self.units.values().any(|unit| unit.killed.is_some()) {
-            GLANCE
+            KILL_POLL_INTERVAL
         } else if self.units.values().any(|unit| unit.deadline.is_some()) {
-            REMINDER
-        } else if self.lacks_launchers() && self.calm == CALM {
-            CALM
+            STOP_POLL_INTERVAL
+        } else if self.lacks_launchers() && self.calm == IDLE_DELAY {
+            IDLE_DELAY
         } else if (self.lease.is_some() || !self.waiting.is_empty()) && self.stopped.is_none() {
-            LOOK
+            LEASE_CHECK_INTERVAL
         } else {
             ROUND
         }
@@ -246,7 +246,7 @@ impl Keeper {
         while self.stopped.is_none()
             && !self.waiting.is_empty()
             && self.pacer.allows(Load::current(), self.under_way, self.last_start.elapsed())
-            && (self.under_way < STARTS || self.last_start.elapsed() >= LOOK)
+            && (self.under_way < STARTS || self.last_start.elapsed() >= LEASE_CHECK_INTERVAL)
             && let Some((number, program, files)) = self.waiting.pop_front()
         {
             self.start(number, program, files);
@@ -337,9 +337,9 @@ impl Keeper {
         leader.signal(Signal::SIGTERM);
         if leader.group.is_none() {
             let leader = leader.pid;
-            let mut elsewhere = [family::descendants(&[leader]), self.left_of(number, leader)].concat();
+            let mut elsewhere = [process_tree::descendants(&[leader]), self.left_of(number, leader)].concat();
             elsewhere.retain(|process| process.group != leader);
-            family::signal_all(&elsewhere, Signal::SIGTERM);
+            process_tree::signal_all(&elsewhere, Signal::SIGTERM);
         }
     }
 
@@ -363,7 +363,7 @@ impl Keeper {
         {
             let more = self.launcher();
             // Without one the next process waits for its own.
-            self.calm = if more.is_some() { CALM } else { (self.calm * 2).min(LONGEST_CALM) };
+            self.calm = if more.is_some() { IDLE_DELAY } else { (self.calm * 2).min(LONGEST_CALM) };
             self.last_start = now;
             self.launchers.extend(more);
         }
@@ -384,7 +384,7 @@ impl Keeper {
             if lingers {
                 unit.told = true;
                 // It may have children that do not hang.
-                family::signal_all(&family::descendants(&[leader]), Signal::SIGKILL);
+                process_tree::signal_all(&process_tree::descendants(&[leader]), Signal::SIGKILL);
                 self.tell(Event::Lingers { number, pid: u32::try_from(leader).unwrap_or_default() });
             }
             return;
@@ -420,7 +420,7 @@ impl Keeper {
         if let Some(group) = unit.leader.as_ref().and_then(|leader| leader.group.as_ref()) {
             group.kill();
         }
-        family::signal_all(left, Signal::SIGKILL);
+        process_tree::signal_all(left, Signal::SIGKILL);
     }
 
     /// What is left of a unit beside its leader and, unless it has a group, what descends from that.
@@ -437,7 +437,7 @@ impl Keeper {
         };
         let mut left: Vec<Process> = self.orphans().filter(|process| !process.is_zombie()).filter(belongs).collect();
         if !left.is_empty() {
-            left.extend(family::descendants(&left.iter().map(|process| process.pid).collect::<Vec<_>>()));
+            left.extend(process_tree::descendants(&left.iter().map(|process| process.pid).collect::<Vec<_>>()));
         }
         left
     }
@@ -454,7 +454,7 @@ impl Keeper {
     fn orphans(&self) -> impl Iterator<Item = Process> {
         let leaders = self.units.values().filter_map(|unit| Some(unit.leader.as_ref()?.pid));
         let started: BTreeSet<i32> = leaders.chain(self.launchers.iter().map(Launcher::pid)).collect();
-        let children = family::own_children().into_iter().filter(move |pid| !started.contains(pid));
+        let children = process_tree::own_children().into_iter().filter(move |pid| !started.contains(pid));
         children.filter_map(Process::find)
     }
 

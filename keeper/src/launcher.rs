@@ -14,12 +14,12 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use rekindle_os::KillSwitch;
 
-use crate::family;
+use crate::process_tree;
 use crate::frames;
 use crate::groups::{Group, Groups};
 use crate::limits;
 use crate::lineage;
-use crate::orders::{Obstacle, Program};
+use crate::messages::{Obstacle, Program};
 use crate::variables::ENTERS;
 
 /// A launcher that waits for its program.
@@ -48,7 +48,7 @@ impl Launcher {
         command.args(std::env::args_os().skip(1)).env(ENTERS, group.as_ref().map_or(Path::new(""), Group::folder));
         let started = command.stdin(Stdio::from(OwnedFd::from(theirs))).process_group(0).spawn();
         // Armed before the launcher receives its program, so no worker ever runs without it.
-        let armed = started.and_then(|mut process| match KillSwitch::arm(family::pid(&process)) {
+        let armed = started.and_then(|mut process| match KillSwitch::arm(process_tree::pid(&process)) {
             Ok(kill_switch) => Ok((process, kill_switch)),
             Err(error) => process.kill().and_then(|()| process.wait()).and(Err(error)),
         });
@@ -67,7 +67,7 @@ impl Launcher {
     }
 
     pub(crate) fn pid(&self) -> i32 {
-        family::pid(&self.process)
+        process_tree::pid(&self.process)
     }
 
     /// The group that it enters.

@@ -21,7 +21,7 @@
 
 pub mod connection;
 mod deadline;
-pub mod family;
+pub mod process_tree;
 mod frames;
 mod groups;
 pub mod guard;
@@ -31,13 +31,13 @@ mod launcher;
 mod limits;
 pub mod lineage;
 pub mod lookup;
-pub mod orders;
+pub mod messages;
 mod pacing;
 mod program;
 mod requirements;
 pub mod script;
 mod sentinel;
-mod starvation;
+mod oom_kills;
 mod stopped;
 mod variables;
 mod worker;

@@ -8,7 +8,7 @@ use std::hint::black_box;
 use rustix::process::{Resource, Rlimit, getrlimit, prlimit, setrlimit};
 
 use crate::groups::{Group, Groups};
-use crate::orders::Limits;
+use crate::messages::Limits;
 
 /// Over so many microseconds the time on processors is counted.
 const PERIOD_US: u64 = 100_000;
@@ -16,7 +16,7 @@ const PERIOD_US: u64 = 100_000;
 const SHORTEST_QUOTA_US: u64 = 1_000;
 
 /// Bytes that a process may need to become another: several times what the kernel takes as arguments and environment.
-const ROOM: usize = 8 << 20;
+const EXEC_RESERVE_BYTES: usize = 8 << 20;
 /// What the allocator keeps when it is given back, as long as something above is in use.
 const PIECE: usize = 64 << 10;
 
@@ -74,7 +74,7 @@ pub(crate) fn while_limited<T>(limits: &Limits, group: Option<&Group>, exec: imp
     let most = [(Resource::As, address_space(limits, group)), (Resource::Nofile, limits.open_files)];
     let usual = most.map(|(resource, _)| (resource, getrlimit(resource)));
     // This process has more memory than most limits allow, and gets no more then: what it needs has to be there.
-    let room: Vec<Vec<u8>> = (0..ROOM / PIECE).map(|_| Vec::with_capacity(PIECE)).collect();
+    let room: Vec<Vec<u8>> = (0..EXEC_RESERVE_BYTES / PIECE).map(|_| Vec::with_capacity(PIECE)).collect();
     let above = black_box(Vec::<u8>::with_capacity(PIECE));
     drop(black_box(room));
     for (resource, most) in most {

@@ -8,7 +8,7 @@ use std::fs;
 use rekindle_os::read_proc;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::family::Process;
+use crate::process_tree::Process;
 
 /// More than anybody sets as a limit; the id of the worker is added.
 const BASE: u64 = 1 << 30;

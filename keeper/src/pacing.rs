@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rekindle_os::load::Load;
 
-use crate::family::Process;
+use crate::process_tree::Process;
 
 /// Starts are at least this far apart per unit of slowdown.
 const START_INTERVAL: Duration = Duration::from_millis(10);

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use nix::errno::Errno;
 
 use crate::lookup::Places;
-use crate::orders::{Obstacle, Program};
+use crate::messages::{Obstacle, Program};
 use crate::{script, variables};
 
 /// Why a program does not start that is there.

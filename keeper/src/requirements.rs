@@ -8,7 +8,7 @@ use nix::sys::prctl::get_child_subreaper;
 use nix::time::ClockId;
 use rustix::process::{PidfdFlags, getpid, pidfd_open};
 
-use crate::family::Process;
+use crate::process_tree::Process;
 
 const NEWER_KERNEL: &str = "use Linux 5.3 or later, and allow this system call in the container's seccomp profile";
 const MOUNT_PROC: &str = "mount the proc file system of this PID namespace on /proc";

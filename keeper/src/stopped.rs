@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use nix::sys::signal::Signal;
 
-use crate::family::{Process, descendants, signal_all};
+use crate::process_tree::{Process, descendants, signal_all};
 use crate::groups::{Group, Groups};
 
 impl Process {

@@ -32,7 +32,7 @@ const THIS_PROGRAM: &str = "/proc/self/exe";
 const FIRST_DELAY: Duration = Duration::from_millis(500);
 const LONGEST_DELAY: Duration = Duration::from_secs(10);
 /// A node that ran for so long was well.
-const WELL: Duration = Duration::from_mins(1);
+const HEALTHY_UPTIME: Duration = Duration::from_mins(1);
 
 /// The running nodes.
 pub struct LocalNodes {
@@ -212,7 +212,7 @@ async fn keep(plan: Plan, mut child: Child, mut orders: mpsc::Receiver<Order>) {
                     let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
                     tracing::warn!("node {} ended ({how}), starting it again; its log is {}", plan.id, plan.log.display());
                 }
-                if std::mem::take(&mut ordered) || started.elapsed() > WELL {
+                if std::mem::take(&mut ordered) || started.elapsed() > HEALTHY_UPTIME {
                     backoff.reset();
                 }
                 match revive(&plan, &mut orders, &mut backoff).await {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Long enough that a log with nothing but refusals grows by a few lines a minute.
-const EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// When each kind of refusal was told last. Clones share it.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +22,7 @@ impl Complaints {
 
     fn is_due_at(&self, kind: &'static str, now: Instant) -> bool {
         let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let due = told.get(kind).is_none_or(|last| now.duration_since(*last) >= EVERY);
+        let due = told.get(kind).is_none_or(|last| now.duration_since(*last) >= LOG_INTERVAL);
         if due {
             told.insert(kind, now);
         }
@@ -39,7 +39,7 @@ mod tests {
         let (complaints, start) = (Complaints::default(), Instant::now());
         let told = |after| ["vote", "append"].map(|kind| complaints.clone().is_due_at(kind, start + after));
         assert_eq!(told(Duration::ZERO), [true, true]);
-        assert_eq!(told(EVERY / 2), [false, false], "however they take turns");
-        assert_eq!(told(EVERY), [true, true]);
+        assert_eq!(told(LOG_INTERVAL / 2), [false, false], "however they take turns");
+        assert_eq!(told(LOG_INTERVAL), [true, true]);
     }
 }

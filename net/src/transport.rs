@@ -10,7 +10,7 @@ mod coalescing;
 mod errors;
 mod files;
 mod network;
-mod opened;
+mod prefixed;
 
 use std::fmt;
 use std::io::{self, Read};
@@ -39,7 +39,7 @@ use self::files::Loaded;
 pub use self::files::{Certificates, TlsError, TlsFiles, certificates};
 use self::network::Through;
 pub use self::network::{Line, Network};
-pub use self::opened::Opened;
+pub use self::prefixed::Opened;
 use crate::log_throttle::Complaints;
 use crate::secret::Credential;
 

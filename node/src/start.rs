@@ -31,14 +31,14 @@ use tonic::{Request, Status};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use crate::admission::blocking_pool::{Room, Workshop};
+use crate::admission::blocking_pool::{Room, BlockingPool};
 use crate::admission::rate_limit::Rates;
 use crate::config::{NodeConfig, Seams};
 use crate::error::{FailureCause, NodeFailure, Refusal, StartError};
 use crate::leases::Leases;
 use crate::leases::leader::Leader;
 use crate::membership::bootstrap;
-use crate::membership::discovery::Belonging;
+use crate::membership::discovery::Discovery;
 use crate::membership::feature_level::Levels;
 use crate::membership::join;
 use crate::membership::leader_transfer::Handover;
@@ -75,7 +75,7 @@ use crate::storage::writer::{Writer, WriterMode, WriterThread};
 /// Bytes of a question for the health of a node, which anybody may ask.
 const HEALTH_QUESTION: usize = 1 << 10;
 /// How long open calls may take when the node stops.
-const FAREWELL: Duration = Duration::from_millis(500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A node that runs. Dropping it ends the consensus and leaves the rest to the runtime; [`shutdown`](RunningNode::shutdown) ends them.
 pub struct RunningNode {
@@ -243,7 +243,7 @@ fn be_a_member(
     let handover = Handover { config: config.clone(), inquirer: inquirer.clone(), consensus: consensus.clone() };
     run(Box::pin(handover.clone().when_unfit()));
     run(Box::pin(handover.clone().when_stuck()));
-    let belonging = Belonging {
+    let belonging = Discovery {
         config: config.clone(),
         inquirer: inquirer.clone(),
         consensus: consensus.clone(),
@@ -266,8 +266,8 @@ fn be_a_member(
 }
 
 /// Takes the node's part in the cluster, and says when it has none, or none any more.
-async fn belong(belonging: Belonging, connector: Arc<dyn Connector>, refuse: mpsc::Sender<Refusal>) {
-    let Belonging { config, inquirer, consensus, participation, .. } = &belonging;
+async fn belong(belonging: Discovery, connector: Arc<dyn Connector>, refuse: mpsc::Sender<Refusal>) {
+    let Discovery { config, inquirer, consensus, participation, .. } = &belonging;
     let settled = if config.join.is_empty() {
         bootstrap::settle(config.clone(), connector, Arc::clone(participation), consensus.clone()).await
     } else {
@@ -353,9 +353,9 @@ fn services(
         started: Instant::now(),
         consensus: consensus.clone(),
         replica: Arc::clone(&replica),
-        compilers: Workshop::new(&room),
-        networks: Workshop::new(&room),
-        tables: Workshop::new(&room),
+        compilers: BlockingPool::new(&room),
+        networks: BlockingPool::new(&room),
+        tables: BlockingPool::new(&room),
         room,
         saving: Room::new(),
         hub: Arc::clone(&hub),
@@ -507,7 +507,7 @@ impl RunningNode {
         drop((handover, observed));
         stop.cancel();
         for mut server in servers {
-            if timeout(FAREWELL, &mut server).await.is_err() {
+            if timeout(SHUTDOWN_TIMEOUT, &mut server).await.is_err() {
                 server.abort();
                 let _ = server.await;
             }

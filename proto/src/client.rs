@@ -47,7 +47,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 /// How long one node is given to accept a connection.
 const DIAL: Duration = Duration::from_millis(500);
 /// After this long the leader itself is looked for again: a relay is a detour.
-const DETOUR: Duration = Duration::from_secs(10);
+const RELAY_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Speaks to a cluster. Cheap to clone; clones share what they know about the leader.
 #[derive(Clone, Debug)]
@@ -414,7 +414,7 @@ impl Client {
 
     fn known(&self) -> Option<Node> {
         let known = self.leader.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        known.filter(|node| node.relays.is_none_or(|since| since.elapsed() < DETOUR))
+        known.filter(|node| node.relays.is_none_or(|since| since.elapsed() < RELAY_LIFETIME))
     }
 
     fn remember(&self, node: Node) {

@@ -12,7 +12,7 @@ use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 /// Bytes of a buffer to begin with.
 const FIRST: usize = 512;
 /// Messages of a stream that are ready together are handed to the connection once they have so many bytes.
-const TOGETHER: usize = 32 << 10;
+const BATCH_BYTES: usize = 32 << 10;
 
 /// Writes `T` and reads `U`.
 #[derive(Debug)]
@@ -31,10 +31,10 @@ impl<T: Message + Send + 'static, U: Message + Default + Send + 'static> tonic::
     type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> ProstEncoder<T> {
-        ProstCodec::<T, U>::raw_encoder(BufferSettings::new(FIRST, TOGETHER))
+        ProstCodec::<T, U>::raw_encoder(BufferSettings::new(FIRST, BATCH_BYTES))
     }
 
     fn decoder(&mut self) -> ProstDecoder<U> {
-        ProstCodec::<T, U>::raw_decoder(BufferSettings::new(FIRST, TOGETHER))
+        ProstCodec::<T, U>::raw_decoder(BufferSettings::new(FIRST, BATCH_BYTES))
     }
 }

@@ -7,7 +7,7 @@ use crate::image::{Action, Direction, Machine, StateId};
 
 /// No position, border or number of messages comes near this: a million events a second reach it in 285 years. What is said to lie
 /// further is nonsense, and refused, so that counting on never overflows.
-pub const FARTHEST: u64 = 1 << 53;
+pub const MAX_POSITION: u64 = 1 << 53;
 
 /// The events that a role has completed: those that are known one by one, and before them a [`Base`].
 ///
@@ -49,7 +49,7 @@ impl History {
 
     /// Whether its numbers can be those of a run, which is to be asked of one that came from elsewhere before anything else.
     pub fn is_plausible(&self) -> bool {
-        let is_near = |&(before, border): &(u64, u64)| before <= FARTHEST && border <= FARTHEST;
+        let is_near = |&(before, border): &(u64, u64)| before <= MAX_POSITION && border <= MAX_POSITION;
         self.base.is_plausible()
             && self.raised.iter().all(is_near)
             && self.raised.is_sorted_by(|one, next| one.0 < next.0)
@@ -111,9 +111,9 @@ impl Base {
     /// The same as [`History::is_plausible`].
     pub fn is_plausible(&self) -> bool {
         let counts = [&self.sent, &self.received];
-        self.position <= FARTHEST
-            && self.border <= FARTHEST
-            && counts.iter().all(|counts| counts.is_sound() && counts.iter().all(|(_, count)| count <= FARTHEST))
+        self.position <= MAX_POSITION
+            && self.border <= MAX_POSITION
+            && counts.iter().all(|counts| counts.is_sound() && counts.iter().all(|(_, count)| count <= MAX_POSITION))
     }
 
     /// Adds events that come after it, with the border numbers that were taken over among them. The error is the position of

@@ -16,7 +16,7 @@ pub use self::cutter::LineCutter;
 /// Length of a word that is quoted; no word of the worker API is longer.
 const WORD: usize = 40;
 /// From this length on a line is not copied to get at what it holds.
-const LONG: usize = 64 << 10;
+const LARGE_LINE_BYTES: usize = 64 << 10;
 /// With one of these a value in JSON may begin, which is not quoted. A text that holds one is quoted up to there.
 pub const STARTS_VALUE: [char; 3] = ['{', '[', '"'];
 /// What libraries write for numbers that JSON does not have.

@@ -11,7 +11,7 @@
 //!
 //! Modules come in layers, each of which uses only those below: the vocabulary (ids, limits, specification, commands, orders,
 //! events, the data of agents, recoveries and sessions), what is kept of them, the rules, and on top the machine that calls
-//! the rules and the codec of its bytes. `tests/it/arrows.rs` checks that.
+//! the rules and the codec of its bytes. `tests/it/dependencies.rs` checks that.
 
 pub mod access;
 pub mod agents;
@@ -38,7 +38,7 @@ mod rules;
 pub mod saved;
 pub mod session;
 pub mod shared;
-mod silence;
+mod silent_agents;
 pub mod spec;
 mod state;
 mod steps;
@@ -50,5 +50,5 @@ pub mod waiting;
 
 pub use machine::{Applied, StateMachine};
 pub use rules::start::check_spec;
-pub use silence::Silence;
+pub use silent_agents::Silence;
 pub use view::{Outstanding, Refusal, View};

@@ -5,9 +5,9 @@
 //! agents, protocols and answered requests there are. `costs` counts it for each command.
 
 mod applications;
-mod awaited;
-mod elsewhere;
-mod inheritance;
+mod pending_acks;
+mod cluster_restore;
+mod imported_steps;
 mod leases;
 mod output_retention;
 mod queries;
@@ -29,9 +29,9 @@ use crate::features::{Feature, Level};
 use crate::ids::{Generation, NodeId, SessionId};
 use crate::index::Index;
 use crate::limits;
-use crate::rules::scene::{Moment, Scene};
+use crate::rules::context::{Moment, RuleContext};
 use crate::rules::start::Launch;
-use crate::rules::{cancel, departure, orders, pause, saving, saying};
+use crate::rules::{cancel, relocation, directives, pause, checkpoint_request, signal};
 use crate::session::Session;
 use crate::state::State;
 use crate::tokens::{self, Token};
@@ -82,7 +82,7 @@ impl StateMachine {
             self.state.clients.remember(request, moment.time, reply.clone());
         }
         let (happened, app_effects) = (std::mem::take(&mut self.happened), std::mem::take(&mut self.app_effects));
-        Applied { reply, effects: orders::once_each(effects), happened, app_effects }
+        Applied { reply, effects: directives::once_each(effects), happened, app_effects }
     }
 
     /// Takes note of the nodes that an entry of the log names as those of the cluster: no number is given twice, since what
@@ -142,21 +142,21 @@ impl StateMachine {
                 self.on(moment, session, |scene, session| pause::resume(scene, session, *generation, *from, effects))
             }
             Command::RestartRole { session, generation, role } => self.on(moment, session, |scene, session| {
-                departure::restart_role(scene, session, *generation, *role, effects)
+                relocation::restart_role(scene, session, *generation, *role, effects)
             }),
             Command::MoveRole { session, generation, role, to } => self.on(moment, session, |scene, session| {
-                departure::move_role(scene, session, (*generation, *role), to.as_ref(), effects)
+                relocation::move_role(scene, session, (*generation, *role), to.as_ref(), effects)
             }),
             Command::SaveSession { session, generation, border, role } => self.on(moment, session, |scene, session| {
-                saving::save(scene, session, *generation, *border, *role, effects)
+                checkpoint_request::save(scene, session, *generation, *border, *role, effects)
             }),
             Command::Say { session, generation, role, saying } => {
                 let who = (*generation, *role);
-                self.on(moment, session, |scene, session| saying::say(scene, session, who, saying, None, effects))
+                self.on(moment, session, |scene, session| signal::say(scene, session, who, saying, None, effects))
             }
             Command::Answer { session, generation, role, saying, after } => {
                 let (who, after) = ((*generation, *role), Some(*after));
-                self.on(moment, session, |scene, session| saying::say(scene, session, who, saying, after, effects))
+                self.on(moment, session, |scene, session| signal::say(scene, session, who, saying, after, effects))
             }
             Command::CreateToken { token, digest, access } => {
                 let new = Token { digest: *digest, access: access.clone(), created: moment.time };
@@ -186,7 +186,7 @@ impl StateMachine {
         &mut self,
         moment: Moment,
         id: &SessionId,
-        rule: impl FnOnce(&Scene<'_>, &mut Session) -> Result<Reply, Rejection>,
+        rule: impl FnOnce(&RuleContext<'_>, &mut Session) -> Result<Reply, Rejection>,
     ) -> Result<Reply, Rejection> {
         let State { sessions, protocols, agents, tables, .. } = &mut self.state;
         let unknown = || Rejection::UnknownSession(id.clone());
@@ -197,7 +197,7 @@ impl StateMachine {
         self.index.remove(session);
         let (namespace, told) = (id.namespace(), session.events.back().map_or(0, |last| last.sequence));
         let result =
-            rule(&Scene { moment, namespace, image, table, agents, index: &self.index, counted: false }, session);
+            rule(&RuleContext { moment, namespace, image, table, agents, index: &self.index, counted: false }, session);
         self.index.add(session);
         let new = session.events.range(session.events.partition_point(|event| event.sequence <= told)..);
         self.happened.extend(new.map(|event| Happened {

@@ -10,7 +10,7 @@ use crate::command::{Duty, Rejection};
 use crate::effect::Order;
 use crate::ids::{AgentId, ProtocolId, SessionId, StoreId, TokenName};
 use crate::index::{Group, SharedSet, Wish};
-use crate::rules::orders;
+use crate::rules::directives;
 use crate::session::Session;
 use crate::shared::SharedMap;
 use crate::state::State;
@@ -138,7 +138,7 @@ impl Iterator for Outstanding {
         let (id, ()) = self.sessions.pop_first()?;
         let session = self.state.sessions.get(&id)?;
         let image = self.state.protocols.get(&session.protocol)?;
-        orders::standing_order(session, image, &self.state.agents, &self.agent, self.state.level)
+        directives::standing_order(session, image, &self.state.agents, &self.agent, self.state.level)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

@@ -15,7 +15,7 @@ use rekindle_client::terminal::stderr_log;
 use rekindle_net::pki::der;
 use rekindle_net::transport::Transport;
 use rekindle_node::Observer;
-use rekindle_web::connection_limit::Door;
+use rekindle_web::connection_limit::LimitedListener;
 
 
 /// Of the text format, in the version that Prometheus reads.
@@ -53,7 +53,7 @@ pub fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
 /// Answers for as long as the process runs.
 pub fn serve(listener: Option<TcpListener>, observed: impl Observed, transport: Transport) -> Result<()> {
     let Some(listener) = listener else { return Ok(()) };
-    let door = Door::new(listener)?;
+    let door = LimitedListener::new(listener)?;
     let observed: Arc<dyn Observed> = Arc::new(observed);
     let scrape = move |State(observed): State<Arc<dyn Observed>>| std::future::ready(metrics(&*observed, &transport));
     let routes = Router::new()

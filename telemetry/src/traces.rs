@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 pub use self::exporter::{Exporter, collector};
 
 /// Recoveries in one request.
-const AT_ONCE: usize = 64;
+const BATCH_SIZE: usize = 64;
 /// `SPAN_KIND_INTERNAL`
 const INTERNAL: u8 = 1;
 
@@ -41,7 +41,7 @@ pub async fn export(
     let attributes: Vec<Value> = own.map(|(key, value)| text(key, &value)).chain(configured).collect();
     let resource = json!({ "attributes": attributes });
     let sampled = recoveries.filter(|_| std::future::ready(rand::random_bool(exporter.sample_ratio)));
-    let mut traces = pin!(sampled.map(|recovered| spans(&recovered, SystemTime::now())).ready_chunks(AT_ONCE));
+    let mut traces = pin!(sampled.map(|recovered| spans(&recovered, SystemTime::now())).ready_chunks(BATCH_SIZE));
     let mut is_away = false;
     while let Some(some) = traces.next().await {
         let scope = json!({ "scope": { "name": "rekindle" }, "spans": some.concat() });

@@ -12,9 +12,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
 /// A browser opens six.
-const PLACES: usize = 128;
+const MAX_CONNECTIONS: usize = 128;
 
-pub struct Door {
+pub struct LimitedListener {
     listener: TcpListener,
     places: Arc<Semaphore>,
 }
@@ -23,13 +23,13 @@ pub struct Door {
 #[derive(Clone, Copy, Debug)]
 pub struct Peer(pub SocketAddr);
 
-impl Door {
+impl LimitedListener {
     pub fn new(listener: std::net::TcpListener) -> io::Result<Self> {
-        Ok(Door { listener: TcpListener::from_std(listener)?, places: Arc::new(Semaphore::new(PLACES)) })
+        Ok(LimitedListener { listener: TcpListener::from_std(listener)?, places: Arc::new(Semaphore::new(MAX_CONNECTIONS)) })
     }
 }
 
-impl Listener for Door {
+impl Listener for LimitedListener {
     type Io = Opened<TcpStream>;
     type Addr = SocketAddr;
 
@@ -48,8 +48,8 @@ impl Listener for Door {
     }
 }
 
-impl Connected<IncomingStream<'_, Door>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Door>) -> Self {
+impl Connected<IncomingStream<'_, LimitedListener>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
         Peer(*stream.remote_addr())
     }
 }
@@ -65,9 +65,9 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a socket");
         let address = listener.local_addr().expect("its address");
-        let mut door = Door::new(listener).expect("a runtime");
+        let mut door = LimitedListener::new(listener).expect("a runtime");
         let (mut outside, mut inside) = (Vec::new(), Vec::new());
-        for _ in 0..PLACES {
+        for _ in 0..MAX_CONNECTIONS {
             outside.push(TcpStream::connect(address).await.expect("connected"));
             inside.push(door.accept().await);
         }

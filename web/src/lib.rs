@@ -34,7 +34,7 @@ use rekindle_proto::client::Client;
 
 pub use self::recorder::Recorder;
 use self::responses::Problem;
-use crate::connection_limit::{Door, Peer};
+use crate::connection_limit::{LimitedListener, Peer};
 
 /// Whoever looks wants to know soon that nobody answers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,7 +126,7 @@ pub fn listen(address: SocketAddr) -> Result<TcpListener> {
 
 /// Answers for as long as the process runs.
 pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
-    let door = Door::new(listener)?;
+    let door = LimitedListener::new(listener)?;
     let page = FILES.iter().fold(Router::new(), |routes, (path, kind, text)| {
         routes.route(path, get(move || async move { ([(header::CONTENT_TYPE, *kind)], *text) }))
     });

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::routes::look;
 
 /// Between two looks. A role does less in that time than is told of it at once.
-const PACE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Looking takes at most one part in so many of the time.
 const SHARE: u32 = 5;
 /// Of all looks together.
@@ -47,7 +47,7 @@ impl Recorder {
         let mut cost = Duration::MAX;
         loop {
             let asked = Instant::now();
-            let mut pause = PACE;
+            let mut pause = POLL_INTERVAL;
             // A cluster that does not answer now, or does not know the session yet, is asked again.
             if let Ok(mut seen) = look(&client, self.session.to_string()).await {
                 // Where nothing happens, nothing is kept.

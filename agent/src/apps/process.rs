@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rekindle_apps::ProcessId;
 use rekindle_apps::frames::{Frame, FromWorker};
-use rekindle_keeper::orders::{End, Limits, Program};
+use rekindle_keeper::messages::{End, Limits, Program};
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use tokio::io::AsyncReadExt;

@@ -26,9 +26,9 @@ use super::{Blobs, UNNAMED, describe, name_of};
 use crate::channel::carrier::Named;
 
 /// Between two looks through the whole store.
-const EVERY: Duration = Duration::from_secs(60 * 60);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// Before the next one if the cluster or the store did not answer.
-const SOON: Duration = Duration::from_secs(5 * 60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Between two checks whether a backup still holds the store.
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
 /// As long as this agent has not heard of a cluster.
@@ -118,28 +118,28 @@ impl Janitor {
         let Some(cluster) = self.blobs.0.cluster.get() else { return AT_FIRST };
         if cluster == UNNAMED {
             // Whose they are cannot be told.
-            return EVERY;
+            return SWEEP_INTERVAL;
         }
         let found = match self.sessions(cluster).await {
             Ok(found) => found,
             Err(error) => {
                 complain(cluster, Err(error));
-                return SOON;
+                return RETRY_INTERVAL;
             }
         };
         if found.is_empty() {
-            return EVERY;
+            return SWEEP_INTERVAL;
         }
         let Ok(v1::ListSessionsReply { sessions, cluster: who, .. }) = self.cluster.list_all_sessions(false).await
         else {
-            return SOON;
+            return RETRY_INTERVAL;
         };
         if name_of(&who) != *cluster {
             // Another one answers there now. What it does not know may be needed where these are from.
-            return EVERY;
+            return SWEEP_INTERVAL;
         }
         if self.blobs.is_held().await {
-            return SOON;
+            return RETRY_INTERVAL;
         }
         let live: HashSet<Named> = sessions.iter().filter(|session| lives(session)).map(named).collect();
         for session in found {
@@ -151,7 +151,7 @@ impl Janitor {
             let path = self.blobs.of_session(&session);
             complain(&path, self.blobs.0.place.clear(&path).await);
         }
-        EVERY
+        SWEEP_INTERVAL
     }
 
     /// Removes what a session that goes on needs no more. Whoever runs its roles now may have another store.

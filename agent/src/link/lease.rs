@@ -7,14 +7,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use rekindle_keeper::orders::since_boot;
+use rekindle_keeper::messages::since_boot;
 use rekindle_os::load::Load;
 use tokio::time::Instant;
 
 /// A leader that leaves a renewal unanswered for so long is left: another one leads by then, if one can.
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(360);
 /// Whoever depends on the leader asks one that has said nothing for so long: by the next renewal another one would have led for long.
-const QUIET: Duration = Duration::from_millis(180);
+const LEADER_PROBE_DELAY: Duration = Duration::from_millis(180);
 /// This part of the lease is left when workers are stopped: for the time that it takes.
 const MARGIN: u32 = 5;
 
@@ -86,7 +86,7 @@ impl Lease {
         let probe_at = self
             .heard
             .filter(|_| runs_sessions && self.asked.is_empty())
-            .map(|heard| heard + QUIET * self.load.slowdown());
+            .map(|heard| heard + LEADER_PROBE_DELAY * self.load.slowdown());
         self.renew_at.map(|at| probe_at.map_or(at, |probe_at| probe_at.min(at)))
     }
 
@@ -178,10 +178,10 @@ mod tests {
         lease.attached(moment(start, Duration::ZERO));
         lease.heard(start);
         lease.granted(0, 30_000, start);
-        assert_eq!((lease.renew_at(false), lease.renew_at(true)), (Some(start + 10 * SECOND), Some(start + QUIET)));
-        lease.renew(moment(start, QUIET));
-        assert_eq!(lease.renew_at(true), Some(start + QUIET + 10 * SECOND), "one question is enough");
-        assert_eq!(lease.overdue_at(), Some(start + QUIET + RENEWAL_TIMEOUT));
+        assert_eq!((lease.renew_at(false), lease.renew_at(true)), (Some(start + 10 * SECOND), Some(start + LEADER_PROBE_DELAY)));
+        lease.renew(moment(start, LEADER_PROBE_DELAY));
+        assert_eq!(lease.renew_at(true), Some(start + LEADER_PROBE_DELAY + 10 * SECOND), "one question is enough");
+        assert_eq!(lease.overdue_at(), Some(start + LEADER_PROBE_DELAY + RENEWAL_TIMEOUT));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::routes::Ways;
-use super::shutdown::Farewell;
+use super::shutdown::Shutdown;
 use crate::channel::carrier::{Named, Way};
 use crate::channel::handover::{answer as said, answered, fetch, parcel};
 use crate::channel::mac::Seals;
@@ -44,7 +44,7 @@ const LAST_WAIT: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// Whoever comes so late to an appointment was stopped, or had no processor: its workers too, maybe.
-const OVERSLEPT: Duration = Duration::from_secs(1);
+const SUSPEND_THRESHOLD: Duration = Duration::from_secs(1);
 
 pub(crate) struct Actor {
     session: Session,
@@ -138,7 +138,7 @@ impl Actor {
 
     /// Runs until the session ends or `stop`; every process of it is gone then. Gives the revision of the last order, and how the
     /// roles stood if the session is over.
-    pub(crate) async fn run(mut self, stop: Farewell) -> (u64, Vec<v1::RoleNow>) {
+    pub(crate) async fn run(mut self, stop: Shutdown) -> (u64, Vec<v1::RoleNow>) {
         let reports = self.host.reports.clone();
         let recalled = tokio::select! {
             recalled = self.recall() => recalled,
@@ -168,7 +168,7 @@ impl Actor {
                 Some(input) = self.inputs.recv() => self.inputs(input),
                 () = sleep_until(deadline) => {
                     let now = Instant::now();
-                    if deadline.is_some_and(|deadline| now.duration_since(deadline) > OVERSLEPT) {
+                    if deadline.is_some_and(|deadline| now.duration_since(deadline) > SUSPEND_THRESHOLD) {
                         self.session.excuse(now);
                     }
                     self.session.on_time(now);
@@ -545,7 +545,7 @@ impl Actor {
 
     /// Stops every process of the session and waits until they are gone. Whoever is told why has its time to end; the others
     /// are killed. So is everybody as soon as there is a hurry.
-    async fn stop(&mut self, why: Option<&str>, farewell: &Farewell) {
+    async fn stop(&mut self, why: Option<&str>, farewell: &Shutdown) {
         self.standbys.retain(|_| false);
         let gone: Vec<CancellationToken> = self.workers.values().map(Worker::gone).collect();
         let grace = self.workers.values().map(Worker::grace).max().filter(|_| why.is_some()).unwrap_or_default();

@@ -28,13 +28,13 @@ use crate::inbox::{Control, Input};
 use crate::log::archive::Archive;
 use crate::session::actor::Actor;
 use crate::session::host::Host;
-use crate::session::shutdown::Farewell;
+use crate::session::shutdown::Shutdown;
 use crate::store::writer::Store;
 
 const CONTROLS: usize = 64;
 const INPUTS: usize = 256;
 /// Ended sessions that are remembered, so that a late order is recognised.
-const REMEMBERED: usize = 1024;
+const MAX_ENDED_SESSIONS: usize = 1024;
 /// Ended sessions of which it is remembered what their roles did last.
 const DESCRIBED: usize = 16;
 
@@ -103,7 +103,7 @@ struct Table {
 }
 
 struct Stopped {
-    stop: Farewell,
+    stop: Shutdown,
     task: JoinHandle<()>,
 }
 
@@ -112,7 +112,7 @@ struct Running {
     seals: Seals,
     controls: mpsc::Sender<Control>,
     inputs: mpsc::Sender<Input>,
-    stop: Farewell,
+    stop: Shutdown,
     /// How many of its roles may still leave this agent, once it knows that they are to.
     leaving: watch::Receiver<Option<usize>>,
     task: JoinHandle<()>,
@@ -334,7 +334,7 @@ impl Sessions {
     /// Stops every session but these, and forgets all others, what is on disk of them too. Their processes are told to end before
     /// this returns.
     pub(crate) async fn keep(&self, standing: &HashMap<SessionId, Generation>, settled: bool) {
-        let over: Vec<Farewell> = {
+        let over: Vec<Shutdown> = {
             let mut table = self.table();
             table.ended.retain(|((session, _), _)| standing.contains_key(session));
             let over: Vec<_> = table.running.extract_if(|session, _| !standing.contains_key(session)).collect();
@@ -368,7 +368,7 @@ impl Sessions {
         let session = Session::new(self.host.setup.clone(), order.session.clone(), order.generation, restore);
         let (controls, controlled) = mpsc::channel(CONTROLS);
         let (inputs, input) = mpsc::channel(INPUTS);
-        let stop = Farewell::default();
+        let stop = Shutdown::default();
         let (leave, leaving) = watch::channel(None);
         let seals = Seals::new(restore.secret);
         let actor = Actor::new(session, Arc::clone(&self.host), seals, controlled, input, inputs.clone(), leave);
@@ -447,7 +447,7 @@ impl Table {
             self.last.pop_front();
         }
         self.ended.push_back((named, revision));
-        if self.ended.len() > REMEMBERED {
+        if self.ended.len() > MAX_ENDED_SESSIONS {
             self.ended.pop_front();
         }
     }

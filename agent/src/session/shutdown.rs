@@ -5,14 +5,14 @@ use std::sync::{Arc, OnceLock};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Farewell {
+pub(crate) struct Shutdown {
     said: CancellationToken,
     hurried: CancellationToken,
     heeded: CancellationToken,
     why: Arc<OnceLock<&'static str>>,
 }
 
-impl Farewell {
+impl Shutdown {
     /// Its workers have time to end, and are told why.
     pub(crate) fn gently(&self, why: &'static str) {
         self.why.get_or_init(|| why);

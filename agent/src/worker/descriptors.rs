@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// More than any agent needs.
-const ENOUGH: u64 = 1 << 16;
+const MAX_OPEN_FILES: u64 = 1 << 16;
 
 /// So many are for the store on disk and for connections, or a quarter of all if that is less.
 const RESERVED: u64 = 256;
@@ -18,7 +18,7 @@ static USUAL: OnceLock<Option<u64>> = OnceLock::new();
 pub(crate) fn raise() -> Option<u64> {
     *USUAL.get_or_init(|| {
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;
-        let wanted = ENOUGH.min(hard);
+        let wanted = MAX_OPEN_FILES.min(hard);
         if soft < wanted
             && let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, wanted, hard)
         {

@@ -1,6 +1,6 @@
 //! How a worker ended, and what it took.
 
-use rekindle_keeper::orders::{End, Used};
+use rekindle_keeper::messages::{End, Used};
 use rekindle_session::Exit;
 use rekindle_statemachine::command::cut_front;
 

@@ -17,7 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rekindle_keeper::Connection;
-use rekindle_keeper::orders::{End, Event, Obstacle, Order, Program, Used};
+use rekindle_keeper::messages::{End, Event, Obstacle, Order, Program, Used};
 use rekindle_net::backoff::Backoff;
 use rekindle_net::secret::variables;
 use tokio::sync::oneshot;
@@ -196,7 +196,7 @@ impl Keeper {
         self.table().expected.remove(&number);
     }
 
-    /// Lets all processes run until then, on the clock of [`rekindle_keeper::orders::since_boot`], and no longer.
+    /// Lets all processes run until then, on the clock of [`rekindle_keeper::messages::since_boot`], and no longer.
     pub(crate) fn lease(&self, until: Duration) {
         let mut table = self.table();
         table.lease = Some(millis(until));

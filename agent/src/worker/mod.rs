@@ -22,8 +22,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rekindle_files::Links;
-use rekindle_keeper::family;
-use rekindle_keeper::orders::{End, Limits as Allowance, Obstacle, Program, Used};
+use rekindle_keeper::process_tree;
+use rekindle_keeper::messages::{End, Limits as Allowance, Obstacle, Program, Used};
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_session::worker_api::SupervisorLine;
@@ -447,7 +447,7 @@ impl Attendant {
             if let Ok(told) = timeout(EXIT_AFTER_CLOSE, self.end(death)).await {
                 return told;
             }
-            let process = i32::try_from(pid).ok().and_then(family::Process::find);
+            let process = i32::try_from(pid).ok().and_then(process_tree::Process::find);
             if process.is_some_and(|process| !process.is_zombie()) {
                 break;
             }

@@ -14,9 +14,9 @@ use tokio::time::timeout;
 use super::CHUNK;
 
 /// As much as a pipe can hold, by default settings of Linux even for a process that enlarged it.
-const LAST_WORDS: usize = 1 << 20;
+const MAX_DRAIN_BYTES: usize = 1 << 20;
 /// A worker that has written nothing for so long has not just stopped for breath within a line.
-const HESITATION: Duration = Duration::from_millis(100);
+const PARTIAL_LINE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A worker's standard output.
 pub(super) struct Output {
@@ -43,7 +43,7 @@ impl Output {
         self.chunk.reserve(CHUNK);
         let read = self.pipe.read_buf(&mut self.chunk);
         let count = if self.cutter.is_open() {
-            let Ok(count) = timeout(HESITATION, read).await else {
+            let Ok(count) = timeout(PARTIAL_LINE_TIMEOUT, read).await else {
                 self.cutter.pause(&mut self.lines);
                 return Ok(true);
             };
@@ -75,7 +75,7 @@ impl Output {
 /// Takes what is in a pipe now, and does not wait for more: a process outside the group may hold it open.
 pub(super) fn drain(pipe: pipe::Receiver, mut take: impl FnMut(&[u8])) {
     let Ok(pipe) = pipe.into_nonblocking_fd() else { return };
-    let mut pipe = File::from(pipe).take(LAST_WORDS as u64);
+    let mut pipe = File::from(pipe).take(MAX_DRAIN_BYTES as u64);
     let mut chunk = vec![0; CHUNK];
     loop {
         match pipe.read(&mut chunk) {

@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use rekindle_files::Links;
 
 /// Files whose content is remembered.
-const REMEMBERED: usize = 1_024;
+const MAX_CACHED_FILES: usize = 1_024;
 /// Of one file. Each is read to its end before the worker starts.
-const LONGEST: u64 = 1 << 30;
+const MAX_FILE_BYTES: u64 = 1 << 30;
 
 /// What files held when they were read last: a worker that is started anew does not wait for that.
 #[derive(Clone, Debug, Default)]
@@ -54,12 +54,12 @@ impl Versions {
         }
         let mut hasher = blake3::Hasher::new();
         let content = rekindle_files::open(file, Links::Followed)?;
-        if io::copy(&mut content.take(LONGEST + 1), &mut hasher)? > LONGEST {
-            return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it has more than {LONGEST} bytes")));
+        if io::copy(&mut content.take(MAX_FILE_BYTES + 1), &mut hasher)? > MAX_FILE_BYTES {
+            return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it has more than {MAX_FILE_BYTES} bytes")));
         }
         let digest = hasher.finalize();
         let mut files = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if files.len() >= REMEMBERED {
+        if files.len() >= MAX_CACHED_FILES {
             files.clear();
         }
         files.insert(file.to_owned(), (look, digest));

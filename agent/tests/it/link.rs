@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use rekindle_agent::{Agent, AgentConfig, AgentError, LocalEvent, StartError};
-use rekindle_keeper::family::Process;
+use rekindle_keeper::process_tree::Process;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::Goal;

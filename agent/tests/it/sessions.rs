@@ -5,7 +5,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rekindle_agent::LocalEvent;
-use rekindle_keeper::family::Process;
+use rekindle_keeper::process_tree::Process;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::Goal;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use rekindle_keeper::family::Process;
+use rekindle_keeper::process_tree::Process;
 use rekindle_proto::v1;
 
 use crate::plot::{Chart, Line, rounded_up};

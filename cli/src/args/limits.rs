@@ -33,26 +33,26 @@ struct Override {
 }
 
 /// Large enough for any host, and far from an overflow in sums of limits.
-const MOST: usize = 1 << 44;
+const MAX_VALUE: usize = 1 << 44;
 
 /// Name, least value, greatest value and setter of each limit.
 const SETTABLE: [(&str, usize, usize, Setter); 16] = [
     ("checkpoint_bytes", 0, CHECKPOINT_BYTES, |limits, value| limits.checkpoint_bytes = value),
-    ("pending_checkpoints", 1, MOST, |limits, value| limits.pending_checkpoints = value),
-    ("channel_bytes", 1, MOST, |limits, value| limits.channel_bytes = value),
-    ("window_bytes", 1, MOST, |limits, value| limits.window_bytes = value),
-    ("unsynced_bytes", 1, MOST, |limits, value| limits.unsynced_bytes = value),
-    ("kept_bytes", 1, MOST, |limits, value| limits.kept_bytes = value),
+    ("pending_checkpoints", 1, MAX_VALUE, |limits, value| limits.pending_checkpoints = value),
+    ("channel_bytes", 1, MAX_VALUE, |limits, value| limits.channel_bytes = value),
+    ("window_bytes", 1, MAX_VALUE, |limits, value| limits.window_bytes = value),
+    ("unsynced_bytes", 1, MAX_VALUE, |limits, value| limits.unsynced_bytes = value),
+    ("kept_bytes", 1, MAX_VALUE, |limits, value| limits.kept_bytes = value),
     ("read_ahead_bytes", 1, 1 << 30, |limits, value| limits.read_ahead_bytes = value),
     ("unread_lines", 2, 1 << 20, |limits, value| limits.unread_lines = value),
     ("published_bytes", 1, 1 << 20, |limits, value| limits.published_bytes = value),
     ("log_line_bytes", 64, 64 << 10, |limits, value| limits.log_line_bytes = value),
-    ("log_burst_bytes", 1, MOST, |limits, value| limits.log_burst_bytes = value as u64),
-    ("log_bytes_per_second", 1, MOST, |limits, value| limits.log_bytes_per_second = value as u64),
-    ("kept_log_bytes", 1 << 10, MOST, |limits, value| limits.kept_log_bytes = value as u64),
-    ("kept_logs_bytes", 1 << 10, MOST, |limits, value| limits.kept_logs_bytes = value as u64),
-    ("kept_logs_memory_bytes", 1 << 10, MOST, |limits, value| limits.kept_logs_memory_bytes = value as u64),
-    ("kept_logs", 1, MOST, |limits, value| limits.kept_logs = value),
+    ("log_burst_bytes", 1, MAX_VALUE, |limits, value| limits.log_burst_bytes = value as u64),
+    ("log_bytes_per_second", 1, MAX_VALUE, |limits, value| limits.log_bytes_per_second = value as u64),
+    ("kept_log_bytes", 1 << 10, MAX_VALUE, |limits, value| limits.kept_log_bytes = value as u64),
+    ("kept_logs_bytes", 1 << 10, MAX_VALUE, |limits, value| limits.kept_logs_bytes = value as u64),
+    ("kept_logs_memory_bytes", 1 << 10, MAX_VALUE, |limits, value| limits.kept_logs_memory_bytes = value as u64),
+    ("kept_logs", 1, MAX_VALUE, |limits, value| limits.kept_logs = value),
 ];
 
 fn parse(text: &str) -> Result<Override, String> {

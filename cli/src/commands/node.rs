@@ -27,7 +27,7 @@ use crate::args::settings::Setting;
 use crate::args::{Global, Node, NodeJoin, NodeStart};
 use crate::descriptors;
 
-const LEAST: Duration = Duration::from_millis(1);
+const MIN_DURATION: Duration = Duration::from_millis(1);
 
 pub(crate) fn run(node: Node, settings: &[Setting], global: &Global, output: &Output) -> Result<ExitCode> {
     match node {
@@ -59,7 +59,7 @@ fn check(start: &NodeStart) -> Result<()> {
     if ids.contains(&0) {
         return Err(exit::usage("--peers: nodes are numbered from 1"));
     }
-    if start.heartbeat < LEAST {
+    if start.heartbeat < MIN_DURATION {
         return Err(exit::usage("--heartbeat must be at least 1ms"));
     }
     if start.election_timeout < start.heartbeat * 2 {

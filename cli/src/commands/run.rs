@@ -32,7 +32,6 @@ use rekindle_local::{Fault, LocalSite, SiteConfig};
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{Closed, SessionPhase};
 use rekindle_proto::v1;
-use rekindle_protocol::image::Image;
 use rekindle_web::{Recorder, Site, Visitors};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
@@ -46,7 +45,7 @@ use crate::args::{Crash, Global, Run, check_session_name};
 /// which is for clusters that others keep; whoever does not want to wait interrupts it.
 pub(super) const OWN_CLUSTER: Duration = Duration::from_secs(120);
 /// How long an interrupted run waits for a reader that does not read.
-const FAREWELL: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a deployment to its end.
 pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCode> {
@@ -146,7 +145,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
 /// Writes the summary after a signal, without waiting long for a reader that does not read.
 async fn abandon(summary: &Summary, (output, lines): (&Output, &Queue), signal: i32) -> Result<ExitCode> {
     lines.insist(text_of(summary, output)?);
-    drop(tokio::time::timeout(FAREWELL, lines.flushed()).await);
+    drop(tokio::time::timeout(FLUSH_TIMEOUT, lines.flushed()).await);
     Ok(signalled(signal))
 }
 

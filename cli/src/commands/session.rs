@@ -2,10 +2,10 @@
 
 mod checkpoint;
 mod logs;
-mod moving;
+mod relocate;
 mod output;
 mod query;
-mod say;
+mod signal;
 mod snapshot;
 
 use std::process::ExitCode;
@@ -36,7 +36,7 @@ use super::{Interrupts, apps, block_on, changes, client};
 use crate::args::{Global, ResumeFrom, Session, check_session_name};
 
 /// How long the words of workers are waited for once their session is over.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Before a session that is being recovered is asked again; later ten times as long.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Whichever session has the name.
@@ -79,14 +79,14 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
             snapshot::snapshot(&session, &file, blobs.as_deref(), global, output)
         }
         Session::Signal { session, role, to, after, label, payload, .. } => {
-            say::say(&session, &say::Words { role, to, label, payload }, after, global, output)
+            signal::say(&session, &signal::Words { role, to, label, payload }, after, global, output)
         }
         Session::Resume { session, from, role, generation } => {
             resume(&session, (from, role), generation, global, output)
         }
         Session::Restart { session, role, generation } => restart(&session, &role, generation, global, output),
         Session::Move { session, role, to, generation } => {
-            moving::move_role(&session, &role, to.as_deref(), generation, global, output)
+            relocate::move_role(&session, &role, to.as_deref(), generation, global, output)
         }
         Session::Cancel { session, generation } => cancel(&session, generation, global, output),
         Session::Delete { session, generation } => delete(&session, generation, global, output),
@@ -156,7 +156,7 @@ fn start(
             let outcome = follow(&session, plain, global, output).await;
             if outcome.is_ok() {
                 // The last words of workers come a moment later than the end of their session.
-                drop(timeout(LAST_WORDS, words).await);
+                drop(timeout(LOG_DRAIN_TIMEOUT, words).await);
             }
             return outcome;
         }

@@ -16,7 +16,7 @@ use serde::Serialize;
 use crate::args::{Tls, TlsCreate};
 
 /// How a machine is reached from itself.
-const HERE: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Serialize)]
 struct Made<'a> {
@@ -69,7 +69,7 @@ fn hosts_for(folder: &Path, given: &[String]) -> Result<Vec<String>> {
     if given.is_empty() {
         let before = existing::hosts(folder)
             .context("cannot read the hosts of the existing certificates\nhint: name them with --host")?;
-        return Ok(if before.is_empty() { HERE.map(str::to_owned).into() } else { before });
+        return Ok(if before.is_empty() { LOOPBACK_HOSTS.map(str::to_owned).into() } else { before });
     }
     let given: Vec<String> = given.iter().map(|host| host.trim().to_owned()).collect();
     let mut dropped = existing::hosts(folder).unwrap_or_default();
@@ -84,7 +84,7 @@ fn hosts_for(folder: &Path, given: &[String]) -> Result<Vec<String>> {
 }
 
 fn is_at_home(hosts: &[String]) -> bool {
-    hosts.iter().all(|host| HERE.contains(&host.as_str()))
+    hosts.iter().all(|host| LOOPBACK_HOSTS.contains(&host.as_str()))
 }
 
 /// Where the first nodes are.
@@ -92,7 +92,7 @@ fn nodes(hosts: &[String]) -> Vec<String> {
     if is_at_home(hosts) {
         (7101..=7103).map(|port| format!("127.0.0.1:{port}")).collect()
     } else {
-        hosts.iter().filter(|host| !HERE.contains(&host.as_str())).map(|host| at(host, 7101)).collect()
+        hosts.iter().filter(|host| !LOOPBACK_HOSTS.contains(&host.as_str())).map(|host| at(host, 7101)).collect()
     }
 }
 
@@ -130,7 +130,7 @@ fn lines(folder: &Path, hosts: &[String]) -> Vec<String> {
     } else {
         let here = |host: &String| format!("--listen 0.0.0.0:7201 --advertise {}", at(host, 7201));
         (1..)
-            .zip(hosts.iter().filter(|host| !HERE.contains(&host.as_str())))
+            .zip(hosts.iter().filter(|host| !LOOPBACK_HOSTS.contains(&host.as_str())))
             .map(|(id, host)| (format!("host-{id}"), here(host)))
             .collect()
     };

@@ -2,18 +2,18 @@
 
 #![allow(clippy::print_stdout, reason = "a test says its seed and what it did")]
 
-mod arrows;
+mod dependencies;
 mod attacks;
 mod audited;
 mod bad_input;
-mod beforehand;
+mod static_analysis;
 mod benchmarks;
 mod blobs;
 mod browser;
 mod cluster;
 mod codegen;
 mod config;
-mod crowd;
+mod many_workers;
 mod cycles;
 mod double_fault;
 mod durable;
@@ -34,7 +34,7 @@ mod moves;
 mod node_ends;
 mod observing;
 mod operating;
-mod outside;
+mod external_roles;
 mod python;
 mod relays;
 mod restored;
@@ -45,11 +45,11 @@ mod strategies;
 mod stream;
 mod streams;
 mod support;
-mod surroundings;
+mod worker_environment;
 mod test_workers;
 mod tls;
 mod tokens;
-mod trust;
+mod authentication;
 mod waits;
 mod web;
 mod web_apps;

@@ -22,7 +22,7 @@ use crate::terminal::stderr_log;
 use table::Size;
 
 /// Between two looks at the session.
-const PACE: Duration = Duration::from_secs(1);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether there is a terminal to draw on, and nobody wants plain lines.
 pub fn is_wanted(plain: bool, output: &Output) -> bool {
@@ -80,7 +80,7 @@ impl Live {
             self.above.insist(Vec::new());
         }
         // A terminal that was stopped is not waited for.
-        drop(timeout(PACE, self.above.flushed()).await);
+        drop(timeout(REFRESH_INTERVAL, self.above.flushed()).await);
         stderr_log::pass_to(None);
     }
 }
@@ -95,7 +95,7 @@ struct Shown {
 impl Shown {
     /// Looks at the session again and again. Whoever started this ends it.
     async fn keep(self, client: Client) {
-        let mut look = interval(PACE);
+        let mut look = interval(REFRESH_INTERVAL);
         look.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Without it, another size is seen a moment later.
         let mut resized = signal(SignalKind::window_change()).ok();

@@ -175,11 +175,11 @@ pub fn paint(colour: bool, tone: Tone, text: impl std::fmt::Display) -> String {
 }
 
 /// Characters of a name or sentence of others that are shown: more than the cluster takes for one.
-const LONGEST: usize = 5_000;
+const MAX_SHOWN_CHARS: usize = 5_000;
 
 /// A name or sentence of others, on one line and fit for a terminal.
 pub fn shown(text: &str) -> String {
-    printable::excerpt(text, LONGEST)
+    printable::excerpt(text, MAX_SHOWN_CHARS)
 }
 
 /// As a shell reads it back.
@@ -222,6 +222,6 @@ mod tests {
         assert_eq!(text.lines().count(), 4, "a name is no line");
         assert!(text.chars().all(|char| char == '\n' || !char.is_control()), "{text:?}");
         assert!(text.contains(r"\u{1b}[2J") && text.contains(r"a\nleader"), "{text}");
-        assert!(text.len() < 5 * LONGEST, "{} bytes", text.len());
+        assert!(text.len() < 5 * MAX_SHOWN_CHARS, "{} bytes", text.len());
     }
 }

@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 /// Bytes that may wait.
-const ROOM: usize = 1 << 20;
+const CAPACITY_BYTES: usize = 1 << 20;
 /// Texts are written together up to so many bytes, which a pipe takes in one piece.
-const TOGETHER: usize = 4 << 10;
+const BATCH_BYTES: usize = 4 << 10;
 /// After the last text the thread looks once more, so much later, before it has to be woken: that costs more than a line.
 const LINGER: Duration = Duration::from_millis(1);
 
@@ -85,7 +85,7 @@ impl Queue {
     pub fn offer(&self, text: Vec<u8>) {
         let mut state = self.shared.state();
         // Once one was dropped, the next ones are too, until the place of the gap has been written.
-        if state.dropped > 0 || state.bytes + text.len() > ROOM {
+        if state.dropped > 0 || state.bytes + text.len() > CAPACITY_BYTES {
             state.dropped += 1;
             state.dropped_ever += 1;
         } else {
@@ -177,7 +177,7 @@ impl Shared {
         }
         loop {
             if let Some(mut text) = state.waiting.pop_front() {
-                while let Some(next) = state.waiting.pop_front_if(|next| text.len() + next.len() <= TOGETHER) {
+                while let Some(next) = state.waiting.pop_front_if(|next| text.len() + next.len() <= BATCH_BYTES) {
                     text.extend(next);
                 }
                 state.bytes -= text.len();
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn who_leaves_a_text_never_waits_and_what_was_dropped_is_told_in_its_place() {
         let (queue, key, texts) = gated();
-        let line = vec![b'x'; ROOM / 4];
+        let line = vec![b'x'; CAPACITY_BYTES / 4];
         // Nobody reads: if any of these waited, the test would never end.
         for _ in 0..100 {
             queue.offer(line.clone());
@@ -251,7 +251,7 @@ mod tests {
     fn the_last_text_is_never_dropped() {
         let (queue, key, texts) = gated();
         for _ in 0..5 {
-            queue.offer(vec![b'x'; ROOM / 2]);
+            queue.offer(vec![b'x'; CAPACITY_BYTES / 2]);
         }
         queue.insist(b"last\n".to_vec());
         drop(key);

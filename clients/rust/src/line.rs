@@ -11,7 +11,7 @@ use crate::start::Start;
 use crate::{Error, json};
 
 /// More than any line from a supervisor: one may be as long as what a worker wrote, and that has at most 64 MiB.
-const LONGEST: u64 = 72 << 20;
+const MAX_LINE_BYTES: u64 = 72 << 20;
 
 /// Bytes of a bad line that an error shows.
 const SHOWN: usize = 200;
@@ -142,8 +142,8 @@ pub(crate) fn read(reader: &mut impl BufRead) -> Result<Incoming, Error> {
     let mut line = Vec::new();
     loop {
         line.clear();
-        reader.by_ref().take(LONGEST + 1).read_until(b'\n', &mut line)?;
-        if line.len() as u64 > LONGEST {
+        reader.by_ref().take(MAX_LINE_BYTES + 1).read_until(b'\n', &mut line)?;
+        if line.len() as u64 > MAX_LINE_BYTES {
             return Err(bad_line(&line, "longer than 72 MiB"));
         }
         // A line without its end is what a supervisor leaves behind that died while it wrote.

@@ -39,7 +39,7 @@ fn checkpoint_line<T: Serialize + ?Sized>(data: &T) -> Result<(Vec<u8>, usize), 
 const AROUND_OUTPUT: usize = r#"{"type":"output","data":}"#.len() + 1;
 
 /// Between two signs of life of a worker that sleeps.
-const LIVES: Duration = Duration::from_millis(250);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// What is known of a [step](Worker::step) that is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -313,7 +313,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         let (begin, mut left) = (Instant::now(), rest);
         while !left.is_zero() {
             self.alive()?;
-            thread::sleep(left.min(LIVES));
+            thread::sleep(left.min(HEARTBEAT_INTERVAL));
             left = rest.saturating_sub(begin.elapsed());
         }
         Ok(())

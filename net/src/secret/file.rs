@@ -10,7 +10,7 @@ use rekindle_files::Links;
 use super::SecretError;
 
 /// A file of more than this is no secret's.
-const LONGEST: u64 = 64 << 10;
+const MAX_FILE_BYTES: u64 = 64 << 10;
 
 /// What a file holds that only its owner can read, without white space around it. `malformed` says what else it should be.
 pub fn read(path: &Path, malformed: impl Fn() -> SecretError) -> Result<Vec<u8>, SecretError> {
@@ -20,7 +20,7 @@ pub fn read(path: &Path, malformed: impl Fn() -> SecretError) -> Result<Vec<u8>,
         _ => io(error),
     })?;
     let known = file.metadata().map_err(io)?;
-    if known.len() > LONGEST {
+    if known.len() > MAX_FILE_BYTES {
         return Err(malformed());
     }
     let mode = known.mode() & 0o777;
@@ -29,7 +29,7 @@ pub fn read(path: &Path, malformed: impl Fn() -> SecretError) -> Result<Vec<u8>,
         return Err(SecretError::Exposed { path: path.to_owned(), mode });
     }
     let mut text = Vec::new();
-    file.take(LONGEST).read_to_end(&mut text).map_err(io)?;
+    file.take(MAX_FILE_BYTES).read_to_end(&mut text).map_err(io)?;
     let text = rekindle_files::decode_text(text).map_err(|_| malformed())?;
     Ok(text.trim().as_bytes().to_vec())
 }

@@ -32,7 +32,7 @@ const PREFACE: usize = 24;
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Trouble is over when there was none for so long.
-const CALM: Duration = Duration::from_secs(5);
+const QUIET_PERIOD: Duration = Duration::from_secs(5);
 
 /// What connections are bounded by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,7 +131,7 @@ impl Acceptor {
 
     fn goes_on(&mut self) {
         self.backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
-        if self.trouble.take_if(|(_, last)| last.elapsed() >= CALM).is_some() {
+        if self.trouble.take_if(|(_, last)| last.elapsed() >= QUIET_PERIOD).is_some() {
             tracing::info!("connections are taken again");
         }
     }

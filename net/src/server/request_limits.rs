@@ -36,7 +36,7 @@ const PREFIX: usize = 5;
 /// Messages up to this have a budget of their own.
 const SMALL: usize = 64 << 10;
 /// Each such part of a message extends its deadline, so that large uploads need only about 1 MiB/s.
-const BYTES_PER_PATIENCE: usize = 32 << 20;
+const BYTES_PER_EXTENSION: usize = 32 << 20;
 /// Calls between nodes have budgets of their own, …
 const BETWEEN_NODES: &str = "/rekindle.v1.Raft/";
 /// … and so have the streams of agents.
@@ -60,7 +60,7 @@ impl Default for Limits {
 }
 
 /// All strangers together have no more than this.
-const FOR_STRANGERS: usize = 1 << 20;
+const UNAUTHENTICATED_BYTES: usize = 1 << 20;
 
 /// Whether a call with these headers shows a right to something.
 pub type Knows = Arc<dyn Fn(&HeaderMap) -> bool + Send + Sync>;
@@ -88,7 +88,7 @@ impl Arriving {
     /// little with all others who are not.
     pub fn new(limits: Limits, guest: Guest, knows: Knows) -> Self {
         let little =
-            Limits { small: limits.small.min(FOR_STRANGERS), great: limits.great.min(FOR_STRANGERS), ..limits };
+            Limits { small: limits.small.min(UNAUTHENTICATED_BYTES), great: limits.great.min(UNAUTHENTICATED_BYTES), ..limits };
         let [clients, agents, nodes] = [(); 3].map(|()| Budget::new(limits));
         Arriving { guest, knows, strangers: Budget::new(little), clients, agents, nodes }
     }
@@ -194,7 +194,7 @@ impl Counted {
         }
         match left_open {
             Some(length) => {
-                let periods = 1 + u32::try_from(length / BYTES_PER_PATIENCE).unwrap_or_default();
+                let periods = 1 + u32::try_from(length / BYTES_PER_EXTENSION).unwrap_or_default();
                 self.deadline = Some(Box::pin(sleep(self.budget.limits.patience * periods)));
                 self.waiting = Some((frame, self.budget.take(length)));
                 None

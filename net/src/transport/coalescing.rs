@@ -23,7 +23,7 @@ use tokio::time::Instant;
 /// A connection is busy for so long after a write.
 const BUSY: Duration = Duration::from_micros(200);
 /// A write of so many bytes is worth its system call.
-const ENOUGH: usize = 8 << 10;
+const FLUSH_BYTES: usize = 8 << 10;
 
 /// A connection whose writes let other tasks go first while it is busy.
 pub struct Coalescing<IO> {
@@ -92,7 +92,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Coalescing<IO> {
 
 impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalescing<IO> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_in_turn(cx, bytes.len() < ENOUGH, |io, cx| Pin::new(io).poll_write(cx, bytes))
+        self.get_mut().poll_in_turn(cx, bytes.len() < FLUSH_BYTES, |io, cx| Pin::new(io).poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -101,7 +101,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Coalescing<IO> {
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         // A second piece is a payload that HTTP/2 does not copy. It takes no other frame before that is written.
-        let may_grow = matches!(bytes, [only] if only.len() < ENOUGH);
+        let may_grow = matches!(bytes, [only] if only.len() < FLUSH_BYTES);
         self.get_mut().poll_in_turn(cx, may_grow, |io, cx| Pin::new(io).poll_write_vectored(cx, bytes))
     }
 
@@ -155,7 +155,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_cannot_grow_does_not_wait() {
-        let (large, small) = ([7; ENOUGH], io::IoSlice::new(b"a"));
+        let (large, small) = ([7; FLUSH_BYTES], io::IoSlice::new(b"a"));
         for pieces in [&[io::IoSlice::new(&large)][..], &[small, small]] {
             let mut connection = Coalescing::new(Vec::new());
             connection.written = Some(Instant::now() + Duration::from_hours(1));

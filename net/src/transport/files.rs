@@ -18,7 +18,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 use crate::secret::SecretError;
 
 /// Bytes of a file with certificates, many times what it takes.
-const LONGEST: u64 = 256 << 10;
+const MAX_FILE_BYTES: u64 = 256 << 10;
 
 /// Where certificates are, all as PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ fn stamp(files: &TlsFiles) -> Stamp {
 /// The certificates in a PEM file.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let io = |source| TlsError::Io { path: path.to_owned(), source };
-    let bytes = rekindle_files::read(path, LONGEST, Links::Followed).map_err(io)?;
+    let bytes = rekindle_files::read(path, MAX_FILE_BYTES, Links::Followed).map_err(io)?;
     // Comments between the certificates of a bundle may be in any encoding.
     let text = rekindle_files::decode_text(bytes.clone()).map_or(bytes, String::into_bytes);
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();

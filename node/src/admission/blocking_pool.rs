@@ -20,20 +20,20 @@ fn width() -> usize {
 }
 
 /// Results that are kept for whoever asks again.
-const KEPT: usize = 4;
+const CACHED_RESULTS: usize = 4;
 
 /// What was asked for: a hash of all of the input.
 pub(crate) type Key = [u8; 32];
 
 /// Does work of one kind. Cheap to clone.
-pub(crate) struct Workshop<T> {
+pub(crate) struct BlockingPool<T> {
     room: Arc<Semaphore>,
     known: Arc<Mutex<Known<T>>>,
 }
 
-impl<T> Clone for Workshop<T> {
+impl<T> Clone for BlockingPool<T> {
     fn clone(&self) -> Self {
-        Workshop { room: Arc::clone(&self.room), known: Arc::clone(&self.known) }
+        BlockingPool { room: Arc::clone(&self.room), known: Arc::clone(&self.known) }
     }
 }
 
@@ -58,7 +58,7 @@ impl<T> Demand<T> {
 
 /// Forgets work that was never begun, because whoever was to begin it has gone.
 struct Intention<'a, T: Clone> {
-    workshop: &'a Workshop<T>,
+    workshop: &'a BlockingPool<T>,
     key: Key,
     begun: bool,
 }
@@ -71,10 +71,10 @@ impl<T: Clone> Drop for Intention<'_, T> {
     }
 }
 
-impl<T: Clone + Send + Sync + 'static> Workshop<T> {
+impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
     /// One that shares its room with others.
     pub(crate) fn new(room: &Room) -> Self {
-        Workshop { room: Arc::clone(&room.0), known: Arc::new(Mutex::new(Known(VecDeque::new()))) }
+        BlockingPool { room: Arc::clone(&room.0), known: Arc::new(Mutex::new(Known(VecDeque::new()))) }
     }
 
     /// The result of `work` for the input with this key. `None` if the work panicked, or the node is stopping.
@@ -137,7 +137,7 @@ impl<T: Clone + Send + Sync + 'static> Workshop<T> {
     }
 }
 
-impl<T: Clone> Workshop<T> {
+impl<T: Clone> BlockingPool<T> {
     fn known(&self) -> MutexGuard<'_, Known<T>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -151,7 +151,7 @@ impl<T> Known<T> {
         let stays = |(_, told): &(Key, watch::Receiver<Option<T>>)| {
             let (runs, is_done) = (told.has_changed().is_ok(), told.borrow().is_some());
             done += usize::from(is_done);
-            if is_done { done <= KEPT } else { runs }
+            if is_done { done <= CACHED_RESULTS } else { runs }
         };
         self.0 = self.0.drain(..).rev().filter(stays).collect();
         self.0.make_contiguous().reverse();
@@ -205,12 +205,12 @@ mod tests {
             known.forget_old();
         }
         known.forget_old();
-        assert_eq!(known.0.len(), KEPT);
+        assert_eq!(known.0.len(), CACHED_RESULTS);
     }
 
     #[tokio::test]
     async fn the_same_input_is_worked_on_once() {
-        let (workshop, runs) = (Workshop::new(&one_at_a_time()), Arc::new(AtomicUsize::new(0)));
+        let (workshop, runs) = (BlockingPool::new(&one_at_a_time()), Arc::new(AtomicUsize::new(0)));
         let ask = |key: u8| {
             let runs = Arc::clone(&runs);
             workshop.result([key; 32], move |_| {
@@ -228,7 +228,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_asks_again_finds_the_work_that_it_gave_up() {
-        let workshop = Workshop::new(&one_at_a_time());
+        let workshop = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
         let first = workshop.result([1; 32], move |_| held.recv().is_ok());
         assert!(first.now_or_never().is_none(), "it is under way, and its caller has gone");
@@ -239,7 +239,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_nobody_waits_for_any_more_ends_and_is_done_anew() {
-        let workshop = Workshop::new(&one_at_a_time());
+        let workshop = BlockingPool::new(&one_at_a_time());
         let (tell, told) = mpsc::channel();
         let work = move |demand: &Arc<Demand<u8>>| {
             tell.send("begun").expect("the test waits");
@@ -260,7 +260,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_nobody_waits_for_is_not_begun() {
-        let workshop = Workshop::new(&one_at_a_time());
+        let workshop = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
         let first = workshop.result([1; 32], move |_| held.recv().is_ok());
         assert!(first.now_or_never().is_none());
@@ -273,7 +273,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_that_waits_takes_over_from_one_that_goes() {
-        let workshop = Workshop::new(&one_at_a_time());
+        let workshop = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
         assert!(workshop.result([1; 32], move |_| held.recv().is_ok()).now_or_never().is_none());
         let mut goes = Box::pin(workshop.result([2; 32], |_| unreachable!("it goes")));

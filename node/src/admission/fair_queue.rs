@@ -28,11 +28,11 @@ const WINDOW: u64 = 96;
 /// For each millisecond that the way to another node and back takes, so many more.
 const PER_MS: u64 = 40;
 /// Callers that are remembered without a look at whether that matters.
-const REMEMBERED: usize = 1 << 10;
+const PRUNE_THRESHOLD: usize = 1 << 10;
 
 /// Lets callers in. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Turns(Arc<Shared>);
+pub(crate) struct FairQueue(Arc<Shared>);
 
 struct Shared {
     window: AtomicU64,
@@ -63,14 +63,14 @@ struct Waiting {
 
 /// Some commands of one caller that may go to the log. They are under way until it is dropped.
 pub(crate) struct Turn {
-    turns: Turns,
+    turns: FairQueue,
     weight: u64,
 }
 
-impl Turns {
+impl FairQueue {
     /// For nodes that are next to each other, as far as is known.
     pub(crate) fn new() -> Self {
-        Turns(Arc::new(Shared { window: AtomicU64::new(WINDOW), lines: Mutex::default() }))
+        FairQueue(Arc::new(Shared { window: AtomicU64::new(WINDOW), lines: Mutex::default() }))
     }
 
     /// The way to a majority and back takes so long.
@@ -131,7 +131,7 @@ impl Turns {
 impl Lines {
     /// The place in the line of somebody's next commands.
     fn enter(&mut self, caller: &Arc<str>, weight: u64) -> (u64, u64) {
-        if self.had.len() >= self.many.max(REMEMBERED) {
+        if self.had.len() >= self.many.max(PRUNE_THRESHOLD) {
             self.had.retain(|_, had| *had > self.now);
             self.many = self.had.len() * 2;
         }
@@ -188,14 +188,14 @@ mod tests {
     type Asked = (&'static str, BoxFuture<'static, Turn>);
 
     /// Lets four commands in at a time.
-    fn turns() -> Turns {
-        let turns = Turns::new();
+    fn turns() -> FairQueue {
+        let turns = FairQueue::new();
         turns.0.window.store(4, Ordering::Relaxed);
         turns
     }
 
     /// Asks for a turn, and looks once whether it is there.
-    fn ask(turns: &Turns, caller: &'static str, bytes: usize) -> Asked {
+    fn ask(turns: &FairQueue, caller: &'static str, bytes: usize) -> Asked {
         let (turns, name) = (turns.clone(), Arc::from(caller));
         let mut turn = async move { turns.next(&name, 1, bytes).await }.boxed();
         let turn = match turn.as_mut().now_or_never() {
@@ -267,11 +267,11 @@ mod tests {
     #[test]
     fn callers_are_forgotten_that_had_no_more_than_others() {
         let turns = turns();
-        for at in 0..5 * REMEMBERED {
+        for at in 0..5 * PRUNE_THRESHOLD {
             for name in [Arc::from(at.to_string()), Arc::from("always")] {
                 drop(turns.next(&name, 1, 0).now_or_never().expect("a turn"));
             }
         }
-        assert!(turns.lines().had.len() <= REMEMBERED);
+        assert!(turns.lines().had.len() <= PRUNE_THRESHOLD);
     }
 }

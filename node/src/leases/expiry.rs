@@ -12,15 +12,15 @@ use crate::runtime::threads::aside;
 use crate::state::replica::Replica;
 
 /// After a look, nobody looks for so many times as long as it took.
-const REST: u32 = 20;
+const IDLE_FACTOR: u32 = 20;
 
 /// When it was looked for them last.
 #[derive(Default)]
-pub(crate) struct Useless {
+pub(crate) struct LeaseExpiry {
     next: Option<Instant>,
 }
 
-impl Useless {
+impl LeaseExpiry {
     /// Those of silent agents whose lease helps nobody any more; none while it is not yet time for another look.
     pub(crate) fn among(&mut self, silent: &HashSet<Holder>, now: Instant, replica: &Replica) -> Vec<Holder> {
         if silent.is_empty() || self.next.is_some_and(|next| now < next) {
@@ -30,7 +30,7 @@ impl Useless {
         let start = Instant::now();
         let useless = aside(|| silence.useless());
         let end = Instant::now();
-        self.next = Some(end + (end - start) * REST);
+        self.next = Some(end + (end - start) * IDLE_FACTOR);
         silent.iter().filter(|(agent, _)| useless.contains(agent)).cloned().collect()
     }
 }

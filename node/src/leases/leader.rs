@@ -18,9 +18,9 @@ use rekindle_statemachine::ids::{EntryTime, RequestId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::leases::expiry::Useless;
-use crate::leases::pending_acks::{Debt, Debts};
-use crate::leases::timer::Looks;
+use crate::leases::expiry::LeaseExpiry;
+use crate::leases::pending_acks::{PendingAck, PendingAcks};
+use crate::leases::timer::LeaseTimer;
 use crate::leases::{Holder, Leases, millis};
 use crate::membership::feature_level::Levels;
 use crate::raft::consensus::{Consensus, Leadership};
@@ -116,8 +116,8 @@ impl Leader {
 
     async fn keep_leases(&self) {
         let look = (self.leases.ttl() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-        let (mut debts, mut looks, mut alone_since) = (Debts::new(), Looks::default(), None);
-        let mut useless = Useless::default();
+        let (mut debts, mut looks, mut alone_since) = (PendingAcks::new(), LeaseTimer::default(), None);
+        let mut useless = LeaseExpiry::default();
         loop {
             let (agents, page) = {
                 let state = self.replica.state();
@@ -137,7 +137,7 @@ impl Leader {
                 self.hub.refuse_all();
             }
             let late = debts.take(page, now, |debt| self.patience(debt, silent.contains(&debt.holder), load));
-            let (lost, late): (Vec<Debt>, Vec<Debt>) = late.into_iter().partition(|debt| silent.contains(&debt.holder));
+            let (lost, late): (Vec<PendingAck>, Vec<PendingAck>) = late.into_iter().partition(|debt| silent.contains(&debt.holder));
             let mut ended = useless.among(&silent, now, &self.replica);
             ended.extend(silent.iter().filter(|holder| self.leases.is_revoked(holder)).cloned());
             ended.extend(lost.into_iter().map(|debt| debt.holder));
@@ -169,9 +169,9 @@ impl Leader {
     /// Agents that live owe something for too long. What others can do is given to them, and nothing else is taken from anybody: who
     /// only cannot be helped is waited for. Whoever does not even let go of what it has lost may not hear the cluster, and may
     /// run it still: then its lease has to run out.
-    async fn do_without(&self, late: Vec<Debt>, now: Instant) {
+    async fn do_without(&self, late: Vec<PendingAck>, now: Instant) {
         let mut relieved = Vec::new();
-        for Debt { holder, session, generation, recovery, what, revision, .. } in late {
+        for PendingAck { holder, session, generation, recovery, what, revision, .. } in late {
             let agent = holder.0.clone();
             if what == Owed::LettingGo {
                 if !self.leases.is_revoked(&holder) {
@@ -189,7 +189,7 @@ impl Leader {
     }
 
     /// How long something may be owed. Whoever is silent may be lost.
-    fn patience(&self, debt: &Debt, silent: bool, own_load: Load) -> Duration {
+    fn patience(&self, debt: &PendingAck, silent: bool, own_load: Load) -> Duration {
         let slowdown = self.leases.load(&debt.holder).max(own_load).slowdown();
         match debt.what {
             _ if silent => debt.lost_after,

@@ -18,7 +18,7 @@ const SESSIONS: usize = 256;
 
 /// What an agent owes to a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Debt {
+pub(crate) struct PendingAck {
     pub(crate) holder: Holder,
     pub(crate) session: SessionId,
     pub(crate) generation: Generation,
@@ -30,9 +30,9 @@ pub(crate) struct Debt {
     pub(crate) lost_after: Duration,
 }
 
-impl From<Awaited> for Debt {
+impl From<Awaited> for PendingAck {
     fn from(owed: Awaited) -> Self {
-        Debt {
+        PendingAck {
             holder: (owed.agent, owed.instance),
             session: owed.session,
             generation: owed.generation,
@@ -51,14 +51,14 @@ pub(crate) struct Page {
 }
 
 /// Every debt that was seen.
-pub(crate) struct Debts {
-    known: BTreeMap<SessionId, Vec<(Debt, Instant)>>,
+pub(crate) struct PendingAcks {
+    known: BTreeMap<SessionId, Vec<(PendingAck, Instant)>>,
     next: Bound<SessionId>,
 }
 
-impl Debts {
+impl PendingAcks {
     pub(crate) fn new() -> Self {
-        Debts { known: BTreeMap::new(), next: Bound::Unbounded }
+        PendingAcks { known: BTreeMap::new(), next: Bound::Unbounded }
     }
 
     /// The next sessions, as the state has them now.
@@ -69,7 +69,7 @@ impl Debts {
     }
 
     /// Takes over what was seen. Gives what has been owed for longer than it may be.
-    pub(crate) fn take(&mut self, page: Page, now: Instant, limit: impl Fn(&Debt) -> Duration) -> Vec<Debt> {
+    pub(crate) fn take(&mut self, page: Page, now: Instant, limit: impl Fn(&PendingAck) -> Duration) -> Vec<PendingAck> {
         let Page { after, sessions } = page;
         let end = match sessions.last() {
             Some((last, _)) if sessions.len() == SESSIONS => Bound::Included(last.clone()),
@@ -85,12 +85,12 @@ impl Debts {
         let mut late = Vec::new();
         for (session, owed) in sessions {
             let earlier = before.remove(&session).unwrap_or_default();
-            let since = |debt: Debt| {
+            let since = |debt: PendingAck| {
                 let known = earlier.iter().find(|(known, _)| *known == debt);
                 let since = known.map_or(now, |(_, since)| *since);
                 (debt, since)
             };
-            let debts: Vec<(Debt, Instant)> = owed.into_iter().map(Debt::from).map(since).collect();
+            let debts: Vec<(PendingAck, Instant)> = owed.into_iter().map(PendingAck::from).map(since).collect();
             let over = debts.iter().filter(|(debt, since)| now.duration_since(*since) > limit(debt));
             late.extend(over.map(|(debt, _)| debt.clone()));
             if !debts.is_empty() {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     /// One look after the other, until all sessions were seen.
-    fn round(debts: &mut Debts, all: &[(SessionId, Vec<Awaited>)], now: Instant) -> usize {
+    fn round(debts: &mut PendingAcks, all: &[(SessionId, Vec<Awaited>)], now: Instant) -> usize {
         let mut late = 0;
         loop {
             let after = debts.next.clone();
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_debt_counts_from_when_it_was_seen_first_on_whatever_page() {
-        let (mut debts, start) = (Debts::new(), Instant::now());
+        let (mut debts, start) = (PendingAcks::new(), Instant::now());
         let mut all: Vec<_> = (0..SESSIONS * 2 + 10).map(|session| owed(session, 1)).collect();
         assert_eq!(round(&mut debts, &all, start), 0);
         // One is asked for something else, one is settled.

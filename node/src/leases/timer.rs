@@ -7,13 +7,13 @@ use crate::leases::{Holder, Leases};
 
 /// What the last look at all leases found.
 #[derive(Debug, Default)]
-pub(crate) struct Looks {
+pub(crate) struct LeaseTimer {
     silent: Vec<Holder>,
     /// Before that no other lease can be over: whoever comes later has a whole one.
     next: Option<Instant>,
 }
 
-impl Looks {
+impl LeaseTimer {
     /// Holders that have been silent for longer than their lease. Who holds one is asked only if that may have changed.
     pub(crate) fn silent(
         &mut self,
@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn all_leases_are_looked_at_only_when_one_may_be_over() {
         let second = Duration::from_secs(1);
-        let (leases, mut looks, start) = (Leases::new(3 * second), Looks::default(), Instant::now());
+        let (leases, mut looks, start) = (Leases::new(3 * second), LeaseTimer::default(), Instant::now());
         let all = ["a", "b", "c"].map(|name| (AgentId(name.to_owned()), AgentInstance(1)));
         let spared = || -> Vec<Holder> { panic!("nobody's lease can be over") };
         assert!(looks.silent(&leases, start, || all.to_vec()).is_empty());

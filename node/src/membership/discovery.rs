@@ -31,7 +31,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
-pub(crate) struct Belonging {
+pub(crate) struct Discovery {
     pub(crate) config: NodeConfig,
     pub(crate) inquirer: Inquirer,
     pub(crate) consensus: Consensus,
@@ -39,7 +39,7 @@ pub(crate) struct Belonging {
     pub(crate) replica: Arc<Replica>,
 }
 
-impl Belonging {
+impl Discovery {
     /// Runs for as long as the node is one of the cluster; returns why it is none any more.
     pub(crate) async fn run(self) -> Refusal {
         let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);

@@ -16,7 +16,7 @@ use crate::membership::peer_info::Inquirer;
 use crate::raft::consensus::{Consensus, Leadership, Member};
 
 /// From one try to the next: an election is over by then.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the other node may take to lead. A few milliseconds, if it is fit.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// An entry that is not committed from one look to the next is worth a question to the others.
@@ -43,7 +43,7 @@ impl Handover {
                     return;
                 }
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 

@@ -30,7 +30,7 @@ use crate::raft::membership::{Change, under_way};
 use crate::state::replica::Replica;
 
 /// A node that the leader has not heard from for this long is not there, whatever the heartbeat.
-pub(crate) const UNHEARD: Duration = Duration::from_secs(1);
+pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 /// Between two looks at nodes without a vote.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -60,7 +60,7 @@ fn unfit(reason: &'static str, message: String) -> RequestError {
 impl Member {
     /// Whether the leader hears from it.
     fn is_heard(&self) -> bool {
-        self.heard.is_some_and(|heard| heard <= UNHEARD)
+        self.heard.is_some_and(|heard| heard <= UNREACHABLE_AFTER)
     }
 }
 

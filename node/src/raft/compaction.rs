@@ -19,7 +19,7 @@ use crate::config::Compaction;
 /// *Consensus: Bridging Theory and Practice*, 5.1.2).
 const EXPANSION: u64 = 4;
 /// Entries are not purged for their bytes before they are so old: who is sent a snapshot needs those that come meanwhile.
-const YOUNG: Duration = Duration::from_secs(10);
+const MIN_PURGE_AGE: Duration = Duration::from_secs(10);
 /// A snapshot of this size takes about as long to load as the configured replay takes. A larger one allows a longer replay in
 /// proportion; otherwise a busy node with a large state would write snapshots without a pause.
 const REPLAY_BYTES: u64 = 32 << 20;
@@ -106,7 +106,7 @@ impl Compactor {
         self.replay = Replay::default();
         let Kept { after, since, bytes } = *self.kept.get_or_insert(Kept::after(index, now));
         // Who lacks more than these entries is better off with a snapshot.
-        if self.weight(bytes) > self.settings.keep && bytes >= size && now >= since + YOUNG {
+        if self.weight(bytes) > self.settings.keep && bytes >= size && now >= since + MIN_PURGE_AGE {
             self.superfluous.send_replace(after);
             self.kept = Some(Kept::after(index, now));
         }

@@ -49,7 +49,7 @@ use super::types::{EntryBytes, Membership, Raft, TypeConfig};
 use super::unknown_peers::Hearsay;
 use super::validation::Admission;
 use super::{ENTRY_LIMIT, addressee};
-use crate::admission::fair_queue::Turns;
+use crate::admission::fair_queue::FairQueue;
 use crate::config::{NodeConfig, Seams, Timings};
 use crate::error::FailureCause;
 use crate::raft::disk_watchdog;
@@ -78,7 +78,7 @@ pub(crate) struct Consensus {
     admission: Arc<Admission>,
     heard: Heard,
     replica: Arc<Replica>,
-    turns: Turns,
+    turns: FairQueue,
     reads: Reads,
     groups: Groups,
     leadership: watch::Receiver<Leadership>,
@@ -182,7 +182,7 @@ pub(crate) async fn start(
         tokio::spawn(listen(raft.clone(), heard.clone(), (leadership.clone(), hangs.clone()), config.timings));
     let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, tell_hang));
     let peers = Arc::new(config.peers);
-    let turns = Turns::new();
+    let turns = FairQueue::new();
     let (reads, confirming) = Reads::new(raft.clone(), witnesses);
     let (groups, committing) = Groups::new(raft.clone());
     let purging = tokio::spawn(purge(raft.clone(), superfluous));

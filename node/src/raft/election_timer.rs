@@ -29,11 +29,11 @@ use crate::config::Timings;
 use crate::runtime::simulation::is_simulated;
 
 /// Looks in the shortest election timeout.
-const LOOKS: u32 = 12;
+const CHECKS_PER_TIMEOUT: u32 = 12;
 /// Looks that a leader sleeps at a time. It has to notice within an election timeout that it may no longer stand.
 const LEADER_LOOKS: u32 = 8;
 /// Looks for which a node stands back: others have time for several elections.
-const STANDING_BACK: u32 = 16 * LOOKS;
+const STANDING_BACK: u32 = 16 * CHECKS_PER_TIMEOUT;
 
 /// Under overload, election timeouts per unit of slowdown. Under heavy overload the product exceeds the second for which a leader avoids a follower that
 /// answered late.
@@ -119,7 +119,7 @@ impl Silence {
             *self = Silence { heard, looks: 0 };
         }
         // Until it hears one, a node knows of no leader to wait for.
-        heard == 0 || self.looks >= LOOKS
+        heard == 0 || self.looks >= CHECKS_PER_TIMEOUT
     }
 
     /// Counts all but the last of the looks that one sleep stood for. The last message is `age` looks old.
@@ -134,12 +134,12 @@ impl Silence {
 
     /// The looks that can pass before the silence is about to matter.
     fn slack(&self) -> u32 {
-        (LOOKS - 1).saturating_sub(self.looks).max(1)
+        (CHECKS_PER_TIMEOUT - 1).saturating_sub(self.looks).max(1)
     }
 
     /// Whether this host's overload explains the silence. An election would add load, and its winner would be just as late.
     fn is_explained_by(&self, load: Load) -> bool {
-        self.heard > 0 && load.is_overload() && self.looks < LOOKS * OVERLOAD_TIMEOUTS * load.slowdown()
+        self.heard > 0 && load.is_overload() && self.looks < CHECKS_PER_TIMEOUT * OVERLOAD_TIMEOUTS * load.slowdown()
     }
 }
 
@@ -178,7 +178,7 @@ pub(super) async fn listen(
     (leadership, hangs): (watch::Receiver<Leadership>, watch::Receiver<bool>),
     timings: Timings,
 ) {
-    let look = timings.election_min / LOOKS;
+    let look = timings.election_min / CHECKS_PER_TIMEOUT;
     let mut silence = Silence::default();
     let timeout_polls = timings.election_max.as_micros() / look.as_micros().max(1);
     let mut contact = Contact::new(u16::try_from(timeout_polls).unwrap_or(u16::MAX).into());
@@ -231,10 +231,10 @@ mod tests {
         let mut silence = Silence::default();
         assert!(silence.look(0), "there is no leader yet");
         assert!(!silence.look(1));
-        assert!((1..LOOKS).all(|_| !silence.look(1)));
+        assert!((1..CHECKS_PER_TIMEOUT).all(|_| !silence.look(1)));
         assert!(silence.look(1) && silence.look(1));
         assert!(!silence.look(2), "it is back");
-        assert!((1..LOOKS).all(|_| !silence.look(2)));
+        assert!((1..CHECKS_PER_TIMEOUT).all(|_| !silence.look(2)));
         assert!(silence.look(2));
     }
 
@@ -249,16 +249,16 @@ mod tests {
                 (now, sleeps) = (now + slept, sleeps + 1);
                 silence.skip(heard(now), slept, now.saturating_sub(last_message));
             }
-            assert_eq!(now, last_message + LOOKS);
-            assert!(sleeps <= 3 + last_message / (LOOKS - 1), "{sleeps} sleeps until look {now}");
+            assert_eq!(now, last_message + CHECKS_PER_TIMEOUT);
+            assert!(sleeps <= 3 + last_message / (CHECKS_PER_TIMEOUT - 1), "{sleeps} sleeps until look {now}");
         }
     }
 
     #[test]
     fn overload_delays_an_election_for_a_bounded_time() {
         let after = |looks| Silence { heard: 1, looks };
-        assert!(!after(LOOKS).is_explained_by(Load(2)));
-        assert!(after(20 * LOOKS).is_explained_by(Load(30)));
-        assert!(!after(30 * LOOKS).is_explained_by(Load(1_000)));
+        assert!(!after(CHECKS_PER_TIMEOUT).is_explained_by(Load(2)));
+        assert!(after(20 * CHECKS_PER_TIMEOUT).is_explained_by(Load(30)));
+        assert!(!after(30 * CHECKS_PER_TIMEOUT).is_explained_by(Load(1_000)));
     }
 }

@@ -24,7 +24,7 @@ pub(super) const MEMBERS: usize = 4_096;
 /// For so long at most a group waits for the one before: where the others are far away, many are under way at a time.
 const LINGER: Duration = Duration::from_millis(2);
 /// How often at most others get their turn on this thread before a group is closed.
-const LOOKS: usize = 4;
+const MAX_YIELDS: usize = 4;
 
 type Answer = Result<Committed, RequestError>;
 type Tell = oneshot::Sender<Vec<Answer>>;
@@ -62,7 +62,7 @@ impl Groups {
 /// The next who ask, with those whose requests have arrived and are not decoded yet; `None` once nobody can ask.
 pub(super) async fn gather<T>(asked: &mut mpsc::Receiver<T>) -> Option<Vec<T>> {
     let mut group = vec![asked.recv().await?];
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_YIELDS {
         let waiting = asked.len();
         yield_now().await;
         if asked.len() == waiting {

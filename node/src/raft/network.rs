@@ -51,7 +51,7 @@ use super::{ADDRESSEE, MESSAGE, MESSAGE_LIMIT, addressee};
 use crate::config::{NodeConfig, Timings};
 
 /// How long the news of a commit waits for entries that it can travel with.
-const COMPANY: Duration = Duration::from_millis(2);
+const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(2);
 
 type Error = RPCError<TypeConfig>;
 
@@ -341,7 +341,7 @@ fn with_commits_on_entries(
         let mut request = requests.next().await?;
         // The first one asks where the logs match.
         while request.entries.is_empty() && !is_first {
-            let Ok(Some(next)) = timeout(COMPANY, requests.next()).await else { break };
+            let Ok(Some(next)) = timeout(COMMIT_PIGGYBACK_DELAY, requests.next()).await else { break };
             request = next;
         }
         Some((request, (requests, false)))

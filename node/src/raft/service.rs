@@ -31,7 +31,7 @@ use crate::runtime::threads::beside;
 use crate::storage::free_space::Space;
 
 /// Longer messages than this are decoded beside the tasks that serve the consensus.
-const LONG: usize = 64 << 10;
+const LARGE_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The service between nodes.
 pub(crate) struct RaftService {
@@ -231,7 +231,7 @@ impl Appends {
 }
 
 async fn judge(admission: Arc<Admission>, message: RaftMessage) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
-    let long = message.payload.len() > LONG;
+    let long = message.payload.len() > LARGE_MESSAGE_BYTES;
     let judge = move || {
         let request = read(&message)?;
         admission.append(&request)?;

@@ -50,7 +50,7 @@ const TOKEN_CONTEXT: &str = "rekindle local supervisor's token";
 /// Bytes of an agent's token.
 const TOKEN_LIMIT: usize = 64;
 /// Sessions that an agent may ask about with one renewal.
-const KEPT: usize = 64;
+const MAX_SESSIONS_PER_RENEWAL: usize = 64;
 
 /// Serves agents.
 #[derive(Clone)]
@@ -291,7 +291,7 @@ impl AgentsService {
 
     /// Those sessions that were started, as far as this node has applied the log, and are not known any more.
     fn forgotten(&self, mut sessions: Vec<v1::KeptSession>) -> Vec<v1::KeptSession> {
-        sessions.truncate(KEPT);
+        sessions.truncate(MAX_SESSIONS_PER_RENEWAL);
         self.replica.look(|state, applied| {
             let stands = |kept: &v1::KeptSession| {
                 let id = SessionId(kept.session.clone());

@@ -29,7 +29,7 @@ const AUDIT: &str = "rekindle_audit";
 /// A log filter under which these lines are written.
 pub const AUDIT_LOG: &str = "rekindle_audit=info";
 /// Characters of what somebody else wrote.
-const LONGEST: usize = 100;
+const MAX_LOGGED_CHARS: usize = 100;
 const HINT: &str = "hint: --token-file shows a token, which `rekindle cluster token create` makes; --secret-file shows the \
                     secret of the cluster";
 
@@ -292,7 +292,7 @@ impl Caller {
         if let Some(change) = T::CHANGE
             && self.admission.consensus.leading().is_ok()
         {
-            let (who, from, what) = (self.to_string(), &*self.from, printable::excerpt(&about, LONGEST));
+            let (who, from, what) = (self.to_string(), &*self.from, printable::excerpt(&about, MAX_LOGGED_CHARS));
             tracing::info!(target: AUDIT, who, from, what, "{change}");
         }
         Ok(())
@@ -307,7 +307,7 @@ impl Caller {
         if access.covers(session) {
             return Ok(());
         }
-        let (prefix, session) = (&access.sessions, printable::excerpt(session, LONGEST));
+        let (prefix, session) = (&access.sessions, printable::excerpt(session, MAX_LOGGED_CHARS));
         let message =
             format!("{self} is for sessions whose names begin with `{prefix}`, and not for `{session}`\n{HINT}");
         Err(RequestError::Forbidden { message })

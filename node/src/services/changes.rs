@@ -20,9 +20,9 @@ use crate::state::journal::{Compacted, Journal, Noted};
 
 /// Where nothing happens for so long, the watcher is told how far the log is: then it can go on at a node that began with a snapshot
 /// since the last event.
-const QUIET: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// A follower may hear of a revision so much later than whoever was told of it by the leader.
-const BEHIND: Duration = Duration::from_millis(250);
+const FOLLOWER_LAG: Duration = Duration::from_millis(250);
 
 struct Watch {
     service: ClusterService,
@@ -46,7 +46,7 @@ pub(super) async fn watch(
     let applied = || *service.replica.applied().borrow();
     if let Some(after) = after {
         // If it does not get there, the leader is asked.
-        drop(timeout(BEHIND, service.replica.applied().wait_for(|applied| *applied >= after)).await);
+        drop(timeout(FOLLOWER_LAG, service.replica.applied().wait_for(|applied| *applied >= after)).await);
     }
     // Only the leader can tell what now is.
     if after.is_none_or(|after| after > applied()) {
@@ -73,7 +73,7 @@ impl Watch {
         let consensus = &self.service.consensus;
         let (heard, committed) = (consensus.heard_leaders(), consensus.heard_committed());
         let applied = || *self.service.replica.applied().borrow();
-        let (began_at, end) = (applied(), Instant::now() + QUIET);
+        let (began_at, end) = (applied(), Instant::now() + KEEPALIVE_INTERVAL);
         loop {
             let reached = applied();
             let noted = match self.journal.borrow_and_update().after(self.revision) {

@@ -19,7 +19,7 @@ use super::apps::sizes::CompiledNetwork;
 use super::authorization::{Admission, Caller};
 use super::prepare::{Compiled, Prepared, cancel_session, delete_protocol, delete_session};
 use super::{backup, changes, commands, describe, logs, members, status, tokens, watch};
-use crate::admission::blocking_pool::{Room, Workshop};
+use crate::admission::blocking_pool::{Room, BlockingPool};
 use crate::leases::Leases;
 use crate::membership::feature_level::Levels;
 use crate::membership::members::Members;
@@ -48,10 +48,10 @@ pub(crate) struct ClusterService {
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
     /// Compile protocols.
-    pub(crate) compilers: Workshop<Compiled>,
-    pub(crate) networks: Workshop<CompiledNetwork>,
+    pub(crate) compilers: BlockingPool<Compiled>,
+    pub(crate) networks: BlockingPool<CompiledNetwork>,
     /// Compute recovery tables.
-    pub(crate) tables: Workshop<Arc<request::RecoveryTable>>,
+    pub(crate) tables: BlockingPool<Arc<request::RecoveryTable>>,
     pub(crate) room: Room,
     /// For files of the whole state, which may take long: nothing else waits for that.
     pub(crate) saving: Room,

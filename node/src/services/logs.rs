@@ -14,7 +14,7 @@ use rekindle_statemachine::ids::{AgentId, Generation, SessionId};
 use super::cluster::ClusterService;
 
 /// Places in one question.
-const PLACES: usize = 256;
+const MAX_PROCESSES_PER_REQUEST: usize = 256;
 
 /// Which processes have logs, and where.
 pub(super) async fn list(
@@ -50,8 +50,8 @@ pub(super) async fn read(
 ) -> Result<v1::AgentLogs, RequestError> {
     service.consensus.leading()?;
     let v1::ReadLogsRequest { session, generation, agent, from } = request;
-    if from.is_empty() || from.len() > PLACES {
-        return Err(RequestError::invalid(format!("lines of 1 to {PLACES} processes can be asked for at once")));
+    if from.is_empty() || from.len() > MAX_PROCESSES_PER_REQUEST {
+        return Err(RequestError::invalid(format!("lines of 1 to {MAX_PROCESSES_PER_REQUEST} processes can be asked for at once")));
     }
     let asked = v1::AskLogs { number: 0, session, generation, from };
     Ok(ask(service, AgentId(agent), asked).await)

@@ -13,12 +13,12 @@ use tokio::time::Instant;
 
 use super::cluster::ClusterService;
 use crate::leases::millis;
-use crate::membership::members::UNHEARD;
+use crate::membership::members::UNREACHABLE_AFTER;
 use crate::raft::consensus::{Leadership, Member, Progress};
 
 /// What the node that answers believes of a member.
 fn role(member: &Member, own: NodeId, leader: Option<NodeId>) -> NodeRole {
-    let unheard = member.heard.is_some_and(|heard| heard > UNHEARD);
+    let unheard = member.heard.is_some_and(|heard| heard > UNREACHABLE_AFTER);
     match leader {
         Some(leader) if leader == member.id => NodeRole::Leader,
         _ if !member.voter => NodeRole::Learner,

@@ -15,7 +15,7 @@ use rekindle_statemachine::limits::PROTOCOLS;
 /// Events that are kept.
 const EVENTS: usize = 16_384;
 /// Events that are read at once, and the rest of the last one's entry.
-const AT_ONCE: usize = 64;
+const BATCH_SIZE: usize = 64;
 
 /// An event with the index of its entry.
 pub(crate) type Noted = (u64, Arc<Happened>);
@@ -66,7 +66,7 @@ impl Journal {
             return Err(Compacted(self.complete_after));
         }
         let first = self.events.partition_point(|(at, _)| *at <= index);
-        let last = self.events.get(first + AT_ONCE).map_or(u64::MAX, |(at, _)| *at);
+        let last = self.events.get(first + BATCH_SIZE).map_or(u64::MAX, |(at, _)| *at);
         Ok(self.events.range(first..).take_while(|(at, _)| *at <= last).cloned().collect())
     }
 }

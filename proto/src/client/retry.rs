@@ -6,8 +6,8 @@ use rekindle_net::backoff::Backoff;
 
 const FIRST: Duration = Duration::from_millis(10);
 /// An election takes a third of a second: to wait longer than this would be felt.
-const LONGEST: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(super) const fn backoff() -> Backoff {
-    Backoff::new(FIRST, LONGEST)
+    Backoff::new(FIRST, MAX_BACKOFF)
 }

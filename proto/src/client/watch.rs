@@ -23,7 +23,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) trait Subject: Clone + Send + Sync {
     type Item: Send;
     /// Whether each node says something first, also one that has nothing to tell for ever after.
-    const GREETS: bool;
+    const SENDS_INITIAL_MESSAGE: bool;
 
     fn open(self, node: Asked) -> impl Future<Output = Result<Response<Streaming<Self::Item>>, Status>> + Send;
 
@@ -35,7 +35,7 @@ pub(super) trait Subject: Clone + Send + Sync {
 
 impl Subject for v1::WatchSessionRequest {
     type Item = v1::SessionEvent;
-    const GREETS: bool = false;
+    const SENDS_INITIAL_MESSAGE: bool = false;
 
     async fn open(self, mut node: Asked) -> Result<Response<Streaming<Self::Item>>, Status> {
         node.watch_session(self).await
@@ -57,7 +57,7 @@ impl Subject for v1::WatchSessionRequest {
 
 impl Subject for v1::WatchSessionsRequest {
     type Item = v1::Changes;
-    const GREETS: bool = true;
+    const SENDS_INITIAL_MESSAGE: bool = true;
 
     async fn open(self, mut node: Asked) -> Result<Response<Streaming<Self::Item>>, Status> {
         node.watch_sessions(self).await
@@ -125,7 +125,7 @@ pub(super) fn follow<S: Subject>(
 impl<S: Subject> Watch<S> {
     async fn next(&mut self) -> Result<S::Item, ClientError> {
         loop {
-            let is_greeting = S::GREETS && self.open.is_none();
+            let is_greeting = S::SENDS_INITIAL_MESSAGE && self.open.is_none();
             let (node, mut events) = match self.open.take() {
                 Some(open) => open,
                 None => self.reopen().await?,

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 /// Characters of an identifier that stands for one name. Names may have 256, and several stand in a line.
-const LONGEST: usize = 30;
+const MAX_NAME_CHARS: usize = 30;
 
 /// Words that cannot be identifiers in Python or in Rust. An API has the same names in both languages.
 #[rustfmt::skip]
@@ -98,7 +98,7 @@ pub(super) fn pascal(name: &str) -> String {
 
 /// What is left of a name that is too long for its part of a line.
 pub(super) fn short(name: &str) -> &str {
-    &name[..name.len().min(LONGEST)]
+    &name[..name.len().min(MAX_NAME_CHARS)]
 }
 
 /// The words of a name, in small letters.

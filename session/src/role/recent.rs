@@ -7,7 +7,7 @@ use rekindle_protocol::image::{Direction, Machine, RoleId};
 use rekindle_statemachine::printable;
 
 /// Events that are kept.
-const KEPT: usize = 256;
+const MAX_EVENTS: usize = 256;
 /// Characters of a label that are told.
 const LONGEST_LABEL: usize = 100;
 
@@ -37,7 +37,7 @@ pub struct RoleEvent {
 impl Recent {
     /// The end of a history; `None` if that is no path of the machine.
     pub(crate) fn of(history: &History, machine: &Machine) -> Option<Self> {
-        let first = history.steps.len().saturating_sub(KEPT);
+        let first = history.steps.len().saturating_sub(MAX_EVENTS);
         let base = history.at(machine, history.base.position + first as u64).ok()?;
         Some(Recent { base, steps: history.steps[first..].iter().copied().collect() })
     }
@@ -45,7 +45,7 @@ impl Recent {
     /// One more event.
     pub(crate) fn push(&mut self, step: u16, machine: &Machine) {
         self.steps.push_back(step);
-        if self.steps.len() > KEPT
+        if self.steps.len() > MAX_EVENTS
             && let Some(oldest) = self.steps.pop_front()
         {
             let passed = self.base.go_on(machine, &[oldest], &[]);
@@ -97,12 +97,12 @@ mod tests {
         assert_eq!(recent.events(machine, 2), [event(2, Direction::Receive, "pong", 1), third.clone()]);
         history.forget_before(machine, 2).expect("a path");
         assert_eq!(Recent::of(&history, machine).expect("a path").events(machine, 9), [third]);
-        for _ in 0..2 * KEPT {
+        for _ in 0..2 * MAX_EVENTS {
             recent.push(0, machine);
         }
         let events = recent.events(machine, usize::MAX);
-        assert_eq!(events.len(), KEPT);
-        let last = 2 * KEPT as u64 + 3;
+        assert_eq!(events.len(), MAX_EVENTS);
+        let last = 2 * MAX_EVENTS as u64 + 3;
         assert_eq!(events.last(), Some(&event(last, Direction::Send, "ping", last.div_ceil(2))));
     }
 }

@@ -1,12 +1,12 @@
 //! Single rules of a session that no random schedule would miss or notice.
 
-mod endings;
+mod exits;
 mod failures;
 mod limits;
-mod moving;
+mod relocation;
 mod outputs;
 mod pressure;
-mod saving;
+mod checkpoints;
 mod steps;
 mod waits;
 

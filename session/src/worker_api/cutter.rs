@@ -5,7 +5,7 @@
 
 use serde_json::value::RawValue;
 
-use super::{LONG, WorkerLine};
+use super::{LARGE_LINE_BYTES, WorkerLine};
 
 /// Some programs begin their output with it. It is no part of the text.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -57,7 +57,7 @@ impl LineCutter {
             } else {
                 self.partial.extend_from_slice(text);
                 let mut line = std::mem::take(&mut self.partial);
-                if length >= LONG && object(&line).is_some_and(|length| line[length..].trim_ascii().is_empty()) {
+                if length >= LARGE_LINE_BYTES && object(&line).is_some_and(|length| line[length..].trim_ascii().is_empty()) {
                     lines.push((WorkerLine::take_over(line), length + 1));
                     self.begun = true;
                     continue;
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn a_long_line_is_understood_as_a_short_one_is() {
-        let long = "x".repeat(LONG);
+        let long = "x".repeat(LARGE_LINE_BYTES);
         for text in [
             format!(r#"{{"payload": ["é", "{long}"] ,"type":"send","to":"A","label":"price"}}"#),
             format!(r#"{{"type":"checkpoint","data":"{long}"}}"#),
@@ -143,9 +143,9 @@ mod tests {
             format!(r#"{{"type":"send","payload":"{long}"}}"#),
             format!("{long}{{"),
         ] {
-            let (mut lines, mut cutter) = (Vec::new(), LineCutter::new(2 * LONG));
-            cutter.push(&text.as_bytes()[..LONG], &mut lines);
-            cutter.push(&text.as_bytes()[LONG..], &mut lines);
+            let (mut lines, mut cutter) = (Vec::new(), LineCutter::new(2 * LARGE_LINE_BYTES));
+            cutter.push(&text.as_bytes()[..LARGE_LINE_BYTES], &mut lines);
+            cutter.push(&text.as_bytes()[LARGE_LINE_BYTES..], &mut lines);
             cutter.push(b"\n", &mut lines);
             let [(line, length)] = lines.as_slice() else { panic!("{lines:?}") };
             assert_eq!(*length, text.len() + 1);

@@ -13,8 +13,8 @@ use crate::ids::{AgentId, AgentInstance, SessionId, StoreId};
 use crate::limits;
 use crate::machine::StateMachine;
 use crate::rules::agent_loss::Gone;
-use crate::rules::scene::Moment;
-use crate::rules::{agent_loss, departure, placement};
+use crate::rules::context::Moment;
+use crate::rules::{agent_loss, relocation, placement};
 use crate::session::{Phase, Role, Session};
 use crate::traits::Traits;
 
@@ -299,7 +299,7 @@ impl StateMachine {
             self.on(moment, &session, |scene, session| {
                 agent_loss::come_home(scene, session, effects);
                 placement::place_waiting(scene, session, effects);
-                departure::call_back(scene, session, effects);
+                relocation::call_back(scene, session, effects);
                 Ok(Reply::Done)
             })?;
         }

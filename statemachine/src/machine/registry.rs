@@ -6,7 +6,7 @@ use super::StateMachine;
 use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::{Generation, ProtocolId, SessionId};
-use crate::rules::scene::{Moment, require_named};
+use crate::rules::context::{Moment, require_named};
 use crate::rules::start::Launch;
 use crate::rules::{placement, start};
 use crate::shared::Shared;

@@ -4,10 +4,10 @@ use super::StateMachine;
 use crate::command::{AgentReport, Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::EntryTime;
-use crate::rules::scene::{Moment, Process, Report};
+use crate::rules::context::{Moment, Process, Report};
 use crate::rules::{
-    acknowledgement, checkpoint, deadlock, departure, failure, finish, giving, hold, letting_go, position, saving,
-    saying, stepping, version,
+    acknowledgement, checkpoint, deadlock, relocation, failure, finish, emit, blocked, release, position, checkpoint_request,
+    signal, step, version,
 };
 
 impl StateMachine {
@@ -58,7 +58,7 @@ impl StateMachine {
             }
             AgentReport::LeaveRole { session, generation, role, incarnation, history } => {
                 let report = Report { process: process(generation, role, incarnation), history };
-                self.on(moment, session, |scene, session| departure::leave_role(scene, session, report, effects))
+                self.on(moment, session, |scene, session| relocation::leave_role(scene, session, report, effects))
             }
             AgentReport::StoreCheckpoint { session, generation, role, incarnation, after, steps, raised, data } => {
                 let process = process(generation, role, incarnation);
@@ -88,28 +88,28 @@ impl StateMachine {
             AgentReport::RequestCheckpoints { session, generation, role, incarnation, stable, every } => {
                 let process = process(generation, role, incarnation);
                 self.on(moment, session, |scene, session| {
-                    saving::request_checkpoints(scene, session, process, (*stable, *every), effects)
+                    checkpoint_request::request_checkpoints(scene, session, process, (*stable, *every), effects)
                 })
             }
             AgentReport::RecordQuestion { session, generation, role, incarnation, position, sent, digest } => {
                 let process = process(generation, role, incarnation);
                 self.on(moment, session, |scene, session| {
-                    saying::record_question(scene, session, process, (*position, *sent), *digest)
+                    signal::record_question(scene, session, process, (*position, *sent), *digest)
                 })
             }
             AgentReport::LetGo { session, generation, role, agent, revision } => {
                 self.on(moment, session, |scene, session| {
-                    letting_go::let_go(scene, session, (*generation, *role), (agent, *revision), effects)
+                    release::let_go(scene, session, (*generation, *role), (agent, *revision), effects)
                 })
             }
             AgentReport::Warn { session, generation, role, incarnation, warning } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| hold::warn(scene, session, process, warning))
+                self.on(moment, session, |scene, session| blocked::warn(scene, session, process, warning))
             }
             AgentReport::ReportHold { session, generation, role, incarnation, hold: why } => {
                 let process = process(generation, role, incarnation);
                 self.on(moment, session, |scene, session| {
-                    hold::report_hold(scene, session, process, why.as_ref(), effects)
+                    blocked::report_hold(scene, session, process, why.as_ref(), effects)
                 })
             }
             AgentReport::ReportVersion { session, generation, role, incarnation, version } => {
@@ -125,17 +125,17 @@ impl StateMachine {
             AgentReport::BeginStep { session, generation, role, incarnation, number, key, position } => {
                 let process = process(generation, role, incarnation);
                 self.on(moment, session, |scene, session| {
-                    stepping::begin(scene, session, process, (key, *number), *position)
+                    step::begin(scene, session, process, (key, *number), *position)
                 })
             }
             AgentReport::EndStep { session, generation, role, incarnation, key, result, position } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |_, session| stepping::end(session, process, key, result, *position))
+                self.on(moment, session, |_, session| step::end(session, process, key, result, *position))
             }
             AgentReport::GiveOut { session, generation, role, incarnation, number, stands_from, data } => {
                 let process = process(generation, role, incarnation);
                 let place = (*number, *stands_from);
-                self.on(moment, session, |scene, session| giving::give_out(scene, session, process, place, data))
+                self.on(moment, session, |scene, session| emit::give_out(scene, session, process, place, data))
             }
         }
     }

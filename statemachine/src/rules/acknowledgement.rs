@@ -7,8 +7,8 @@ use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::ids::RecoveryNumber;
 use crate::recovery::{Acknowledged, Ending, Restoring, Stage};
-use crate::rules::scene::{Process, Scene, require_current};
-use crate::rules::{forgetting, orders, transfer};
+use crate::rules::context::{Process, RuleContext, require_current};
+use crate::rules::{garbage_collection, directives, transfer};
 use crate::session::{Phase, Role, Session};
 
 /// Handles [`AgentReport::AcknowledgeRestore`](crate::command::AgentReport::AcknowledgeRestore).
@@ -16,7 +16,7 @@ use crate::session::{Phase, Role, Session};
 /// Only the last order counts, because an earlier one may not have known where every role is. A role that acknowledged an
 /// earlier one is where it is to be all the same: the next recovery does not count it as failed.
 pub(crate) fn acknowledge(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     number: RecoveryNumber,
@@ -44,7 +44,7 @@ pub(crate) fn acknowledge(
         resume(scene, session, effects);
     } else if has_moved {
         // The directives no longer name the source.
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
     }
     Ok(Reply::Done)
 }
@@ -60,7 +60,7 @@ fn is_complete(open: &Restoring, roles: &[Role], revision: u64) -> bool {
     (0u16..).map(RoleId).zip(roles).all(there)
 }
 
-fn resume(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+fn resume(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let (time, by) = (scene.moment.time, scene.moment.proposer);
     if let Phase::Restoring(open) = std::mem::replace(&mut session.phase, Phase::Running) {
         let Restoring { opening, decision, .. } = *open;
@@ -72,10 +72,10 @@ fn resume(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
         role.restarting = false;
         (role.former, role.delay_ms) = (None, 0);
     }
-    orders::order_everyone(session, effects);
+    directives::order_everyone(session, effects);
     if session.spec.max_rollback.is_some() {
         // The recovery has shown how far all are, and they may wait for each other to save their states.
-        forgetting::forget(scene, session, effects);
+        garbage_collection::forget(scene, session, effects);
     }
-    forgetting::forget_if_awaited(scene, session, effects);
+    garbage_collection::forget_if_awaited(scene, session, effects);
 }

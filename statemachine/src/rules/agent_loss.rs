@@ -16,10 +16,10 @@ use crate::effect::Effect;
 use crate::features::Feature;
 use crate::ids::{AgentId, StoreId};
 use crate::recovery::FailedRole;
-use crate::rules::opening::{self, Failure};
+use crate::rules::recovery_start::{self, Failure};
 use crate::rules::placement::{is_there, owner};
-use crate::rules::scene::Scene;
-use crate::rules::{budget, ending, orders, pause, placement, transfer, trouble};
+use crate::rules::context::RuleContext;
+use crate::rules::{budget, session_end, directives, pause, placement, transfer, crash_loop};
 use crate::session::{Phase, Role, Session};
 use crate::spec::Rules;
 
@@ -36,7 +36,7 @@ pub(crate) enum Gone {
 
 /// Takes an agent, or what is gone of it, out of a session.
 pub(crate) fn lose_agent(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     agent: &AgentId,
     gone: Gone,
@@ -52,7 +52,7 @@ pub(crate) fn lose_agent(
 
 /// Opens a recovery for the roles that failed, if any did.
 fn fail_roles(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     gone: Gone,
     lost: Option<&AgentId>,
@@ -63,7 +63,7 @@ fn fail_roles(
         return;
     }
     let (retention, rules) = (session.spec.retention, session.spec.rules);
-    let lost_before = trouble::lost_lately(session, scene.moment.time);
+    let lost_before = crash_loop::lost_lately(session, scene.moment.time);
     let (mut fresh, mut left) = (Vec::new(), false);
     let kinds: Vec<Option<FailureKind>> = session.roles.iter().map(failure).collect();
     if kinds.iter().any(Option::is_some) {
@@ -77,7 +77,7 @@ fn fail_roles(
             continue;
         }
         let known = role.home.is_none() || kind == FailureKind::Host || role.restarting || role.done;
-        let history = known.then(|| opening::history_after(role, kind, retention));
+        let history = known.then(|| recovery_start::history_after(role, kind, retention));
         if kind == FailureKind::Host {
             role.home = None;
         }
@@ -87,7 +87,7 @@ fn fail_roles(
         let is_free = retention != Retention::Durable && session.spec.placement.preferred(id).is_none();
         let again = rules == Rules::Current && is_free && lost_before.contains(&id);
         if let Some(agent) = lost.filter(|lost| again && role.agent.as_ref() == Some(lost)) {
-            trouble::note_unfit(role, agent.clone(), cause.to_string(), scene.moment.time);
+            crash_loop::note_unfit(role, agent.clone(), cause.to_string(), scene.moment.time);
         }
         // Whoever was about to get its messages may have begun with it, and goes on. Else only who is asked keeps it; the others
         // are placed with the decision. Where nobody else could have it, it was to begin again on the agent that it had left.
@@ -106,7 +106,7 @@ fn fail_roles(
     let Some(first) = fresh.first() else {
         if left && !matches!(session.phase, Phase::Gathering(_)) {
             // Whoever sent it something hears that it has all of that.
-            orders::order_everyone(session, effects);
+            directives::order_everyone(session, effects);
         }
         return;
     };
@@ -115,13 +115,13 @@ fn fail_roles(
         let name = scene.image.role_name(first.failed.role);
         let reason = budget::exhausted(&session.spec, name, &first.failed, fresh.len());
         if budget::ends_sessions(limit) {
-            return ending::fail(scene, session, reason, effects);
+            return session_end::fail(scene, session, reason, effects);
         }
         pause::pause(scene, session, reason);
     }
     let now = scene.moment.time;
     let scope = budget::scope(session.spec.budget, &mut session.failures, now);
-    opening::open(scene, session, fresh, scope, now, effects);
+    recovery_start::open(scene, session, fresh, scope, now, effects);
 }
 
 /// How this fails a role, if it does.
@@ -145,7 +145,7 @@ fn failure_of(role: &Role, agent: &AgentId, gone: Gone) -> Option<FailureKind> {
 
 /// Agents may have come that roles wait for because of their disks. If they have other disks now, those are lost; else a
 /// recovery that waits for what is on them asks.
-pub(crate) fn come_home(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+pub(crate) fn come_home(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let lost = |role: &Role| {
         let home = role.home.as_ref().filter(|_| role.agent.is_none())?;
         (owner(scene, home).is_some() && !is_there(scene, home)).then_some(FailureKind::Host)
@@ -181,8 +181,8 @@ pub(crate) fn come_home(scene: &Scene<'_>, session: &mut Session, effects: &mut 
                 (agent, roles)
             };
             let asked: Vec<_> = back.into_iter().map(ask).collect();
-            orders::order(session, effects, asked.into_iter());
+            directives::order(session, effects, asked.into_iter());
         }
-        Phase::Restoring(_) | Phase::Running | Phase::Ended { .. } => orders::order_everyone(session, effects),
+        Phase::Restoring(_) | Phase::Running | Phase::Ended { .. } => directives::order_everyone(session, effects),
     }
 }

@@ -18,7 +18,7 @@ use crate::recovery::{FailedRole, Scope};
 use crate::spec::{RestartBudget, Rules, SessionSpec};
 
 /// Moments in a window: one lasts a second, if nothing else is said.
-const MOMENTS: u64 = 300;
+const WINDOW_BUCKETS: u64 = 300;
 
 /// What the budget says to one more failure.
 pub(super) enum Verdict {
@@ -51,7 +51,7 @@ pub(super) fn has_common_cause(
     before: Option<EntryTime>,
     now: EntryTime,
 ) -> bool {
-    let moment = budget.window_ms / MOMENTS;
+    let moment = budget.window_ms / WINDOW_BUCKETS;
     let in_common = |last: &EntryTime| match before {
         Some(before) => *last > before,
         None => now.0.saturating_sub(last.0) < moment,

@@ -3,13 +3,13 @@
 use crate::command::{Outcome, Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::Generation;
-use crate::rules::ending;
-use crate::rules::scene::{Scene, require_live, require_named};
+use crate::rules::session_end;
+use crate::rules::context::{RuleContext, require_live, require_named};
 use crate::session::{Phase, Session};
 
 /// Handles [`Command::CancelSession`](crate::command::Command::CancelSession).
 pub(crate) fn cancel(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     named: Generation,
     effects: &mut Vec<Effect>,
@@ -19,6 +19,6 @@ pub(crate) fn cancel(
         return Ok(Reply::Done);
     }
     require_live(session)?;
-    ending::end(scene, session, Outcome::Cancelled, None, effects);
+    session_end::end(scene, session, Outcome::Cancelled, None, effects);
     Ok(Reply::Done)
 }

@@ -7,15 +7,15 @@
 //!
 //! Cost: that of the events since the last one, whatever the role did before.
 
-use rekindle_protocol::history::{FARTHEST, History};
+use rekindle_protocol::history::{MAX_POSITION, History};
 use rekindle_protocol::image::{Machine, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
 
 use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::limits;
-use crate::rules::scene::{Process, Scene, being_replaced, held_at, reconcile, require_current};
-use crate::rules::{forgetting, orders};
+use crate::rules::context::{Process, RuleContext, being_replaced, held_at, reconcile, require_current};
+use crate::rules::{garbage_collection, directives};
 use crate::saved::{Blob, SavedState};
 use crate::session::{Phase, Role, Session};
 use crate::shared::Shared;
@@ -37,7 +37,7 @@ pub(crate) struct Saved<'a> {
 
 /// Handles [`AgentReport::StoreCheckpoint`](crate::command::AgentReport::StoreCheckpoint).
 pub(crate) fn store_checkpoint(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     saved: &Saved<'_>,
@@ -54,8 +54,8 @@ pub(crate) fn store_checkpoint(
     if role.restarting || failed {
         return Err(being_replaced(process, name, "is being restarted"));
     }
-    let is_near = |&(_, border): &(u64, u64)| border <= FARTHEST;
-    if saved.after > FARTHEST || !saved.raised.unwrap_or_default().iter().all(is_near) {
+    let is_near = |&(_, border): &(u64, u64)| border <= MAX_POSITION;
+    if saved.after > MAX_POSITION || !saved.raised.unwrap_or_default().iter().all(is_near) {
         return Err(Rejection::Invalid(format!("nobody has done what role `{name}` is said to have")));
     }
     if saved.after + (saved.steps.len() as u64) < role.stable() {
@@ -85,12 +85,12 @@ pub(crate) fn store_checkpoint(
     }
     if saved.raised.is_some() {
         session.unsettled += saved.steps.len() as u64;
-        forgetting::forget(scene, session, effects);
+        garbage_collection::forget(scene, session, effects);
     }
     if fewer && effects.is_empty() && session.phase == Phase::Running {
         // Its agent deletes them.
         let agent = session.roles[id.index()].agent.clone();
-        orders::order(session, effects, agent.into_iter().map(|agent| (agent, None)));
+        directives::order(session, effects, agent.into_iter().map(|agent| (agent, None)));
     }
     Ok(Reply::Done)
 }
@@ -102,7 +102,7 @@ fn nth_newest(role: &Role, nth: usize) -> u64 {
     positions.rev().nth(nth - 1).or(oldest).copied().unwrap_or_default()
 }
 
-fn check_size(scene: &Scene<'_>, session: &Session, id: RoleId, data: &SavedState) -> Result<(), Rejection> {
+fn check_size(scene: &RuleContext<'_>, session: &Session, id: RoleId, data: &SavedState) -> Result<(), Rejection> {
     let bytes = data.inline_bytes();
     if bytes > limits::CHECKPOINT_BYTES {
         return Err(Rejection::limit("bytes of a checkpoint in the log", limits::CHECKPOINT_BYTES));
@@ -140,7 +140,7 @@ fn check_name(process: Process, saved: &Saved<'_>) -> Result<(), Rejection> {
 
 /// Adds the events that came since to the known ones; gives the position that they reach.
 fn go_on(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     id: RoleId,
     machine: &Machine,

@@ -21,8 +21,8 @@ use rekindle_protocol::recovery::table::groups;
 use crate::command::{Hold, Rejection, Reply};
 use crate::effect::Effect;
 use crate::recovery::Scope;
-use crate::rules::scene::{Process, Scene, require_current};
-use crate::rules::{forgetting, opening, orders, pause, strategy};
+use crate::rules::context::{Process, RuleContext, require_current};
+use crate::rules::{garbage_collection, recovery_start, directives, pause, strategy};
 use crate::session::{Phase, Role, Session, Waits};
 use crate::spec::{RoleSpec, Strategy};
 use crate::waiting::{Awaits, Blocked, Limit, names};
@@ -32,7 +32,7 @@ const NAMED: usize = 8;
 
 /// Handles [`AgentReport::ReportBlocked`](crate::command::AgentReport::ReportBlocked).
 pub(crate) fn report_blocked(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     blocked: &Blocked,
@@ -49,13 +49,13 @@ pub(crate) fn report_blocked(
     let confirmed = before.is_some_and(|before| before.confirmed || (asked > 0 && revision >= asked));
     session.note_hold(scene.moment.time, process.role, Some(Hold::Others(blocked.on.clone())));
     session.roles[process.role.index()].waits = Some(Waits { blocked: blocked.clone(), asked, confirmed });
-    forgetting::forget_if_awaited(scene, session, effects);
+    garbage_collection::forget_if_awaited(scene, session, effects);
     look(scene, session, process.role, effects);
     Ok(Reply::Done)
 }
 
 /// A role is done: whoever waits for it may wait for ever.
-pub(super) fn look_after(scene: &Scene<'_>, session: &mut Session, done: RoleId, effects: &mut Vec<Effect>) {
+pub(super) fn look_after(scene: &RuleContext<'_>, session: &mut Session, done: RoleId, effects: &mut Vec<Effect>) {
     let waits = |role: &Role| role.waits.as_ref().is_some_and(|waits| waits.blocked.on.whom().contains(&done));
     let waiting: Vec<RoleId> = session.numbered_roles().filter(|(_, role)| waits(role)).map(|(id, _)| id).collect();
     for role in waiting {
@@ -64,7 +64,7 @@ pub(super) fn look_after(scene: &Scene<'_>, session: &mut Session, done: RoleId,
 }
 
 /// Pauses the session if a role waits for ever, or asks those that it depends on whether they still stand where they stood.
-fn look(scene: &Scene<'_>, session: &mut Session, id: RoleId, effects: &mut Vec<Effect>) {
+fn look(scene: &RuleContext<'_>, session: &mut Session, id: RoleId, effects: &mut Vec<Effect>) {
     if !matches!(session.phase, Phase::Running) {
         return;
     }
@@ -78,7 +78,7 @@ fn look(scene: &Scene<'_>, session: &mut Session, id: RoleId, effects: &mut Vec<
     if facts().all(|waits| waits.confirmed) {
         let at_limit = stuck.iter().find_map(|role| limit_story(session, scene.image, *role));
         pause::pause(scene, session, at_limit.unwrap_or_else(|| story(session, scene.image, id)));
-        opening::open(scene, session, Vec::new(), Scope::Minimal, scene.moment.time, effects);
+        recovery_start::open(scene, session, Vec::new(), Scope::Minimal, scene.moment.time, effects);
     }
 }
 
@@ -86,7 +86,7 @@ fn look(scene: &Scene<'_>, session: &mut Session, id: RoleId, effects: &mut Vec<
 fn ask(session: &mut Session, stuck: &[RoleId], effects: &mut Vec<Effect>) {
     let waiting = |role: &RoleId| session.role(*role).filter(|role| !role.done)?.agent.clone();
     let agents: BTreeSet<_> = stuck.iter().filter_map(waiting).collect();
-    orders::order(session, effects, agents.into_iter().map(|agent| (agent, None)));
+    directives::order(session, effects, agents.into_iter().map(|agent| (agent, None)));
     for role in stuck {
         if let Some(waits) = &mut session.roles[role.index()].waits {
             (waits.asked, waits.confirmed) = (session.revision, false);

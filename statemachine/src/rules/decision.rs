@@ -13,15 +13,15 @@ use crate::events::SessionEventKind;
 use crate::features::Feature;
 use crate::ids::Incarnation;
 use crate::recovery::{Decision, Gathering, Opening, Restoring, Undone};
-use crate::rules::scene::Scene;
-use crate::rules::{ending, orders, placement, strategy, version};
+use crate::rules::context::RuleContext;
+use crate::rules::{session_end, directives, placement, strategy, version};
 use crate::session::{Phase, Role, Session};
 use crate::spec::{RoleSpec, Rules};
 
 /// Computes the line of a recovery in which every position is known, and orders it to be carried out.
 ///
 /// The session's phase is the recovery given, or about to be replaced.
-pub(super) fn decide(scene: &Scene<'_>, session: &mut Session, open: Gathering, effects: &mut Vec<Effect>) {
+pub(super) fn decide(scene: &RuleContext<'_>, session: &mut Session, open: Gathering, effects: &mut Vec<Effect>) {
     let over = strategy::start_over(scene, session, &open);
     let starts_over = over.is_some();
     let reasons = if scene.moment.speaks(Feature::ReasonsByRole) { Reasons::ByRole } else { Reasons::ByFirstUse };
@@ -35,7 +35,7 @@ pub(super) fn decide(scene: &Scene<'_>, session: &mut Session, open: Gathering, 
         Ok(line) => line,
         Err(reason) => {
             session.phase = Phase::Gathering(Box::new(Gathering { opening, positions: BTreeMap::new() }));
-            return ending::fail(scene, session, reason, effects);
+            return session_end::fail(scene, session, reason, effects);
         }
     };
     let undone = undone(session, &line, &positions);
@@ -50,7 +50,7 @@ pub(super) fn decide(scene: &Scene<'_>, session: &mut Session, open: Gathering, 
     let decision = Decision { line, time, by, undone };
     session.phase = Phase::Restoring(Box::new(Restoring { opening, decision, acknowledged: BTreeMap::new() }));
     session.tell(time, SessionEventKind::Decided { recovery: number });
-    orders::order_everyone(session, effects);
+    directives::order_everyone(session, effects);
 }
 
 /// What the line takes from each role, whose positions were these.
@@ -70,7 +70,7 @@ fn undone(session: &Session, line: &RecoveryLine, positions: &BTreeMap<RoleId, H
 }
 
 /// The same where the line is none: see [`strategy`].
-fn start_over(scene: &Scene<'_>, roles: &mut [Role], line: &RecoveryLine) {
+fn start_over(scene: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine) {
     for ((machine, role_line), role) in scene.image.machines.iter().zip(&line.roles).zip(roles) {
         if role_line.restarted {
             restart(role, machine, strategy::fresh_history(role_line), 0, &role_line.sent);
@@ -78,7 +78,7 @@ fn start_over(scene: &Scene<'_>, roles: &mut [Role], line: &RecoveryLine) {
     }
 }
 
-fn run<'a>(scene: &Scene<'a>, session: &Session, open: &Gathering) -> Run<'a> {
+fn run<'a>(scene: &RuleContext<'a>, session: &Session, open: &Gathering) -> Run<'a> {
     let role_run = |id: RoleId| {
         let (role, spec) = (session.role(id)?, session.spec.roles.get(id.index())?);
         Some(role_run(&open.opening, id, role, spec, open.positions.get(&id)?))
@@ -87,7 +87,7 @@ fn run<'a>(scene: &Scene<'a>, session: &Session, open: &Gathering) -> Run<'a> {
 }
 
 /// Takes over what the line says of each role that was asked.
-fn follow(scene: &Scene<'_>, roles: &mut [Role], line: &RecoveryLine, mut positions: BTreeMap<RoleId, History>) {
+fn follow(scene: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, mut positions: BTreeMap<RoleId, History>) {
     let machines = scene.image.role_ids().zip(&scene.image.machines);
     for (((id, machine), role_line), role) in machines.zip(&line.roles).zip(roles) {
         let (Some(mut history), Some(position)) = (positions.remove(&id), role_line.position) else { continue };
@@ -128,7 +128,7 @@ fn proven(history: &History, machine: &Machine, role: RoleId, before: u64, line:
 
 /// Messages that were on a disk which is gone prove nothing any more, unless their receivers have taken them at the line. Their
 /// senders have them still, and need not go back; but if a sender's disk is lost too, it must.
-fn disprove(scene: &Scene<'_>, roles: &mut [Role], line: &RecoveryLine, opening: &Opening) {
+fn disprove(scene: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, opening: &Opening) {
     let lost = |role: RoleId| opening.failed.iter().any(|it| it.role == role && it.kind == FailureKind::Host);
     if !opening.failed.iter().any(|failed| failed.kind == FailureKind::Host) {
         return;

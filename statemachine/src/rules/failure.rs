@@ -8,9 +8,9 @@ use crate::effect::Effect;
 use crate::ids::EntryTime;
 use crate::recovery::{FailedRole, Scope};
 use crate::rules::budget::{self, Verdict};
-use crate::rules::opening::{self, Failure};
-use crate::rules::scene::{Process, Report, Scene, reconcile, require_current};
-use crate::rules::{ending, pause, placement, transfer, trouble, version};
+use crate::rules::recovery_start::{self, Failure};
+use crate::rules::context::{Process, Report, RuleContext, reconcile, require_current};
+use crate::rules::{session_end, pause, placement, transfer, crash_loop, version};
 use crate::session::Session;
 use crate::spec::Rules;
 
@@ -24,7 +24,7 @@ pub(crate) struct Seen<'a> {
 
 /// Handles [`AgentReport::ReportFailure`](crate::command::AgentReport::ReportFailure).
 pub(crate) fn report_failure(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     report: Report<'_>,
     seen: &Seen<'_>,
@@ -44,7 +44,7 @@ pub(crate) fn report_failure(
     if let FailureCause::CannotRun { message } = &cause
         && budget::ends_sessions(session.spec.budget)
     {
-        ending::fail(scene, session, format!("role `{name}` cannot run: {message}"), effects);
+        session_end::fail(scene, session, format!("role `{name}` cannot run: {message}"), effects);
         return Ok(Reply::Done);
     }
     let counted = session.open_recovery().is_some_and(|open| open.opening.counts(process.role, process.incarnation));
@@ -56,12 +56,12 @@ pub(crate) fn report_failure(
     let history = if seen.kind == FailureKind::Worker {
         reported
     } else {
-        opening::history_after(&session.roles[process.role.index()], seen.kind, session.spec.retention)
+        recovery_start::history_after(&session.roles[process.role.index()], seen.kind, session.spec.retention)
     };
     let mut failed = FailedRole { role: process.role, kind: seen.kind, cause, incarnation: process.incarnation };
     let Some(scope) = answer(scene, session, &mut failed, history.position()) else {
         let reason = budget::exhausted(&session.spec, name, &failed, session.failures.len());
-        ending::fail(scene, session, reason, effects);
+        session_end::fail(scene, session, reason, effects);
         return Ok(Reply::Done);
     };
     if !is_all {
@@ -70,17 +70,17 @@ pub(crate) fn report_failure(
     let history = if failed.kind == seen.kind {
         history
     } else {
-        opening::history_after(&session.roles[process.role.index()], failed.kind, session.spec.retention)
+        recovery_start::history_after(&session.roles[process.role.index()], failed.kind, session.spec.retention)
     };
     let last_words = cut_front(seen.last_words);
     let failure = Failure { failed, history: Some(history), last_words };
-    opening::open(scene, session, vec![failure], scope, seen.detected, effects);
+    recovery_start::open(scene, session, vec![failure], scope, seen.detected, effects);
     Ok(Reply::Done)
 }
 
 /// A role that fails during a transfer has done nothing new, and restarts from its source disk. The budget does not count that.
 fn fail_at_destination(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     seen: &Seen<'_>,
@@ -91,13 +91,13 @@ fn fail_at_destination(
     transfer::note_failure(session, &failed, scene.moment.time);
     let history = Some(session.roles[process.role.index()].recorded.clone());
     let failure = Failure { failed, history, last_words: cut_front(seen.last_words) };
-    opening::open(scene, session, vec![failure], Scope::Minimal, seen.detected, effects);
+    recovery_start::open(scene, session, vec![failure], Scope::Minimal, seen.detected, effects);
 }
 
 /// What a failed role has done, and whether that is all. If a role cannot run because what is reported of it is refused, nobody can
 /// say it in another way: the log goes by what it knows, as if the rest were lost with its supervisor.
 fn done_by(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &Session,
     Report { process, history }: Report<'_>,
     cause: &FailureCause,
@@ -112,7 +112,7 @@ fn done_by(
 
 /// A checkpoint is lost. The role goes on from an earlier place, if there is one: that says nothing about the worker, and comes
 /// to an end, so the budget does not count it.
-fn do_without(scene: &Scene<'_>, session: &mut Session, failed: &FailedRole, position: u64) {
+fn do_without(scene: &RuleContext<'_>, session: &mut Session, failed: &FailedRole, position: u64) {
     let role = &mut session.roles[failed.role.index()];
     if position > role.stable() {
         role.checkpoints.remove(&position);
@@ -124,7 +124,7 @@ fn do_without(scene: &Scene<'_>, session: &mut Session, failed: &FailedRole, pos
 }
 
 /// How widely to recover. What cannot be answered pauses the session; `None` if it ends one of this age.
-fn answer(scene: &Scene<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) -> Option<Scope> {
+fn answer(scene: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) -> Option<Scope> {
     if let FailureCause::CheckpointLost { position, .. } = failed.cause {
         do_without(scene, session, failed, position);
         return Some(Scope::Minimal);
@@ -149,7 +149,7 @@ fn answer(scene: &Scene<'_>, session: &mut Session, failed: &mut FailedRole, pos
     }
     if let Some(backoff) = limit.backoff {
         let before = session.roles[failed.role.index()].trouble.as_ref().map(|trouble| trouble.time);
-        let certain = trouble::note(&mut session.roles[failed.role.index()], backoff, &failed.cause, position, now);
+        let certain = crash_loop::note(&mut session.roles[failed.role.index()], backoff, &failed.cause, position, now);
         if certain || matches!(failed.cause, FailureCause::CannotRun { .. }) {
             let again = if certain { ", as it did before" } else { "" };
             pause::pause(scene, session, format!("role `{name}` {}{again}", failed.cause));
@@ -159,7 +159,7 @@ fn answer(scene: &Scene<'_>, session: &mut Session, failed: &mut FailedRole, pos
             // It was killed with its keeper, which says nothing about the worker.
             return Some(Scope::Minimal);
         }
-        trouble::suspect_host(scene, session, failed, position);
+        crash_loop::suspect_host(scene, session, failed, position);
         if !budget::forbids_restarts(limit) && budget::has_common_cause(limit, &session.failures, before, now) {
             return Some(budget::scope(limit, &mut session.failures, now));
         }

@@ -3,13 +3,13 @@
 use crate::command::{FailureCause, Outcome, Rejection, Reply};
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
-use crate::rules::scene::{Report, Scene, being_replaced, reconcile, require_current};
-use crate::rules::{deadlock, ending, forgetting, position};
+use crate::rules::context::{Report, RuleContext, being_replaced, reconcile, require_current};
+use crate::rules::{deadlock, session_end, garbage_collection, position};
 use crate::session::{Phase, Session};
 
 /// Handles [`AgentReport::FinishRole`](crate::command::AgentReport::FinishRole).
 pub(crate) fn finish(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     report: Report<'_>,
     fault: Option<&FailureCause>,
@@ -40,10 +40,10 @@ pub(crate) fn finish(
         session.tell(scene.moment.time, SessionEventKind::EndedBadly { role: id, fault: fault.bounded() });
     }
     if session.roles.iter().all(|role| role.done) {
-        ending::end(scene, session, Outcome::Completed, None, effects);
+        session_end::end(scene, session, Outcome::Completed, None, effects);
     } else {
         position::take_position(scene, session, id, history, effects);
-        forgetting::forget_if_awaited(scene, session, effects);
+        garbage_collection::forget_if_awaited(scene, session, effects);
         deadlock::look_after(scene, session, id, effects);
     }
     Ok(Reply::Done)

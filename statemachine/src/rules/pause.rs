@@ -10,15 +10,15 @@ use crate::events::SessionEventKind;
 use crate::ids::Generation;
 use crate::printable::excerpt;
 use crate::recovery::{FailedRole, Scope};
-use crate::rules::opening::Failure;
-use crate::rules::scene::{Scene, require_live, require_named};
-use crate::rules::{opening, orders};
+use crate::rules::recovery_start::Failure;
+use crate::rules::context::{RuleContext, require_live, require_named};
+use crate::rules::{recovery_start, directives};
 use crate::session::{Pause, Phase, Session};
 
 const REASON_CHARACTERS: usize = 1_000;
 
 /// Whatever is decided from now on waits for an operator.
-pub(super) fn pause(scene: &Scene<'_>, session: &mut Session, reason: String) {
+pub(super) fn pause(scene: &RuleContext<'_>, session: &mut Session, reason: String) {
     if session.paused.is_none() {
         session.tell(scene.moment.time, SessionEventKind::Paused { reason: reason.clone() });
         session.paused = Some(Pause { reason, since: scene.moment.time });
@@ -28,7 +28,7 @@ pub(super) fn pause(scene: &Scene<'_>, session: &mut Session, reason: String) {
 /// Handles [`Command::PauseSession`](crate::command::Command::PauseSession). The workers keep running but do no event, so resuming
 /// repeats nothing.
 pub(crate) fn by_operator(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     reason: &str,
     effects: &mut Vec<Effect>,
@@ -41,8 +41,8 @@ pub(crate) fn by_operator(
         if reason.is_empty() { "paused by an operator".to_owned() } else { excerpt(reason, REASON_CHARACTERS) };
     pause(scene, session, reason);
     match session.phase {
-        Phase::Running => opening::open(scene, session, Vec::new(), Scope::Minimal, scene.moment.time, effects),
-        Phase::Restoring(_) => orders::order_everyone(session, effects),
+        Phase::Running => recovery_start::open(scene, session, Vec::new(), Scope::Minimal, scene.moment.time, effects),
+        Phase::Restoring(_) => directives::order_everyone(session, effects),
         // The order that follows the decision carries the pause.
         Phase::Gathering(_) | Phase::Ended { .. } => {}
     }
@@ -51,7 +51,7 @@ pub(crate) fn by_operator(
 
 /// Handles [`Command::ResumeSession`](crate::command::Command::ResumeSession).
 pub(crate) fn resume(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     named: Generation,
     from: ResumeFrom,
@@ -75,14 +75,14 @@ pub(crate) fn resume(
     let now = scene.moment.time;
     session.tell(now, SessionEventKind::Continued { from });
     match (from, &session.phase) {
-        (ResumeFrom::Stable, _) => opening::open(scene, session, Vec::new(), Scope::All, now, effects),
+        (ResumeFrom::Stable, _) => recovery_start::open(scene, session, Vec::new(), Scope::All, now, effects),
         (ResumeFrom::StableOf(role), _) => {
             let failure = without_its_states(session, role);
-            opening::open(scene, session, vec![failure], Scope::Minimal, now, effects);
+            recovery_start::open(scene, session, vec![failure], Scope::Minimal, now, effects);
         }
         // The last position decides, and then it goes on.
         (ResumeFrom::Line, Phase::Gathering(_)) => {}
-        (ResumeFrom::Line, _) => orders::order_everyone(session, effects),
+        (ResumeFrom::Line, _) => directives::order_everyone(session, effects),
     }
     Ok(Reply::Done)
 }

@@ -11,15 +11,15 @@ use crate::features::Feature;
 use crate::ids::{AgentId, Incarnation};
 use crate::index::{Group, Index, Wish};
 use crate::limits;
-use crate::rules::orders;
-use crate::rules::scene::Scene;
+use crate::rules::directives;
+use crate::rules::context::RuleContext;
 use crate::session::{Home, Role, Session};
 use crate::spec::{Rules, SessionSpec};
 
 /// An agent came: if roles of the session wait for one, they are placed and everyone is told.
-pub(crate) fn place_waiting(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+pub(crate) fn place_waiting(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     if session.waits_for_an_agent() && place(scene, &session.spec, &mut session.roles) {
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
     }
 }
 
@@ -29,13 +29,13 @@ pub(crate) fn would_wait(index: &Index, namespace: Option<&str>, spec: &SessionS
 }
 
 /// Whether a role may go to another agent than its own, one that could run it as far as is known.
-pub(super) fn can_go_elsewhere(scene: &Scene<'_>, spec: &SessionSpec, roles: &[Role], id: RoleId) -> bool {
+pub(super) fn can_go_elsewhere(scene: &RuleContext<'_>, spec: &SessionSpec, roles: &[Role], id: RoleId) -> bool {
     can_go_elsewhere_than(scene, spec, roles, id, &[])
 }
 
 /// The same, without the `avoided` agents.
 pub(super) fn can_go_elsewhere_than(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     spec: &SessionSpec,
     roles: &[Role],
     id: RoleId,
@@ -56,13 +56,13 @@ pub(super) fn can_go_elsewhere_than(
 }
 
 /// Whether the roles of a session must stay with the disks that have their messages.
-pub(super) fn is_tied_to_disk(scene: &Scene<'_>, spec: &SessionSpec) -> bool {
+pub(super) fn is_tied_to_disk(scene: &RuleContext<'_>, spec: &SessionSpec) -> bool {
     let can_transfer = scene.moment.speaks(Feature::DurableMoves) && spec.rules == Rules::Current;
     spec.retention == Retention::Durable && !can_transfer
 }
 
 /// Whether an operator may send a role to this agent, even if that is full.
-pub(super) fn may_go_to(scene: &Scene<'_>, spec: &SessionSpec, id: RoleId, agent: &AgentId) -> bool {
+pub(super) fn may_go_to(scene: &RuleContext<'_>, spec: &SessionSpec, id: RoleId, agent: &AgentId) -> bool {
     let wish = spec.roles.get(id.index()).map(|role| Wish::of(scene.namespace, spec, id, role));
     wish.is_some_and(|wish| {
         wish.agent.is_none_or(|only| only == *agent)
@@ -75,7 +75,7 @@ pub(super) fn may_go_to(scene: &Scene<'_>, spec: &SessionSpec, id: RoleId, agent
 /// then least of all, then first by name. One that the role has left, or that could not run it lately, comes last; one that takes
 /// no roles gets back what has just left it, if nobody else takes it. A role whose messages are on a disk goes where that is,
 /// unless it is in a transfer. Whether any was placed.
-pub(super) fn place(scene: &Scene<'_>, spec: &SessionSpec, roles: &mut [Role]) -> bool {
+pub(super) fn place(scene: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Role]) -> bool {
     let mut here: BTreeMap<AgentId, u64> = BTreeMap::new();
     for agent in roles.iter().filter_map(|role| role.agent.clone()) {
         *here.entry(agent).or_default() += 1;
@@ -134,7 +134,7 @@ fn is_astray(spec: &SessionSpec, id: RoleId, role: &Role, agent: &Agent) -> bool
 }
 
 /// The agent that a role has left because it was to take no roles. Others took some then, and do no more.
-fn back_again(scene: &Scene<'_>, rules: Rules, role: &Role) -> Option<AgentId> {
+fn back_again(scene: &RuleContext<'_>, rules: Rules, role: &Role) -> Option<AgentId> {
     let former = role.former.as_ref().filter(|former| !role.is_unfit(former, scene.moment.time))?;
     let lives =
         scene.agents.get(former).is_some_and(|agent| agent.holds_lease() && agent.traits.serves(scene.namespace));
@@ -142,7 +142,7 @@ fn back_again(scene: &Scene<'_>, rules: Rules, role: &Role) -> Option<AgentId> {
 }
 
 /// An agent that does not run a role any more may have a process of it, if it lives. `revision` is that of the last order.
-pub(super) fn cling(scene: &Scene<'_>, spec: &SessionSpec, role: &mut Role, agent: AgentId, revision: u64) {
+pub(super) fn cling(scene: &RuleContext<'_>, spec: &SessionSpec, role: &mut Role, agent: AgentId, revision: u64) {
     let lives = scene.agents.get(&agent).is_some_and(Agent::holds_lease);
     // Agents of earlier versions do not know how to say that it is gone.
     if lives && spec.rules == Rules::Current {
@@ -151,18 +151,18 @@ pub(super) fn cling(scene: &Scene<'_>, spec: &SessionSpec, role: &mut Role, agen
 }
 
 /// The agent that a disk belongs to, if it holds a lease, whatever disk it has now.
-pub(super) fn owner<'a>(scene: &Scene<'a>, home: &Home) -> Option<&'a Agent> {
+pub(super) fn owner<'a>(scene: &RuleContext<'a>, home: &Home) -> Option<&'a Agent> {
     scene.agents.get(&home.agent).filter(|agent| agent.holds_lease())
 }
 
 /// Whether an agent holds a lease that has this disk.
-pub(super) fn is_there(scene: &Scene<'_>, home: &Home) -> bool {
+pub(super) fn is_there(scene: &RuleContext<'_>, home: &Home) -> bool {
     owner(scene, home).is_some_and(|agent| agent.store == home.store)
 }
 
 /// Where a role may go, beside those that are placed.
 struct Choice<'a> {
-    scene: &'a Scene<'a>,
+    scene: &'a RuleContext<'a>,
     /// How many roles of the session each agent runs.
     here: &'a BTreeMap<AgentId, u64>,
     /// The label over whose values they are spread.

@@ -8,13 +8,13 @@ use crate::effect::Effect;
 use crate::ids::RecoveryNumber;
 use crate::recovery::Gathering;
 use crate::rules::decision;
-use crate::rules::scene::{Report, Scene, reconcile, require_current};
+use crate::rules::context::{Report, RuleContext, reconcile, require_current};
 use crate::session::{Phase, Session};
 
 /// Handles [`AgentReport::ReportPosition`](crate::command::AgentReport::ReportPosition). A repeated answer, or one that came after
 /// all were in, changes nothing.
 pub(crate) fn report_position(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     report: Report<'_>,
     number: RecoveryNumber,
@@ -43,7 +43,7 @@ fn awaits(session: &Session, role: RoleId) -> bool {
 
 /// Notes where a role stands, if the open recovery waits for that; the last position decides.
 pub(super) fn take_position(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     role: RoleId,
     history: History,

@@ -16,8 +16,8 @@ use crate::events::SessionEventKind;
 use crate::ids::{Epoch, Generation, Incarnation, ProtocolId, RecoveryNumber, SessionId, SessionSecret, TableId};
 use crate::limits;
 use crate::recovery::{Decision, Opening, Restoring, Scope};
-use crate::rules::scene::{Moment, Scene};
-use crate::rules::{orders, placement, strategy};
+use crate::rules::context::{Moment, RuleContext};
+use crate::rules::{directives, placement, strategy};
 use crate::saved::{BlobName, SavedRole, SavedState};
 use crate::session::{Phase, Role, Session};
 use crate::shared::Shared;
@@ -63,7 +63,7 @@ pub(crate) fn mend(session: &mut Session, launch: &Launch<'_>, effects: &mut Vec
     session.spec = launch.spec.clone();
     // Else the decision says it.
     if matches!(session.phase, Phase::Restoring(_)) {
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
     }
     Reply::TakenOver
 }
@@ -133,10 +133,10 @@ fn new_role(from: SavedRole) -> Role {
 }
 
 /// Handles the rest of [`Command::StartSession`](crate::command::Command::StartSession): starts every role.
-pub(crate) fn launch(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+pub(crate) fn launch(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     placement::place(scene, &session.spec, &mut session.roles);
     session.tell(scene.moment.time, SessionEventKind::Started);
-    orders::order_everyone(session, effects);
+    directives::order_everyone(session, effects);
 }
 
 /// The cut at which a session begins.

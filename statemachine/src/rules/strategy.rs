@@ -10,12 +10,12 @@ use rekindle_protocol::recovery::line::{Cause, Lost, RecoveryLine, RoleLine};
 use rekindle_protocol::recovery::policy::{FailureKind, Mode};
 
 use crate::recovery::{Gathering, Opening};
-use crate::rules::scene::Scene;
+use crate::rules::context::RuleContext;
 use crate::session::Session;
 use crate::spec::Strategy;
 
 /// Who starts over, if the session does not go by the protocol. The histories are those of all roles.
-pub(super) fn start_over(scene: &Scene<'_>, session: &Session, open: &Gathering) -> Option<RecoveryLine> {
+pub(super) fn start_over(scene: &RuleContext<'_>, session: &Session, open: &Gathering) -> Option<RecoveryLine> {
     if follows_the_line(session.spec.strategy) {
         return None;
     }

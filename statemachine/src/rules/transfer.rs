@@ -15,12 +15,12 @@ use crate::command::FailureCause;
 use crate::ids::{AgentId, EntryTime};
 use crate::limits;
 use crate::recovery::FailedRole;
-use crate::rules::scene::Scene;
-use crate::rules::{placement, trouble};
+use crate::rules::context::RuleContext;
+use crate::rules::{placement, crash_loop};
 use crate::session::{Home, Role, Session};
 
 /// The destination has acknowledged a role. Returns whether that commits a transfer.
-pub(super) fn commit(scene: &Scene<'_>, role: &mut Role) -> bool {
+pub(super) fn commit(scene: &RuleContext<'_>, role: &mut Role) -> bool {
     let Some(destination) = role.destination().and_then(|agent| scene.agents.get(agent)) else { return false };
     role.home = Some(Home { agent: destination.id.clone(), store: destination.store });
     role.former = None;
@@ -30,7 +30,7 @@ pub(super) fn commit(scene: &Scene<'_>, role: &mut Role) -> bool {
 /// Takes the role of the session's transfer away from its destination, if it has one. The caller opens a recovery next.
 ///
 /// `lost` is an agent whose process or lease has ended.
-pub(super) fn abort(scene: &Scene<'_>, session: &mut Session, lost: Option<&AgentId>) {
+pub(super) fn abort(scene: &RuleContext<'_>, session: &mut Session, lost: Option<&AgentId>) {
     let Session { spec, revision, roles, .. } = session;
     let Some(role) = roles.iter_mut().find(|role| role.is_in_transfer()) else { return };
     let Some(destination) = role.agent.take() else {
@@ -52,7 +52,7 @@ pub(super) fn note_failure(session: &mut Session, failed: &FailedRole, now: Entr
     let why = failed.cause.told(session.spec.rules);
     let role = &mut session.roles[failed.role.index()];
     if let Some(destination) = role.destination().filter(|_| is_repeated).cloned() {
-        trouble::note_unfit(role, destination, why, now);
+        crash_loop::note_unfit(role, destination, why, now);
     }
 }
 

@@ -10,12 +10,12 @@ use rekindle_protocol::recovery::policy::Mode;
 
 use crate::command::{FailureCause, Rejection, Reply, Version};
 use crate::recovery::{FailedRole, Opening};
-use crate::rules::scene::{Process, Scene, require_current};
+use crate::rules::context::{Process, RuleContext, require_current};
 use crate::session::Session;
 
 /// Handles [`AgentReport::ReportVersion`](crate::command::AgentReport::ReportVersion).
 pub(crate) fn report(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     version: Version,

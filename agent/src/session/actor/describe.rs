@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use rekindle_keeper::family::Process;
+use rekindle_keeper::process_tree::Process;
 use rekindle_proto::v1;
 use rekindle_protocol::image::Direction;
 use rekindle_session::{Published, RoleEvent, RoleNow};
@@ -12,7 +12,7 @@ use crate::store::writer::Store;
 use crate::worker::Worker;
 
 /// A process that waits for the kernel for so long hangs.
-const HANGS: Duration = Duration::from_secs(5);
+const HANG_THRESHOLD: Duration = Duration::from_secs(5);
 
 impl Actor {
     pub(super) fn describe(&self, asked: &v1::Describe, now: Instant) -> Vec<v1::RoleNow> {
@@ -57,8 +57,8 @@ fn halted(pid: u32, idle: Duration, mute: bool) -> &'static str {
     match process.map(|process| process.state) {
         Some('T' | 't') => "was stopped by a signal",
         // Every process is in this state for moments.
-        Some('D') if idle > HANGS => "hangs in the kernel",
-        _ if mute && idle > HANGS => "has written nothing since it started (does it flush its standard output?)",
+        Some('D') if idle > HANG_THRESHOLD => "hangs in the kernel",
+        _ if mute && idle > HANG_THRESHOLD => "has written nothing since it started (does it flush its standard output?)",
         _ => "",
     }
 }

@@ -24,7 +24,7 @@ const TEMPORARY: &str = "rekindle-";
 /// Is in every temporary folder, and in no other.
 const MARK: &str = "temporary";
 /// Whoever has made a folder has locked it after so long.
-const YOUNG: Duration = Duration::from_secs(30);
+const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(30);
 
 /// Where nodes and supervisor keep their data.
 pub(in crate::commands) enum DataFolder {
@@ -92,7 +92,7 @@ fn remove_leftovers(folder: &Path) {
 
 fn remove_leftover(folder: &Path) -> std::io::Result<()> {
     let mark = fs::symlink_metadata(folder.join(MARK))?;
-    let is_old = mark.modified()?.elapsed().is_ok_and(|age| age > YOUNG);
+    let is_old = mark.modified()?.elapsed().is_ok_and(|age| age > MIN_LEFTOVER_AGE);
     if !is_old || mark.uid() != fs::metadata("/proc/self")?.uid() {
         return Ok(());
     }
@@ -120,11 +120,11 @@ mod tests {
             }
             lock
         };
-        make("rekindle-left", Some(YOUNG * 2));
+        make("rekindle-left", Some(MIN_LEFTOVER_AGE * 2));
         make("rekindle-young", Some(Duration::ZERO));
         make("rekindle-named", None);
-        make("other", Some(YOUNG * 2));
-        let used = make("rekindle-used", Some(YOUNG * 2));
+        make("other", Some(MIN_LEFTOVER_AGE * 2));
+        let used = make("rekindle-used", Some(MIN_LEFTOVER_AGE * 2));
         used.lock().expect("a lock");
         remove_leftovers(place.path());
         let left = ["rekindle-left", "rekindle-young", "rekindle-named", "other", "rekindle-used"];

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use anyhow::Result;
-use rekindle_client::outputs::{GivenOut, PACE, Reader};
+use rekindle_client::outputs::{GivenOut, POLL_INTERVAL, Reader};
 use rekindle_client::terminal::output::shown;
 use rekindle_client::terminal::queue::Queue;
 use rekindle_proto::client::Client;
@@ -50,7 +50,7 @@ impl<'a> Follower<'a> {
                 lines.flushed().await;
             }
             if is_idle {
-                tokio::time::sleep(PACE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
         std::future::pending::<()>().await;

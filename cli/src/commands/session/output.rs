@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use rekindle_client::outputs::{PACE, Reader};
+use rekindle_client::outputs::{POLL_INTERVAL, Reader};
 use rekindle_client::terminal::output::{Output, Tone, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::Client;
@@ -43,7 +43,7 @@ pub(super) fn output(asked: SessionOutput, global: &Global, output: &Output) -> 
                 return if follow { ended(&client, &session).await } else { Ok(ExitCode::SUCCESS) };
             }
             if more.is_empty() {
-                tokio::time::sleep(PACE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     })

@@ -15,7 +15,7 @@ pub(super) struct Size {
 }
 
 /// Lines that are left to what happens above the table.
-const ABOVE: usize = 4;
+const EVENT_LINES: usize = 4;
 /// Between two columns.
 const GAP: usize = 2;
 
@@ -100,7 +100,7 @@ fn tone(role: &v1::Role) -> Option<Tone> {
 pub(super) fn lines(session: &v1::Session, size: Size, colour: bool) -> Vec<String> {
     let Some(summary) = &session.summary else { return Vec::new() };
     let mut lines = vec![String::new(), headline(session, summary, size.width, colour)];
-    let (roles, more) = chosen(session, size.height.saturating_sub(ABOVE + 3));
+    let (roles, more) = chosen(session, size.height.saturating_sub(EVENT_LINES + 3));
     let rows: Vec<Vec<String>> =
         roles.iter().map(|role| COLUMNS.iter().map(|column| shown(&(column.cell)(role))).collect()).collect();
     let widths = widths(&rows, size.width);

@@ -25,7 +25,7 @@ use crate::state::hub::Outlet;
 
 /// Reports of one agent that go to the log together, and bytes of them: as many as have arrived, and no more than others would
 /// notice.
-const TOGETHER: usize = 64;
+const BATCH_SIZE: usize = 64;
 const BYTES_TOGETHER: usize = 32 << 10;
 /// So often under way; more wait in the stream.
 const UNDER_WAY: usize = 16;
@@ -133,7 +133,7 @@ impl Attached {
                 return false;
             }
             let bytes: usize = reports.iter().map(|report: &Report| report.bytes).sum();
-            let is_enough = reports.is_empty() || reports.len() >= TOGETHER || bytes >= BYTES_TOGETHER;
+            let is_enough = reports.is_empty() || reports.len() >= BATCH_SIZE || bytes >= BYTES_TOGETHER;
             // The end of the stream is met again by who reads it next.
             let arrived = if is_enough { None } else { inbound.message().now_or_never() };
             message = arrived.and_then(Result::ok).flatten();

@@ -10,14 +10,14 @@ use crate::graph::{Arrow, ArrowKind, Frame, FrameKind, Graph, Step};
 /// Where the heads begin, below the name of the protocol.
 const HEADS: i32 = MARGIN + 28;
 /// Between a head and what is next to it.
-const AIR: i32 = 14;
+const HEAD_MARGIN: i32 = 14;
 /// Height of an arrow's row, and where in it the arrow is.
 const ROW: i32 = 34;
 const LINE: i32 = 21;
 /// Height of a tag's row.
 const TAG_ROW: i32 = 28;
 /// Between a frame and what is above, below and in it.
-const BETWEEN: i32 = 6;
+const FRAME_MARGIN: i32 = 6;
 /// Pictures that are taller have heads at the bottom too.
 const TALL: i32 = 640;
 
@@ -37,10 +37,10 @@ pub(super) fn picture(graph: &Graph, lifelines: Vec<Lifeline>, right: i32, exten
         top: HEADS + HEAD,
         ..Picture::default()
     };
-    let mut rows = Rows { graph, extents, loops: vec![0; graph.loops.len()], y: picture.top + AIR, picture };
+    let mut rows = Rows { graph, extents, loops: vec![0; graph.loops.len()], y: picture.top + HEAD_MARGIN, picture };
     rows.steps(&graph.steps, 0);
     let Rows { mut picture, y, .. } = rows;
-    picture.bottom = y + AIR;
+    picture.bottom = y + HEAD_MARGIN;
     picture.height = picture.bottom + MARGIN;
     if picture.height > TALL {
         picture.heads.push(picture.bottom);
@@ -105,7 +105,7 @@ impl Rows<'_> {
         if let FrameKind::Loop(index) = frame.kind {
             self.loops[index] = x;
         }
-        self.y += BETWEEN;
+        self.y += FRAME_MARGIN;
         let y = self.y;
         // Its place among the frames is before those in it; how tall it is they will tell.
         let at = self.picture.frames.len();
@@ -121,18 +121,18 @@ impl Rows<'_> {
             tab: tab_width(self.graph, frame.kind),
             separators: Vec::with_capacity(frame.branches.len()),
         });
-        self.y += TAB + BETWEEN;
+        self.y += TAB + FRAME_MARGIN;
         for (index, branch) in frame.branches.iter().enumerate() {
             if index > 0 {
-                self.y += BETWEEN;
+                self.y += FRAME_MARGIN;
                 self.picture.frames[at].separators.push((self.y, frame.separator(index)));
                 self.y += PADDING;
             }
             self.steps(branch, x);
         }
-        self.y += BETWEEN;
+        self.y += FRAME_MARGIN;
         self.picture.frames[at].height = self.y - y;
-        self.y += BETWEEN;
+        self.y += FRAME_MARGIN;
     }
 
     fn jump(&mut self, target: usize, edge: i32) {

@@ -12,7 +12,7 @@ const EVENTS_LOOKED_AT: u64 = 2_000_000;
 /// Changes are tried of so many roles: those whose crashes cost most.
 const ROLES: usize = 12;
 /// A change has to spare at least this part of the work that is done again.
-const WORTH: f64 = 0.05;
+const MIN_SAVING: f64 = 0.05;
 
 /// A change of one key of the deployment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub fn advise(image: &Image, deployment: &Deployment, analysis: &Analysis) -> Op
         changes.chain(retention).chain(every).chain(all).map(|change| (change, cost(&changed(deployment, change))));
     // The first of equals, so that the same protocol gives the same advice.
     let best = tried.reduce(|best, next| if next.1 < best.1 { next } else { best });
-    let (change, _) = best.filter(|(_, then)| *then < now * (1.0 - WORTH))?;
+    let (change, _) = best.filter(|(_, then)| *then < now * (1.0 - MIN_SAVING))?;
     // Its figure is to stand beside that of the analysis, and is found in the same way.
     let (now, then) = (analysis.cost(), analyse(image, &changed(deployment, change)).cost());
     Some(Advice { change, redone_each: (now.redone_each(), then.redone_each()) })

@@ -8,7 +8,7 @@ use crate::diagnostics::{Diagnostic, Span};
 use crate::syntax::lexer::TokenKind;
 
 /// How many tokens are looked at to see which construct a statement is.
-const AHEAD: usize = 64;
+const LOOKAHEAD: usize = 64;
 
 /// What has been refused so far.
 #[derive(Default)]
@@ -229,13 +229,13 @@ impl Parser<'_> {
         if !self.mark_at(1, b'(') {
             return matches!(self.word(1), "from" | "connect");
         }
-        let closed = (2..AHEAD).find(|ahead| self.mark_at(*ahead, b')'));
+        let closed = (2..LOOKAHEAD).find(|ahead| self.mark_at(*ahead, b')'));
         closed.is_none_or(|closed| matches!(self.word(closed + 1), "from" | "connect"))
     }
 
     fn arrow_ahead(&self) -> bool {
         let ends = |kind| matches!(kind, TokenKind::End | TokenKind::Mark(b';' | b'{' | b'}'));
-        (0..AHEAD)
+        (0..LOOKAHEAD)
             .map(|ahead| self.peek(ahead).kind)
             .take_while(|kind| !ends(*kind))
             .any(|kind| kind == TokenKind::Arrow)
@@ -244,8 +244,8 @@ impl Parser<'_> {
     /// What `A -> B: M(T);` is here.
     fn without_arrow(&self) -> Option<String> {
         let arrow = self.peek(1).kind == TokenKind::Arrow;
-        let colon = (3..AHEAD).find(|ahead| self.mark_at(*ahead, b':')).filter(|_| arrow)?;
-        let end = (colon + 1..AHEAD).find(|ahead| self.mark_at(*ahead, b';') || self.mark_at(*ahead, b'}'))?;
+        let colon = (3..LOOKAHEAD).find(|ahead| self.mark_at(*ahead, b':')).filter(|_| arrow)?;
+        let end = (colon + 1..LOOKAHEAD).find(|ahead| self.mark_at(*ahead, b';') || self.mark_at(*ahead, b'}'))?;
         let between = |first: usize, last: usize| {
             let (first, last) = (self.peek(first).span, self.peek(last).span);
             self.text.get(first.start as usize..last.end as usize).unwrap_or("")

@@ -17,7 +17,7 @@ use crate::worker_api::{SupervisorLine, WorkerLine};
 
 /// A role that has waited this long at a border checkpoints there, or reports its progress. A failure then costs it nothing, and
 /// the other roles need not retain earlier messages.
-const REST: Duration = Duration::from_secs(1);
+const IDLE_CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
 /// The same where other roles may wait for that.
 const SHORT_REST: Duration = Duration::from_millis(50);
 
@@ -87,7 +87,7 @@ pub(super) fn leave(scope: &mut Scope, sender: Option<u64>, now: Instant) {
 pub(in crate::session) fn rests_at(config: &Config, id: RoleId, role: &Role) -> Option<Instant> {
     // Between the borders at which all roles checkpoint, a role checkpoints only if it is really idle.
     let is_early = config.spec.max_rollback.is_some() && config.spec.checkpoint_every == 1;
-    let rest = if is_early { SHORT_REST } else { REST };
+    let rest = if is_early { SHORT_REST } else { IDLE_CHECKPOINT_DELAY };
     if !config.has_no_state(id) {
         return role.rests_at(rest, config.most_ahead());
     }
@@ -96,7 +96,7 @@ pub(in crate::session) fn rests_at(config: &Config, id: RoleId, role: &Role) -> 
     }
     if role.rested {
         // Receivers may have taken more of the messages that an unsent report waits for.
-        return role.checkpoints.has_unsent().then(|| role.reported_at + REST);
+        return role.checkpoints.has_unsent().then(|| role.reported_at + IDLE_CHECKPOINT_DELAY);
     }
     // An external role has no work that a restart could skip, and may be silent for days.
     let rest = if config.is_external(id) { SHORT_REST } else { rest };

@@ -6,21 +6,21 @@ use crate::command::Outcome;
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::recovery::Ending;
-use crate::rules::scene::Scene;
-use crate::rules::{forgetting, orders};
+use crate::rules::context::RuleContext;
+use crate::rules::{garbage_collection, directives};
 use crate::session::{Phase, RoleExtension, Session};
 use crate::steps::Steps;
 
 /// Ends the session, and drops what only a live one needs.
 pub(super) fn end(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     outcome: Outcome,
     reason: Option<String>,
     effects: &mut Vec<Effect>,
 ) {
     if outcome != Outcome::Completed {
-        forgetting::release_last_outputs(scene, session);
+        garbage_collection::release_last_outputs(scene, session);
     }
     let time = scene.moment.time;
     let over = Phase::Ended { outcome, reason: reason.clone(), time };
@@ -32,7 +32,7 @@ pub(super) fn end(
         Phase::Running | Phase::Ended { .. } => {}
     }
     session.tell(time, SessionEventKind::Ended { outcome, reason });
-    orders::order_everyone(session, effects);
+    directives::order_everyone(session, effects);
     session.table = None;
     session.paused = None;
     session.failures.clear();
@@ -56,6 +56,6 @@ pub(super) fn end(
 }
 
 /// Ends the session because it cannot go on.
-pub(super) fn fail(scene: &Scene<'_>, session: &mut Session, reason: String, effects: &mut Vec<Effect>) {
+pub(super) fn fail(scene: &RuleContext<'_>, session: &mut Session, reason: String, effects: &mut Vec<Effect>) {
     end(scene, session, Outcome::Failed, Some(reason), effects);
 }

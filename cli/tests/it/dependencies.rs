@@ -171,7 +171,7 @@ fn sources() -> Vec<(PathBuf, String)> {
                 if !below.starts_with("target") && !below.starts_with(".git") {
                     folders.push(path);
                 }
-            } else if path.extension().is_some_and(|extension| extension == "rs") && !below.ends_with("arrows.rs") {
+            } else if path.extension().is_some_and(|extension| extension == "rs") && !below.ends_with("dependencies.rs") {
                 let text = std::fs::read_to_string(&path).expect("UTF-8");
                 let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
                 sources.push((below, code.collect::<Vec<_>>().join("\n")));

@@ -16,25 +16,25 @@ use crate::command::Hold;
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::features::{Feature, Level};
-use crate::rules::scene::Scene;
-use crate::rules::{orders, strategy};
+use crate::rules::context::RuleContext;
+use crate::rules::{directives, strategy};
 use crate::session::{Phase, Role, Session};
 use crate::spec::{RoleSpec, Rules};
 
 /// Checkpoints of each role past the stable line after which it should have risen, …
-const OFTEN: usize = 2;
+const CHECKPOINTS_PAST_LINE: usize = 2;
 /// … and while some role that could have saved none yet: its first one may only be late.
 const OFTEN_ALONE: usize = 3;
 
 /// So few events are looked at each time.
-const FEW: u64 = 4_096;
+const CHEAP_SCAN_EVENTS: u64 = 4_096;
 /// The same where roles wait for the line.
 const FEW_WAITED_FOR: u64 = 65_536;
 
 /// Looks for the stable line, if that is worth it, and forgets what lies below it, here and with the agents.
-pub(super) fn forget(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+pub(super) fn forget(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let known: u64 = session.roles.iter().map(|role| role.recorded.steps.len() as u64).sum();
-    let few = if session.spec.max_rollback.is_some() || session.hurried { FEW_WAITED_FOR } else { FEW };
+    let few = if session.spec.max_rollback.is_some() || session.hurried { FEW_WAITED_FOR } else { CHEAP_SCAN_EVENTS };
     let is_urgent = scene.moment.speaks(Feature::LimitRelief) && session.roles.iter().any(is_at_limit);
     let few = if session.roles.iter().any(|role| role.extension.save_every.is_some()) { FEW_WAITED_FOR } else { few };
     if is_urgent || is_worth_it(session) || known <= few || session.unsettled >= known / 4 {
@@ -43,7 +43,7 @@ pub(super) fn forget(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec
 }
 
 /// Recomputes the stable line if an output or a blocked role waits for it. Called where no further checkpoint may come to do that.
-pub(super) fn forget_if_awaited(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+pub(super) fn forget_if_awaited(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let waits = |role: &Role| role.outputs.has_unreleased() || is_at_limit(role);
     if scene.moment.speaks(Feature::OutputRetention) && session.roles.iter().any(waits) {
         raise_line(scene, session, effects);
@@ -51,7 +51,7 @@ pub(super) fn forget_if_awaited(scene: &Scene<'_>, session: &mut Session, effect
 }
 
 /// Releases every output that the stable line could have passed, before the session ends without completing.
-pub(super) fn release_last_outputs(scene: &Scene<'_>, session: &mut Session) {
+pub(super) fn release_last_outputs(scene: &RuleContext<'_>, session: &mut Session) {
     if !scene.moment.speaks(Feature::OutputRetention)
         || !strategy::follows_the_line(session.spec.strategy)
         || !session.roles.iter().any(|role| role.outputs.has_unreleased())
@@ -68,7 +68,7 @@ fn is_at_limit(role: &Role) -> bool {
     role.hold.as_ref().is_some_and(Hold::is_at_limit)
 }
 
-fn raise_line(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+fn raise_line(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     if !matches!(session.phase, Phase::Running) || !strategy::follows_the_line(session.spec.strategy) {
         return;
     }
@@ -89,7 +89,7 @@ fn raise_line(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect
     if rises {
         session.hurried = false;
         session.told_of_standstill &= session.spec.rules == Rules::Current;
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
     } else {
         // Whoever asked for it would wait for ever, and each look costs all that is known.
         session.hurried &= session.spec.rules == Rules::Before5 || !stands_still(scene, session);
@@ -105,7 +105,7 @@ fn is_worth_it(session: &Session) -> bool {
 }
 
 /// Says once that the line stands still.
-fn tell_of_standstill(scene: &Scene<'_>, session: &mut Session) {
+fn tell_of_standstill(scene: &RuleContext<'_>, session: &mut Session) {
     if session.told_of_standstill || !stands_still(scene, session) {
         return;
     }
@@ -121,7 +121,7 @@ fn tell_of_standstill(scene: &Scene<'_>, session: &mut Session) {
 }
 
 /// Whether every role has said often enough where it can go on for the line to rise.
-fn stands_still(scene: &Scene<'_>, session: &Session) -> bool {
+fn stands_still(scene: &RuleContext<'_>, session: &Session) -> bool {
     let misses = |(role, spec): (&Role, &RoleSpec)| {
         spec.mode == Mode::Checkpoint && !spec.fresh_at_borders && !role.done && role.checkpoints.is_empty()
     };
@@ -132,7 +132,7 @@ fn stands_still(scene: &Scene<'_>, session: &Session) -> bool {
         role.stable().max(asked.filter(|_| session.spec.rules == Rules::Current).unwrap_or_default())
     };
     let is_alone = session.roles.iter().zip(&session.spec.roles).any(misses);
-    let often = if is_alone || session.spec.rules == Rules::Before5 { OFTEN_ALONE } else { OFTEN };
+    let often = if is_alone || session.spec.rules == Rules::Before5 { OFTEN_ALONE } else { CHECKPOINTS_PAST_LINE };
     let is_late = |id: RoleId, role: &Role| role.checkpoints.range(since(id, role) + 1..).count() < often;
     let saves = |((_, role), spec): &((RoleId, &Role), &RoleSpec)| {
         matches!(spec.mode, Mode::Checkpoint | Mode::Replay) && !spec.fresh_at_borders && !role.checkpoints.is_empty()
@@ -153,7 +153,7 @@ fn stands_still(scene: &Scene<'_>, session: &Session) -> bool {
 
 /// Whether there is a stretch of borders that every role is known to have passed, and in which each of those that save their states
 /// has saved one that is still there: they could have met.
-fn have_met(scene: &Scene<'_>, session: &Session, since: impl Fn(RoleId, &Role) -> u64) -> bool {
+fn have_met(scene: &RuleContext<'_>, session: &Session, since: impl Fn(RoleId, &Role) -> u64) -> bool {
     let saved = session.numbered_roles().zip(&scene.image.machines).filter_map(|((id, role), machine)| {
         let mut numbers = role.border_numbers(machine);
         let numbers: Vec<u64> = numbers.split_off(&(since(id, role) + 1)).into_values().collect();
@@ -167,7 +167,7 @@ fn have_met(scene: &Scene<'_>, session: &Session, since: impl Fn(RoleId, &Role) 
     first <= last && saved.iter().all(|(done, numbers)| *done || numbers.iter().any(|it| (first..=last).contains(it)))
 }
 
-fn run<'a>(scene: &Scene<'a>, session: &Session) -> Run<'a> {
+fn run<'a>(scene: &RuleContext<'a>, session: &Session) -> Run<'a> {
     let roles = session.roles.iter().zip(&session.spec.roles).map(|(role, spec)| {
         Some(RoleRun {
             history: role.recorded.clone(),

@@ -2,12 +2,12 @@
 
 use crate::command::{Rejection, Reply};
 use crate::features::Feature;
-use crate::rules::scene::{Process, Scene, require_current};
+use crate::rules::context::{Process, RuleContext, require_current};
 use crate::session::Session;
 
 /// Handles [`AgentReport::GiveOut`](crate::command::AgentReport::GiveOut).
 pub(crate) fn give_out(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     (number, stands_from): (u64, u64),

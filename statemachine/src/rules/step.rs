@@ -2,13 +2,13 @@
 
 use crate::command::{Rejection, Reply, Step};
 use crate::features::Feature;
-use crate::rules::scene::{Process, Scene, being_replaced, require_current, require_live, require_named};
+use crate::rules::context::{Process, RuleContext, being_replaced, require_current, require_live, require_named};
 use crate::session::{Phase, Session};
 use crate::steps::Question;
 
 /// Handles [`AgentReport::BeginStep`](crate::command::AgentReport::BeginStep).
 pub(crate) fn begin(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     (key, number): (&str, u64),

@@ -12,15 +12,15 @@ use crate::events::SessionEventKind;
 use crate::ids::Generation;
 use crate::limits;
 use crate::questions::Question;
-use crate::rules::saving;
-use crate::rules::scene::{Process, Scene, require_current, require_live, require_named};
+use crate::rules::checkpoint_request;
+use crate::rules::context::{Process, RuleContext, require_current, require_live, require_named};
 use crate::session::Session;
 use crate::shared::Shared;
 
 /// Handles [`Command::Say`](crate::command::Command::Say), and [`Command::Answer`](crate::command::Command::Answer), which says how
 /// much the role has sent before. Two people who answer the same do not answer what comes next, which neither of them has seen.
 pub(crate) fn say(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     (generation, id): (Generation, RoleId),
     saying: &Saying,
@@ -71,7 +71,7 @@ pub(crate) fn say(
     }
     role.sayings.push_back(Shared::new(saying.clone()));
     if role.sayings.len() >= limits::SAYINGS / 2 || role.saying_bytes() >= limits::SAYINGS_BYTES / 2 {
-        saving::save_more_often(scene, session, id, NonZeroU64::MIN, effects);
+        checkpoint_request::save_more_often(scene, session, id, NonZeroU64::MIN, effects);
     }
     Ok(Reply::Done)
 }
@@ -79,7 +79,7 @@ pub(crate) fn say(
 /// Handles [`AgentReport::RecordQuestion`](crate::command::AgentReport::RecordQuestion). The agent delivers the message only after this entry,
 /// so the role never sees a new question together with the answer to an old one.
 pub(crate) fn record_question(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     (position, sent): (u64, u64),

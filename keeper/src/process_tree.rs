@@ -54,7 +54,7 @@ impl Process {
     pub fn is_marked(&self, marks: &BTreeMap<String, String>) -> bool {
         let mut environment = self.environment();
         // It is empty for a moment while the process begins another program.
-        for _ in 0..LOOKS {
+        for _ in 0..READ_ATTEMPTS {
             if !environment.is_empty() {
                 break;
             }
@@ -67,7 +67,7 @@ impl Process {
 }
 
 /// How often an empty environment is looked at again.
-const LOOKS: u32 = 5;
+const READ_ATTEMPTS: u32 = 5;
 
 /// The program's name in it may contain any bytes.
 fn parse(stat: &[u8]) -> Option<Process> {

@@ -11,8 +11,8 @@ use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::ids::{AgentId, EntryTime, Epoch, RecoveryNumber};
 use crate::recovery::{Ending, FailedRole, Gathering, Opening, Restoring, Scope};
-use crate::rules::scene::Scene;
-use crate::rules::{decision, orders, strategy, transfer, version};
+use crate::rules::context::RuleContext;
+use crate::rules::{decision, directives, strategy, transfer, version};
 use crate::session::{Phase, Role, Session};
 use crate::spec::Strategy;
 
@@ -26,7 +26,7 @@ pub(super) struct Failure {
 
 /// Opens the next recovery, over the one that is open.
 pub(super) fn open(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     fresh: Vec<Failure>,
     scope: Scope,
@@ -146,7 +146,7 @@ pub(super) fn history_after(role: &Role, kind: FailureKind, retention: Retention
 }
 
 /// Roles that the failures can concern: those in the table's rows, or all where the table says nothing.
-fn affected(scene: &Scene<'_>, session: &Session, failures: &BTreeMap<RoleId, Failure>) -> BTreeSet<RoleId> {
+fn affected(scene: &RuleContext<'_>, session: &Session, failures: &BTreeMap<RoleId, Failure>) -> BTreeSet<RoleId> {
     let everyone = || scene.image.role_ids().collect();
     // A row holds for failures of kind `worker`, with every message kept that the retention keeps.
     if session.roles.iter().any(|role| !role.lost.is_empty()) {
@@ -193,7 +193,7 @@ fn known_positions(
 
 /// Freezes the roles whose positions are missing; decides if none are.
 fn ask_or_decide(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     open: Gathering,
     busy: BTreeSet<AgentId>,
@@ -212,5 +212,5 @@ fn ask_or_decide(
     for agent in busy {
         asked.entry(agent).or_default();
     }
-    orders::order(session, effects, asked.into_iter().map(|(agent, roles)| (agent, Some(roles))));
+    directives::order(session, effects, asked.into_iter().map(|(agent, roles)| (agent, Some(roles))));
 }

@@ -32,7 +32,7 @@ impl Moment {
 
 /// What surrounds a session that an entry works on.
 #[derive(Clone, Copy)]
-pub(crate) struct Scene<'a> {
+pub(crate) struct RuleContext<'a> {
     pub(crate) moment: Moment,
     /// That of the session.
     pub(crate) namespace: Option<&'a str>,
@@ -79,7 +79,7 @@ pub(crate) fn require_named(session: &Session, named: Generation) -> Result<(), 
 
 /// The role and its machine, if the process named is its current one and the session is the one meant and lives.
 pub(crate) fn require_current<'s, 'a>(
-    scene: &Scene<'a>,
+    scene: &RuleContext<'a>,
     session: &'s Session,
     process: Process,
 ) -> Result<(&'s Role, &'a Machine), Rejection> {
@@ -112,7 +112,7 @@ pub(crate) fn being_replaced(process: Process, name: &str, before: &str) -> Reje
 /// What a role has done, by a report on its current process and by the log: the longer of both, if the report is a path of
 /// the role's machine, agrees with the log, and does not go past where an open recovery holds the role.
 pub(crate) fn reconcile(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &Session,
     role: RoleId,
     reported: &History,

@@ -9,8 +9,8 @@ use crate::agents::{Awaited, Owed};
 use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::{AgentId, Generation, NodeId, SessionId};
-use crate::rules::letting_go;
-use crate::rules::scene::{Moment, Scene, require_named};
+use crate::rules::release;
+use crate::rules::context::{Moment, RuleContext, require_named};
 use crate::session::{Phase, Session};
 use crate::state::State;
 
@@ -29,8 +29,8 @@ impl StateMachine {
         }
         let owed = self.owed_by(session, agent);
         self.on(moment, id, |scene, session| {
-            let roles = letting_go::relievable(scene, session, &owed, agent);
-            letting_go::relieve(scene, session, &roles, agent, effects)
+            let roles = release::relievable(scene, session, &owed, agent);
+            release::relieve(scene, session, &roles, agent, effects)
         })
     }
 
@@ -86,7 +86,7 @@ impl StateMachine {
         let Some(session) = sessions.get(session) else { return false };
         let Some(image) = protocols.get(&session.protocol) else { return false };
         let moment = self.moment(NodeId::default());
-        let scene = Scene {
+        let scene = RuleContext {
             moment,
             namespace: session.id.namespace(),
             image,
@@ -95,7 +95,7 @@ impl StateMachine {
             index: &self.index,
             counted: true,
         };
-        !letting_go::relievable(&scene, session, &self.owed_by(session, agent), agent).is_empty()
+        !release::relievable(&scene, session, &self.owed_by(session, agent), agent).is_empty()
     }
 
     /// The roles that run on an agent and for which it owes something.

@@ -4,7 +4,7 @@ use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::Generation;
 use crate::machine::StateMachine;
-use crate::rules::scene::Moment;
+use crate::rules::context::Moment;
 use crate::rules::start::Launch;
 use crate::saved::SavedStep;
 use crate::steps::Steps;

@@ -8,14 +8,14 @@ use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::features::Feature;
 use crate::recovery::{FailedRole, Scope};
-use crate::rules::opening::{self, Failure};
-use crate::rules::scene::{Process, Scene, require_current};
-use crate::rules::{forgetting, orders, trouble};
+use crate::rules::recovery_start::{self, Failure};
+use crate::rules::context::{Process, RuleContext, require_current};
+use crate::rules::{garbage_collection, directives, crash_loop};
 use crate::session::{Phase, Session};
 
 /// Handles [`AgentReport::Warn`](crate::command::AgentReport::Warn).
 pub(crate) fn warn(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     warning: &Warning,
@@ -28,7 +28,7 @@ pub(crate) fn warn(
 
 /// Handles [`AgentReport::ReportHold`](crate::command::AgentReport::ReportHold).
 pub(crate) fn report_hold(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     hold: Option<&Hold>,
@@ -39,20 +39,20 @@ pub(crate) fn report_hold(
     let hold = hold.map(Hold::bounded);
     session.note_hold(now, id, hold.clone());
     if hold.as_ref().is_some_and(Hold::is_at_limit) {
-        forgetting::forget_if_awaited(scene, session, effects);
+        garbage_collection::forget_if_awaited(scene, session, effects);
         // The agent's last order may be from before the level was raised.
         if scene.moment.speaks(Feature::LimitRelief) && session.phase == Phase::Running {
-            orders::order_everyone(session, effects);
+            directives::order_everyone(session, effects);
         }
     }
     if let Some(Hold::CannotStart { message }) = hold {
         let cause = FailureCause::CannotRun { message };
         let incarnation = process.incarnation;
         let mut failed = FailedRole { role: id, kind: FailureKind::Worker, cause, incarnation };
-        if trouble::leave_host(scene, session, &mut failed) {
-            let history = opening::history_after(&session.roles[id.index()], failed.kind, session.spec.retention);
+        if crash_loop::leave_host(scene, session, &mut failed) {
+            let history = recovery_start::history_after(&session.roles[id.index()], failed.kind, session.spec.retention);
             let failure = Failure { failed, history: Some(history), last_words: String::new() };
-            opening::open(scene, session, vec![failure], Scope::Minimal, now, effects);
+            recovery_start::open(scene, session, vec![failure], Scope::Minimal, now, effects);
         }
     }
     Ok(Reply::Done)

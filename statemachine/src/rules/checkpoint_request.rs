@@ -13,13 +13,13 @@ use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::features::Feature;
 use crate::ids::Generation;
-use crate::rules::scene::{Process, Scene, require_current, require_live, require_named};
-use crate::rules::{orders, strategy};
+use crate::rules::context::{Process, RuleContext, require_current, require_live, require_named};
+use crate::rules::{directives, strategy};
 use crate::session::{Phase, Session};
 
 /// Handles [`Command::SaveSession`](crate::command::Command::SaveSession).
 pub(crate) fn save(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     generation: Generation,
     border: u64,
@@ -40,14 +40,14 @@ pub(crate) fn save(
     session.hurried = true;
     // Else the order that ends the recovery says it.
     if session.phase == Phase::Running {
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
     }
     Ok(Reply::Done)
 }
 
 /// Handles [`AgentReport::RequestCheckpoints`](crate::command::AgentReport::RequestCheckpoints).
 pub(crate) fn request_checkpoints(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     (stable, every): (u64, u64),
@@ -63,7 +63,7 @@ pub(crate) fn request_checkpoints(
 
 /// Shortens the checkpoint interval of all roles until the stable line of role `id` rises, unless that can never happen.
 pub(super) fn save_more_often(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     id: RoleId,
     every: NonZeroU64,
@@ -78,7 +78,7 @@ pub(super) fn save_more_often(
     *requested = Some(every);
     // During a recovery, the order that ends it carries the interval.
     if session.phase == Phase::Running {
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
     }
 }
 

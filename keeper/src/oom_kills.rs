@@ -5,15 +5,15 @@
 use rekindle_os::read_proc;
 
 /// Looks that are remembered: it may take a moment until a process is gone that was killed with all its memory.
-const LOOKS: usize = 4;
+const SAMPLES: usize = 4;
 
 /// What the last looks have shown, oldest first.
 #[derive(Debug)]
-pub(crate) struct Starvation([u64; LOOKS]);
+pub(crate) struct Starvation([u64; SAMPLES]);
 
 impl Starvation {
     pub(crate) fn begin() -> Self {
-        Starvation([count(); LOOKS])
+        Starvation([count(); SAMPLES])
     }
 
     /// Looks once more.
@@ -28,7 +28,7 @@ impl Starvation {
 
     fn note(&mut self, count: u64) {
         self.0.rotate_left(1);
-        self.0[LOOKS - 1] = count;
+        self.0[SAMPLES - 1] = count;
     }
 
     fn is_more(&self, count: u64) -> bool {
@@ -48,10 +48,10 @@ mod tests {
 
     #[test]
     fn who_was_killed_long_ago_says_nothing_of_who_is_killed_now() {
-        let mut seen = Starvation([7; LOOKS]);
+        let mut seen = Starvation([7; SAMPLES]);
         assert!(!seen.is_more(7));
         assert!(seen.is_more(8));
-        (1..LOOKS).for_each(|_| seen.note(8));
+        (1..SAMPLES).for_each(|_| seen.note(8));
         assert!(seen.is_more(8), "it may be the one that ends now");
         seen.note(8);
         assert!(!seen.is_more(8));

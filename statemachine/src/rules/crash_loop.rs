@@ -15,7 +15,7 @@ use crate::ids::{AgentId, EntryTime};
 use crate::limits;
 use crate::recovery::FailedRole;
 use crate::rules::placement;
-use crate::rules::scene::Scene;
+use crate::rules::context::RuleContext;
 use crate::session::{Role, Session, Trouble, Unfit};
 use crate::spec::Backoff;
 
@@ -50,7 +50,7 @@ fn is_same_fault(before: &FailureCause, now: &FailureCause) -> bool {
 }
 
 /// Takes a role that failed at `position` from its host, if that may be at fault and another one can have it.
-pub(super) fn suspect_host(scene: &Scene<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) {
+pub(super) fn suspect_host(scene: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) {
     let Some(role) = session.role(failed.role) else { return };
     let often = role.trouble.as_ref().is_some_and(|trouble| trouble.failures >= FAILURES_OF_A_HOST);
     if position <= role.arrived && often {
@@ -59,7 +59,7 @@ pub(super) fn suspect_host(scene: &Scene<'_>, session: &mut Session, failed: &mu
 }
 
 /// Notes that the host of a role cannot run it, and takes the role from there if another one can have it. Whether it did.
-pub(super) fn leave_host(scene: &Scene<'_>, session: &mut Session, failed: &mut FailedRole) -> bool {
+pub(super) fn leave_host(scene: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole) -> bool {
     let (retention, now) = (session.spec.retention, scene.moment.time);
     let why = failed.cause.told(session.spec.rules);
     let Some(role) = session.roles.get_mut(failed.role.index()) else { return false };
@@ -92,7 +92,7 @@ pub(super) fn leave_host(scene: &Scene<'_>, session: &mut Session, failed: &mut 
 
 /// The agents to which a role should not return when `here` fails to start it because of `why`: they ran out of resources too, and
 /// the move would not even out the load.
-fn equally_exhausted(scene: &Scene<'_>, role: &Role, here: &AgentId, why: &str) -> Vec<AgentId> {
+fn equally_exhausted(scene: &RuleContext<'_>, role: &Role, here: &AgentId, why: &str) -> Vec<AgentId> {
     if !scene.moment.speaks(Feature::ExhaustedAgents) || !is_exhaustion(why) {
         return Vec::new();
     }

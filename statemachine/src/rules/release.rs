@@ -10,15 +10,15 @@ use crate::command::{FailureCause, Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::{AgentId, Generation};
 use crate::recovery::{FailedRole, Scope};
-use crate::rules::opening::{self, Failure};
+use crate::rules::recovery_start::{self, Failure};
 use crate::rules::placement;
-use crate::rules::scene::{Scene, require_live, require_named};
-use crate::rules::trouble::note_unfit;
+use crate::rules::context::{RuleContext, require_live, require_named};
+use crate::rules::crash_loop::note_unfit;
 use crate::session::Session;
 
 /// Handles [`AgentReport::LetGo`](crate::command::AgentReport::LetGo).
 pub(crate) fn let_go(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     (named, id): (Generation, RoleId),
     (agent, revision): (&AgentId, u64),
@@ -37,7 +37,7 @@ pub(crate) fn let_go(
 }
 
 /// Roles of an agent for which it owes something to the open recovery, and that others may have.
-pub(crate) fn relievable(scene: &Scene<'_>, session: &Session, owed: &[RoleId], agent: &AgentId) -> Vec<RoleId> {
+pub(crate) fn relievable(scene: &RuleContext<'_>, session: &Session, owed: &[RoleId], agent: &AgentId) -> Vec<RoleId> {
     // What is on a disk stays there.
     let stays = session.spec.retention == Retention::Durable || session.paused.is_some();
     let can_leave = |id: &RoleId| {
@@ -49,7 +49,7 @@ pub(crate) fn relievable(scene: &Scene<'_>, session: &Session, owed: &[RoleId], 
 
 /// Handles [`Command::RelieveAgent`](crate::command::Command::RelieveAgent), for these roles.
 pub(crate) fn relieve(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     roles: &[RoleId],
     agent: &AgentId,
@@ -78,10 +78,10 @@ pub(crate) fn relieve(
                 FailureKind::Supervisor
             }
         };
-        let history = opening::history_after(role, kind, spec.retention);
+        let history = recovery_start::history_after(role, kind, spec.retention);
         let failed = FailedRole { role: *id, kind, cause: FailureCause::Late, incarnation: role.incarnation };
         failures.push(Failure { failed, history: Some(history), last_words: String::new() });
     }
-    opening::open(scene, session, failures, Scope::Minimal, now, effects);
+    recovery_start::open(scene, session, failures, Scope::Minimal, now, effects);
     Ok(Reply::Done)
 }

@@ -9,16 +9,16 @@ use crate::effect::Effect;
 use crate::ids::{AgentId, Generation};
 use crate::index::Group;
 use crate::recovery::{FailedRole, Scope};
-use crate::rules::opening::{self, Failure};
-use crate::rules::scene::{Report, Scene, reconcile, require_current, require_live, require_named};
-use crate::rules::{orders, placement};
+use crate::rules::recovery_start::{self, Failure};
+use crate::rules::context::{Report, RuleContext, reconcile, require_current, require_live, require_named};
+use crate::rules::{directives, placement};
 use crate::session::{Moving, Phase, Session};
 use crate::spec::{Rules, STAYS_ON_DISK};
 
 /// Handles [`Command::RestartRole`](crate::command::Command::RestartRole). Whoever asks again does not want to wait until the role
 /// stands well for that: then it is asked where it stands.
 pub(crate) fn restart_role(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     named: Generation,
     id: RoleId,
@@ -36,7 +36,7 @@ pub(crate) fn restart_role(
         session.roles[id.index()].moving = Some(Moving::nowhere(agent));
         // Else the order that ends the recovery says it.
         if session.phase == Phase::Running {
-            orders::order_everyone(session, effects);
+            directives::order_everyone(session, effects);
         }
         return Ok(Reply::Done);
     }
@@ -49,7 +49,7 @@ pub(crate) fn restart_role(
 
 /// Handles [`Command::MoveRole`](crate::command::Command::MoveRole). Its agent lets it go where it stands well.
 pub(crate) fn move_role(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     (named, id): (Generation, RoleId),
     to: Option<&AgentId>,
@@ -85,13 +85,13 @@ pub(crate) fn move_role(
     session.roles[id.index()].moving = Some(Moving { to: to.cloned(), only_better: false });
     // Else the order that ends the recovery says it.
     if session.phase == Phase::Running {
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
     }
     Ok(Reply::Done)
 }
 
 /// An agent has room at which roles would rather run: they go there, from where nothing is done twice.
-pub(crate) fn call_back(scene: &Scene<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+pub(crate) fn call_back(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     if session.phase != Phase::Running {
         return;
     }
@@ -105,14 +105,14 @@ pub(crate) fn call_back(scene: &Scene<'_>, session: &mut Session, effects: &mut 
         }
     }
     if any {
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
     }
 }
 
 /// Handles [`AgentReport::LeaveRole`](crate::command::AgentReport::LeaveRole). The agent that the role leaves keeps its messages for
 /// the next one, until the session goes on.
 pub(crate) fn leave_role(
-    scene: &Scene<'_>,
+    scene: &RuleContext<'_>,
     session: &mut Session,
     report: Report<'_>,
     effects: &mut Vec<Effect>,
@@ -141,7 +141,7 @@ pub(crate) fn leave_role(
             return Err(Rejection::NowhereElse { role: name });
         }
         // Where it was to go is gone: nobody wants it to leave any more, as this order says.
-        orders::order_everyone(session, effects);
+        directives::order_everyone(session, effects);
         return Ok(Reply::Done);
     }
     let history = reconcile(scene, session, id, report.history)?;
@@ -157,6 +157,6 @@ fn require_quiet(session: &Session) -> Result<(), Rejection> {
     if session.phase == Phase::Running { Ok(()) } else { Err(Rejection::Recovering(session.id.clone())) }
 }
 
-fn open(scene: &Scene<'_>, session: &mut Session, failure: Failure, effects: &mut Vec<Effect>) {
-    opening::open(scene, session, vec![failure], Scope::Minimal, scene.moment.time, effects);
+fn open(scene: &RuleContext<'_>, session: &mut Session, failure: Failure, effects: &mut Vec<Effect>) {
+    recovery_start::open(scene, session, vec![failure], Scope::Minimal, scene.moment.time, effects);
 }
