@@ -34,7 +34,7 @@ quick:
 
 test: test-rust test-python test-typescript test-conformance test-docs compat
 
-# The `crowd` tests run alone, because they starve the tests beside them.
+# The `many_workers` tests run alone, because they starve the tests beside them.
 test-rust: setup venv
 	$(IN_VENV) $(CARGO) test --locked --workspace --no-fail-fast
 	$(IN_VENV) $(CARGO) test --locked --workspace --test it -- --ignored many_workers::

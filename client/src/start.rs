@@ -342,6 +342,8 @@ pub fn known_role(image: &Image, flag: &str, role: &str) -> Result<()> {
         return Ok(());
     }
     let roles = image.roles.join(", ");
-    Err(crate::exit::usage(format!("{flag}: protocol `{}` has no role `{role}`\nhint: its roles are {roles}", image.name)))
+    Err(crate::exit::usage(format!(
+        "{flag}: protocol `{}` has no role `{role}`\nhint: its roles are {roles}",
+        image.name
+    )))
 }
-

@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::messages::{Event, Order, Program};
-use crate::{process_tree, frames};
+use crate::{frames, process_tree};
 
 /// A running keeper. Dropping it ends the keeper and all that it started.
 ///

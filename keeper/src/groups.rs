@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{AccessFlags, Pid, access, getppid};
 
-use crate::process_tree;
 use crate::messages::since_boot;
+use crate::process_tree;
 
 /// What the names of all groups made here begin with.
 const PREFIX: &str = "rekindle-";
@@ -119,7 +119,8 @@ impl Groups {
         // The parent of the keeper is the guard, whose parent is the supervisor.
         let guard = getppid().as_raw();
         let supervisor = process_tree::Process::find(guard).map_or(guard, |guard| guard.parent);
-        let mut ours: Vec<i32> = process_tree::descendants(&[supervisor]).into_iter().map(|process| process.pid).collect();
+        let mut ours: Vec<i32> =
+            process_tree::descendants(&[supervisor]).into_iter().map(|process| process.pid).collect();
         ours.push(supervisor);
         let strangers = self.above.own_members().into_iter().filter(|pid| !ours.contains(pid)).count();
         if strangers > 0 {

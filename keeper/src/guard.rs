@@ -18,12 +18,12 @@ use rekindle_os::priority;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
-use crate::process_tree::Process;
 use crate::groups::Groups;
+use crate::process_tree::Process;
 use crate::sentinel::Sentinel;
 use crate::stopped::Stopped;
 use crate::variables::{DEADLINE, ENTERS, GROUPS, GUARDED_BY, SENTINEL, WORKER_NICE};
-use crate::{process_tree, inherited, keeper, launcher};
+use crate::{inherited, keeper, launcher, process_tree};
 
 /// How long to wait for killed processes to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -21,14 +21,14 @@ use rekindle_os::load::Load;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
-use crate::process_tree::{self, Process};
 use crate::frames;
 use crate::groups::Groups;
 use crate::launcher::Launcher;
 use crate::lineage;
 use crate::messages::{End, Event, Obstacle, Order, Program, since_boot};
-use crate::pacing::Pacer;
 use crate::oom_kills::Starvation;
+use crate::pacing::Pacer;
+use crate::process_tree::{self, Process};
 use crate::stopped::Stopped;
 use crate::worker::{self, Born, Start};
 

@@ -14,12 +14,12 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
 use rekindle_os::KillSwitch;
 
-use crate::process_tree;
 use crate::frames;
 use crate::groups::{Group, Groups};
 use crate::limits;
 use crate::lineage;
 use crate::messages::{Obstacle, Program};
+use crate::process_tree;
 use crate::variables::ENTERS;
 
 /// A launcher that waits for its program.

@@ -21,7 +21,6 @@
 
 pub mod connection;
 mod deadline;
-pub mod process_tree;
 mod frames;
 mod groups;
 pub mod guard;
@@ -32,12 +31,13 @@ mod limits;
 pub mod lineage;
 pub mod lookup;
 pub mod messages;
+mod oom_kills;
 mod pacing;
+pub mod process_tree;
 mod program;
 mod requirements;
 pub mod script;
 mod sentinel;
-mod oom_kills;
 mod stopped;
 mod variables;
 mod worker;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use nix::sys::signal::Signal;
 
-use crate::process_tree::{Process, descendants, signal_all};
 use crate::groups::{Group, Groups};
+use crate::process_tree::{Process, descendants, signal_all};
 
 impl Process {
     /// Whether it is stopped, by a signal or with its control group.

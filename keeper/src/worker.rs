@@ -14,11 +14,11 @@ use nix::unistd::Pid;
 use rekindle_os::KillSwitch;
 use wait4::Wait4;
 
-use crate::process_tree::pid;
 use crate::groups::{Group, Groups};
 use crate::launcher::{Failed, Launcher};
 use crate::limits;
 use crate::messages::{End, Obstacle, Program, Used};
+use crate::process_tree::pid;
 
 /// Of a thread that does little.
 const STACK: usize = 128 << 10;

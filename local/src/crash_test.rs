@@ -70,11 +70,8 @@ pub async fn run(args: &Options, folder: &Path, interrupts: &mut Interrupts) -> 
     if let Some(at) = wanted.iter().find(|at| **at > last) {
         bail!("--at {at}: {} has done only {last} events when the session ends", args.role);
     }
-    let crash = |events: &u64| CrashAt {
-        session: Some(SessionId(session(*events))),
-        role: args.role.clone(),
-        events: *events,
-    };
+    let crash =
+        |events: &u64| CrashAt { session: Some(SessionId(session(*events))), role: args.role.clone(), events: *events };
     let crashes = wanted.iter().map(crash).collect();
     // They say the same each time.
     let then = SiteConfig { words: workers::silence(), crashes, ..SiteConfig::new(folder.join("then"), &args.log) };

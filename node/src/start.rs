@@ -31,7 +31,7 @@ use tonic::{Request, Status};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use crate::admission::blocking_pool::{Room, BlockingPool};
+use crate::admission::blocking_pool::{BlockingPool, Room};
 use crate::admission::rate_limit::Rates;
 use crate::config::{NodeConfig, Seams};
 use crate::error::{FailureCause, NodeFailure, Refusal, StartError};

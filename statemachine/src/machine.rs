@@ -5,11 +5,11 @@
 //! agents, protocols and answered requests there are. `costs` counts it for each command.
 
 mod applications;
-mod pending_acks;
 mod cluster_restore;
 mod imported_steps;
 mod leases;
 mod output_retention;
+mod pending_acks;
 mod queries;
 mod registry;
 mod reports;
@@ -31,7 +31,7 @@ use crate::index::Index;
 use crate::limits;
 use crate::rules::context::{Moment, RuleContext};
 use crate::rules::start::Launch;
-use crate::rules::{cancel, relocation, directives, pause, checkpoint_request, signal};
+use crate::rules::{cancel, checkpoint_request, directives, pause, relocation, signal};
 use crate::session::Session;
 use crate::state::State;
 use crate::tokens::{self, Token};

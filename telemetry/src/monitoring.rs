@@ -17,7 +17,6 @@ use rekindle_net::transport::Transport;
 use rekindle_node::Observer;
 use rekindle_web::connection_limit::LimitedListener;
 
-
 /// Of the text format, in the version that Prometheus reads.
 const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// How a text of metrics ends.

@@ -25,11 +25,7 @@ const BATCH_SIZE: usize = 64;
 const INTERNAL: u8 = 1;
 
 /// Sends the recoveries of a node until there are no more.
-pub async fn export(
-    exporter: Exporter,
-    (cluster, node): (String, NodeId),
-    recoveries: impl Stream<Item = Recovered>,
-) {
+pub async fn export(exporter: Exporter, (cluster, node): (String, NodeId), recoveries: impl Stream<Item = Recovered>) {
     let own = [
         ("service.name", "rekindle".to_owned()),
         ("service.namespace", cluster),

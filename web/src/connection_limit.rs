@@ -25,7 +25,10 @@ pub struct Peer(pub SocketAddr);
 
 impl LimitedListener {
     pub fn new(listener: std::net::TcpListener) -> io::Result<Self> {
-        Ok(LimitedListener { listener: TcpListener::from_std(listener)?, places: Arc::new(Semaphore::new(MAX_CONNECTIONS)) })
+        Ok(LimitedListener {
+            listener: TcpListener::from_std(listener)?,
+            places: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+        })
     }
 }
 

@@ -178,7 +178,10 @@ mod tests {
         lease.attached(moment(start, Duration::ZERO));
         lease.heard(start);
         lease.granted(0, 30_000, start);
-        assert_eq!((lease.renew_at(false), lease.renew_at(true)), (Some(start + 10 * SECOND), Some(start + LEADER_PROBE_DELAY)));
+        assert_eq!(
+            (lease.renew_at(false), lease.renew_at(true)),
+            (Some(start + 10 * SECOND), Some(start + LEADER_PROBE_DELAY))
+        );
         lease.renew(moment(start, LEADER_PROBE_DELAY));
         assert_eq!(lease.renew_at(true), Some(start + LEADER_PROBE_DELAY + 10 * SECOND), "one question is enough");
         assert_eq!(lease.overdue_at(), Some(start + LEADER_PROBE_DELAY + RENEWAL_TIMEOUT));

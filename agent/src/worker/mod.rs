@@ -22,8 +22,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rekindle_files::Links;
-use rekindle_keeper::process_tree;
 use rekindle_keeper::messages::{End, Limits as Allowance, Obstacle, Program, Used};
+use rekindle_keeper::process_tree;
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_session::worker_api::SupervisorLine;

@@ -17,8 +17,8 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use rand::RngCore;
 use rekindle_files::Links;
-use rekindle_keeper::process_tree::Process;
 use rekindle_keeper::lineage;
+use rekindle_keeper::process_tree::Process;
 use rekindle_statemachine::ids::Generation;
 use serde::{Deserialize, Serialize};
 

@@ -5,12 +5,12 @@ use std::num::NonZeroU32;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rekindle_telemetry::traces;
 use clap::builder::Resettable;
-use rekindle_telemetry::traces;
 use clap::{Arg, Args, Subcommand};
 use rekindle_node::{Level, NodeConfig};
 use rekindle_proto::client::normalise;
+use rekindle_telemetry::traces;
+use rekindle_telemetry::traces;
 
 use super::{ConfigFile, Monitoring, Trust};
 

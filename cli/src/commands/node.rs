@@ -6,8 +6,6 @@ use std::os::fd::AsFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use rekindle_net::pki::join_token::{JoinToken, Unpacked};
-use rekindle_telemetry::{monitoring, traces};
 use anyhow::{Context, Result, ensure};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
@@ -15,10 +13,12 @@ use nix::unistd::{Pid, getppid};
 use rekindle_client::exit;
 use rekindle_client::terminal::output::Output;
 use rekindle_client::terminal::stderr_log;
+use rekindle_net::pki::join_token::{JoinToken, Unpacked};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_node::{Level, NodeConfig, NodeId};
 use rekindle_proto::client::Client;
+use rekindle_telemetry::{monitoring, traces};
 use rekindle_web::{Site, Visitors};
 
 use super::cluster::members::follow;

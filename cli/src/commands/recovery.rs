@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use rekindle_client::recovery_cost::{self, Cost};
 use anyhow::{Context, Result};
+use rekindle_client::recovery_cost::{self, Cost};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_client::watch::{self, RecoverySummary};
 use rekindle_proto::convert::closed::Closed;

@@ -60,7 +60,9 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
     if let Some(from) = &args.from {
         prepared.begin(Snapshot::read(from)?);
     }
-    args.crash.iter().try_for_each(|crash| rekindle_client::start::known_role(&prepared.image, "--crash", &crash.role))?;
+    args.crash
+        .iter()
+        .try_for_each(|crash| rekindle_client::start::known_role(&prepared.image, "--crash", &crash.role))?;
     rekindle_client::preflight::check_scripts(&prepared)?;
     prepared.warnings().iter().for_each(|warning| say(&warning.text(output)));
     block_on_beside_workers(supervise(args, global, prepared, output))

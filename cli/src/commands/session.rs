@@ -2,9 +2,9 @@
 
 mod checkpoint;
 mod logs;
-mod relocate;
 mod output;
 mod query;
+mod relocate;
 mod signal;
 mod snapshot;
 

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use rekindle_client::terminal::output::{Output, shell_word};
 use rekindle_client::terminal::stderr_log::say;
+use rekindle_files::Links;
 use rekindle_net::pki::join_token::{JoinToken, Unpacked};
 use rekindle_net::pki::{Authority, CA_KEY, existing};
-use rekindle_files::Links;
 use rekindle_net::secret::{ClusterSecret, SecretError};
 use serde::Serialize;
 

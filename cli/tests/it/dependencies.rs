@@ -46,7 +46,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "rekindle-client",
         &[
             "rekindle-os",
-"rekindle-files","rekindle-keeper","rekindle-net","rekindle-protocol","rekindle-statemachine","rekindle-proto","rekindle-agent",
+            "rekindle-files",
+            "rekindle-keeper",
+            "rekindle-net",
+            "rekindle-protocol",
+            "rekindle-statemachine",
+            "rekindle-proto",
+            "rekindle-agent",
         ],
     ),
     (
@@ -54,7 +60,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "rekindle-apps",
             "rekindle-files",
-"rekindle-keeper","rekindle-protocol","rekindle-statemachine",
+            "rekindle-keeper",
+            "rekindle-protocol",
+            "rekindle-statemachine",
             "rekindle-proto",
             "rekindle-node",
             "rekindle-agent",
@@ -63,8 +71,21 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rekindle-web", &["rekindle-statemachine", "rekindle-proto", "rekindle-net", "rekindle-client"]),
-("rekindle-telemetry", &["rekindle-files","rekindle-proto","rekindle-node","rekindle-agent","rekindle-net","rekindle-client","rekindle-web"]),
-("rekindle-bench", &[
+    (
+        "rekindle-telemetry",
+        &[
+            "rekindle-files",
+            "rekindle-proto",
+            "rekindle-node",
+            "rekindle-agent",
+            "rekindle-net",
+            "rekindle-client",
+            "rekindle-web",
+        ],
+    ),
+    (
+        "rekindle-bench",
+        &[
             "rekindle-os",
             "rekindle-keeper",
             "rekindle-protocol",
@@ -76,7 +97,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "rekindle", &["rekindle-os","rekindle-files",
+        "rekindle",
+        &[
+            "rekindle-os",
+            "rekindle-files",
             "rekindle-protocol",
             "rekindle-statemachine",
             "rekindle-proto",
@@ -85,7 +109,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-net",
             "rekindle-client",
             "rekindle-local",
-"rekindle-web","rekindle-telemetry",
+            "rekindle-web",
+            "rekindle-telemetry",
             "rekindle-bench",
             "rekindle-worker",
         ],
@@ -171,7 +196,8 @@ fn sources() -> Vec<(PathBuf, String)> {
                 if !below.starts_with("target") && !below.starts_with(".git") {
                     folders.push(path);
                 }
-            } else if path.extension().is_some_and(|extension| extension == "rs") && !below.ends_with("dependencies.rs") {
+            } else if path.extension().is_some_and(|extension| extension == "rs") && !below.ends_with("dependencies.rs")
+            {
                 let text = std::fs::read_to_string(&path).expect("UTF-8");
                 let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
                 sources.push((below, code.collect::<Vec<_>>().join("\n")));

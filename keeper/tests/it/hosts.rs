@@ -3,8 +3,8 @@
 use std::os::unix::fs::PermissionsExt;
 
 use rekindle_keeper::Connection;
-use rekindle_keeper::process_tree::Process;
 use rekindle_keeper::messages::{Event, Limits, Order, Program, since_boot};
+use rekindle_keeper::process_tree::Process;
 
 use super::*;
 

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rekindle_keeper::Connection;
-use rekindle_keeper::process_tree::Process;
 use rekindle_keeper::messages::{End, Event, Limits, Order, Program, since_boot};
+use rekindle_keeper::process_tree::Process;
 
 #[test]
 #[ignore = "it is the keeper of the other tests"]

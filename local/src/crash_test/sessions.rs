@@ -16,9 +16,9 @@ use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::spec::{ProcessSpec, RoleSpec};
 use tokio::time::sleep;
 
+use super::Options;
 use super::compare::{Difference, Outputs, Places, differences, other_outputs};
 use super::recording::{self, Event};
-use super::Options;
 
 /// Between two looks at a session.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -86,10 +86,7 @@ impl Cast {
         let external = own.roles().filter(|(_, role)| role.is_outside());
         let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
         if external.iter().any(|name| *name == args.role) {
-            bail!(
-                "role `{}` is external, so it has no worker to test\nhint: name another role with --role",
-                args.role
-            );
+            bail!("role `{}` is external, so it has no worker to test\nhint: name another role with --role", args.role);
         }
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
         let notes = folder.to_str().context("the path of the temporary folder is not UTF-8")?.to_owned();

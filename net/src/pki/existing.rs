@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
 use crate::transport::certificates;
+use anyhow::{Context, Result, ensure};
 
-use super::{CA_KEY, PARTS};
 use super::der::element;
+use super::{CA_KEY, PARTS};
 
 /// The DER encoding of the object identifier of the extension `subjectAltName`.
 const SUBJECT_ALT_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];

@@ -5,10 +5,10 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
-use rekindle_files::Links;
 use crate::secret::{SecretError, read_private};
 use crate::transport::TlsFiles;
+use anyhow::{Context, Result};
+use rekindle_files::Links;
 use serde::{Deserialize, Serialize};
 
 /// Many times what it takes.

@@ -87,8 +87,11 @@ impl Arriving {
     /// With these limits for clients, the same again for agents, and again for nodes. Whoever is not known shares a
     /// little with all others who are not.
     pub fn new(limits: Limits, guest: Guest, knows: Knows) -> Self {
-        let little =
-            Limits { small: limits.small.min(UNAUTHENTICATED_BYTES), great: limits.great.min(UNAUTHENTICATED_BYTES), ..limits };
+        let little = Limits {
+            small: limits.small.min(UNAUTHENTICATED_BYTES),
+            great: limits.great.min(UNAUTHENTICATED_BYTES),
+            ..limits
+        };
         let [clients, agents, nodes] = [(); 3].map(|()| Budget::new(limits));
         Arriving { guest, knows, strangers: Budget::new(little), clients, agents, nodes }
     }

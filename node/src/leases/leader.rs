@@ -137,7 +137,8 @@ impl Leader {
                 self.hub.refuse_all();
             }
             let late = debts.take(page, now, |debt| self.patience(debt, silent.contains(&debt.holder), load));
-            let (lost, late): (Vec<PendingAck>, Vec<PendingAck>) = late.into_iter().partition(|debt| silent.contains(&debt.holder));
+            let (lost, late): (Vec<PendingAck>, Vec<PendingAck>) =
+                late.into_iter().partition(|debt| silent.contains(&debt.holder));
             let mut ended = useless.among(&silent, now, &self.replica);
             ended.extend(silent.iter().filter(|holder| self.leases.is_revoked(holder)).cloned());
             ended.extend(lost.into_iter().map(|debt| debt.holder));

@@ -69,7 +69,12 @@ impl PendingAcks {
     }
 
     /// Takes over what was seen. Gives what has been owed for longer than it may be.
-    pub(crate) fn take(&mut self, page: Page, now: Instant, limit: impl Fn(&PendingAck) -> Duration) -> Vec<PendingAck> {
+    pub(crate) fn take(
+        &mut self,
+        page: Page,
+        now: Instant,
+        limit: impl Fn(&PendingAck) -> Duration,
+    ) -> Vec<PendingAck> {
         let Page { after, sessions } = page;
         let end = match sessions.last() {
             Some((last, _)) if sessions.len() == SESSIONS => Bound::Included(last.clone()),

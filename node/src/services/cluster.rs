@@ -19,7 +19,7 @@ use super::apps::sizes::CompiledNetwork;
 use super::authorization::{Admission, Caller};
 use super::prepare::{Compiled, Prepared, cancel_session, delete_protocol, delete_session};
 use super::{backup, changes, commands, describe, logs, members, status, tokens, watch};
-use crate::admission::blocking_pool::{Room, BlockingPool};
+use crate::admission::blocking_pool::{BlockingPool, Room};
 use crate::leases::Leases;
 use crate::membership::feature_level::Levels;
 use crate::membership::members::Members;

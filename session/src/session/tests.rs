@@ -1,12 +1,12 @@
 //! Single rules of a session that no random schedule would miss or notice.
 
+mod checkpoints;
 mod exits;
 mod failures;
 mod limits;
-mod relocation;
 mod outputs;
 mod pressure;
-mod checkpoints;
+mod relocation;
 mod steps;
 mod waits;
 

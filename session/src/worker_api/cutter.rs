@@ -57,7 +57,9 @@ impl LineCutter {
             } else {
                 self.partial.extend_from_slice(text);
                 let mut line = std::mem::take(&mut self.partial);
-                if length >= LARGE_LINE_BYTES && object(&line).is_some_and(|length| line[length..].trim_ascii().is_empty()) {
+                if length >= LARGE_LINE_BYTES
+                    && object(&line).is_some_and(|length| line[length..].trim_ascii().is_empty())
+                {
                     lines.push((WorkerLine::take_over(line), length + 1));
                     self.begun = true;
                     continue;

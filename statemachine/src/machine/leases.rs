@@ -14,7 +14,7 @@ use crate::limits;
 use crate::machine::StateMachine;
 use crate::rules::agent_loss::Gone;
 use crate::rules::context::Moment;
-use crate::rules::{agent_loss, relocation, placement};
+use crate::rules::{agent_loss, placement, relocation};
 use crate::session::{Phase, Role, Session};
 use crate::traits::Traits;
 

@@ -9,8 +9,8 @@ use crate::agents::{Awaited, Owed};
 use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::{AgentId, Generation, NodeId, SessionId};
-use crate::rules::release;
 use crate::rules::context::{Moment, RuleContext, require_named};
+use crate::rules::release;
 use crate::session::{Phase, Session};
 use crate::state::State;
 

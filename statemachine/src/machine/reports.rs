@@ -6,8 +6,8 @@ use crate::effect::Effect;
 use crate::ids::EntryTime;
 use crate::rules::context::{Moment, Process, Report};
 use crate::rules::{
-    acknowledgement, checkpoint, deadlock, relocation, failure, finish, emit, blocked, release, position, checkpoint_request,
-    signal, step, version,
+    acknowledgement, blocked, checkpoint, checkpoint_request, deadlock, emit, failure, finish, position, release,
+    relocation, signal, step, version,
 };
 
 impl StateMachine {

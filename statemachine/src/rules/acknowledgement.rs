@@ -8,7 +8,7 @@ use crate::events::SessionEventKind;
 use crate::ids::RecoveryNumber;
 use crate::recovery::{Acknowledged, Ending, Restoring, Stage};
 use crate::rules::context::{Process, RuleContext, require_current};
-use crate::rules::{garbage_collection, directives, transfer};
+use crate::rules::{directives, garbage_collection, transfer};
 use crate::session::{Phase, Role, Session};
 
 /// Handles [`AgentReport::AcknowledgeRestore`](crate::command::AgentReport::AcknowledgeRestore).

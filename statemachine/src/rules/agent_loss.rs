@@ -16,10 +16,10 @@ use crate::effect::Effect;
 use crate::features::Feature;
 use crate::ids::{AgentId, StoreId};
 use crate::recovery::FailedRole;
-use crate::rules::recovery_start::{self, Failure};
-use crate::rules::placement::{is_there, owner};
 use crate::rules::context::RuleContext;
-use crate::rules::{budget, session_end, directives, pause, placement, transfer, crash_loop};
+use crate::rules::placement::{is_there, owner};
+use crate::rules::recovery_start::{self, Failure};
+use crate::rules::{budget, crash_loop, directives, pause, placement, session_end, transfer};
 use crate::session::{Phase, Role, Session};
 use crate::spec::Rules;
 

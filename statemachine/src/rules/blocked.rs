@@ -8,9 +8,9 @@ use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::features::Feature;
 use crate::recovery::{FailedRole, Scope};
-use crate::rules::recovery_start::{self, Failure};
 use crate::rules::context::{Process, RuleContext, require_current};
-use crate::rules::{garbage_collection, directives, crash_loop};
+use crate::rules::recovery_start::{self, Failure};
+use crate::rules::{crash_loop, directives, garbage_collection};
 use crate::session::{Phase, Session};
 
 /// Handles [`AgentReport::Warn`](crate::command::AgentReport::Warn).
@@ -50,7 +50,8 @@ pub(crate) fn report_hold(
         let incarnation = process.incarnation;
         let mut failed = FailedRole { role: id, kind: FailureKind::Worker, cause, incarnation };
         if crash_loop::leave_host(scene, session, &mut failed) {
-            let history = recovery_start::history_after(&session.roles[id.index()], failed.kind, session.spec.retention);
+            let history =
+                recovery_start::history_after(&session.roles[id.index()], failed.kind, session.spec.retention);
             let failure = Failure { failed, history: Some(history), last_words: String::new() };
             recovery_start::open(scene, session, vec![failure], Scope::Minimal, now, effects);
         }

@@ -3,8 +3,8 @@
 use crate::command::{Outcome, Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::Generation;
-use crate::rules::session_end;
 use crate::rules::context::{RuleContext, require_live, require_named};
+use crate::rules::session_end;
 use crate::session::{Phase, Session};
 
 /// Handles [`Command::CancelSession`](crate::command::Command::CancelSession).

@@ -7,7 +7,7 @@
 //!
 //! Cost: that of the events since the last one, whatever the role did before.
 
-use rekindle_protocol::history::{MAX_POSITION, History};
+use rekindle_protocol::history::{History, MAX_POSITION};
 use rekindle_protocol::image::{Machine, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
 
@@ -15,7 +15,7 @@ use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::limits;
 use crate::rules::context::{Process, RuleContext, being_replaced, held_at, reconcile, require_current};
-use crate::rules::{garbage_collection, directives};
+use crate::rules::{directives, garbage_collection};
 use crate::saved::{Blob, SavedState};
 use crate::session::{Phase, Role, Session};
 use crate::shared::Shared;

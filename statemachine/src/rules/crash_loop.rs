@@ -14,8 +14,8 @@ use crate::features::Feature;
 use crate::ids::{AgentId, EntryTime};
 use crate::limits;
 use crate::recovery::FailedRole;
-use crate::rules::placement;
 use crate::rules::context::RuleContext;
+use crate::rules::placement;
 use crate::session::{Role, Session, Trouble, Unfit};
 use crate::spec::Backoff;
 

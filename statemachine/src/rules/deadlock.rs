@@ -22,7 +22,7 @@ use crate::command::{Hold, Rejection, Reply};
 use crate::effect::Effect;
 use crate::recovery::Scope;
 use crate::rules::context::{Process, RuleContext, require_current};
-use crate::rules::{garbage_collection, recovery_start, directives, pause, strategy};
+use crate::rules::{directives, garbage_collection, pause, recovery_start, strategy};
 use crate::session::{Phase, Role, Session, Waits};
 use crate::spec::{RoleSpec, Strategy};
 use crate::waiting::{Awaits, Blocked, Limit, names};

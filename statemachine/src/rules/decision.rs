@@ -14,7 +14,7 @@ use crate::features::Feature;
 use crate::ids::Incarnation;
 use crate::recovery::{Decision, Gathering, Opening, Restoring, Undone};
 use crate::rules::context::RuleContext;
-use crate::rules::{session_end, directives, placement, strategy, version};
+use crate::rules::{directives, placement, session_end, strategy, version};
 use crate::session::{Phase, Role, Session};
 use crate::spec::{RoleSpec, Rules};
 

@@ -8,9 +8,9 @@ use crate::effect::Effect;
 use crate::ids::EntryTime;
 use crate::recovery::{FailedRole, Scope};
 use crate::rules::budget::{self, Verdict};
-use crate::rules::recovery_start::{self, Failure};
 use crate::rules::context::{Process, Report, RuleContext, reconcile, require_current};
-use crate::rules::{session_end, pause, placement, transfer, crash_loop, version};
+use crate::rules::recovery_start::{self, Failure};
+use crate::rules::{crash_loop, pause, placement, session_end, transfer, version};
 use crate::session::Session;
 use crate::spec::Rules;
 

@@ -4,7 +4,7 @@ use crate::command::{FailureCause, Outcome, Rejection, Reply};
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::rules::context::{Report, RuleContext, being_replaced, reconcile, require_current};
-use crate::rules::{deadlock, session_end, garbage_collection, position};
+use crate::rules::{deadlock, garbage_collection, position, session_end};
 use crate::session::{Phase, Session};
 
 /// Handles [`AgentReport::FinishRole`](crate::command::AgentReport::FinishRole).

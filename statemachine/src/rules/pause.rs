@@ -10,9 +10,9 @@ use crate::events::SessionEventKind;
 use crate::ids::Generation;
 use crate::printable::excerpt;
 use crate::recovery::{FailedRole, Scope};
-use crate::rules::recovery_start::Failure;
 use crate::rules::context::{RuleContext, require_live, require_named};
-use crate::rules::{recovery_start, directives};
+use crate::rules::recovery_start::Failure;
+use crate::rules::{directives, recovery_start};
 use crate::session::{Pause, Phase, Session};
 
 const REASON_CHARACTERS: usize = 1_000;

@@ -11,8 +11,8 @@ use crate::features::Feature;
 use crate::ids::{AgentId, Incarnation};
 use crate::index::{Group, Index, Wish};
 use crate::limits;
-use crate::rules::directives;
 use crate::rules::context::RuleContext;
+use crate::rules::directives;
 use crate::session::{Home, Role, Session};
 use crate::spec::{Rules, SessionSpec};
 

@@ -7,8 +7,8 @@ use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::RecoveryNumber;
 use crate::recovery::Gathering;
-use crate::rules::decision;
 use crate::rules::context::{Report, RuleContext, reconcile, require_current};
+use crate::rules::decision;
 use crate::session::{Phase, Session};
 
 /// Handles [`AgentReport::ReportPosition`](crate::command::AgentReport::ReportPosition). A repeated answer, or one that came after

@@ -10,10 +10,10 @@ use crate::command::{FailureCause, Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::{AgentId, Generation};
 use crate::recovery::{FailedRole, Scope};
-use crate::rules::recovery_start::{self, Failure};
-use crate::rules::placement;
 use crate::rules::context::{RuleContext, require_live, require_named};
 use crate::rules::crash_loop::note_unfit;
+use crate::rules::placement;
+use crate::rules::recovery_start::{self, Failure};
 use crate::session::Session;
 
 /// Handles [`AgentReport::LetGo`](crate::command::AgentReport::LetGo).

@@ -7,7 +7,7 @@ use crate::effect::Effect;
 use crate::events::SessionEventKind;
 use crate::recovery::Ending;
 use crate::rules::context::RuleContext;
-use crate::rules::{garbage_collection, directives};
+use crate::rules::{directives, garbage_collection};
 use crate::session::{Phase, RoleExtension, Session};
 use crate::steps::Steps;
 

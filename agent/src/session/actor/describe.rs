@@ -58,7 +58,9 @@ fn halted(pid: u32, idle: Duration, mute: bool) -> &'static str {
         Some('T' | 't') => "was stopped by a signal",
         // Every process is in this state for moments.
         Some('D') if idle > HANG_THRESHOLD => "hangs in the kernel",
-        _ if mute && idle > HANG_THRESHOLD => "has written nothing since it started (does it flush its standard output?)",
+        _ if mute && idle > HANG_THRESHOLD => {
+            "has written nothing since it started (does it flush its standard output?)"
+        }
         _ => "",
     }
 }

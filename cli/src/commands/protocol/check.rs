@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use rekindle_client::preflight;
 use anyhow::{Context, Result};
+use rekindle_client::preflight;
 use rekindle_client::start::{Warning, prepare_sized};
 use rekindle_client::terminal::output::{Output, Tone};
 use rekindle_client::{exit, protocols};
