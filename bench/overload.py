@@ -183,7 +183,7 @@ def report(directory: Path, ended: list[tuple[float, str]], seconds: float) -> b
     per_minute = [sum(at // 60 == minute for at in completed) for minute in range(int(seconds // 60))]
     logs = "".join(log.read_text(errors="replace") for log in directory.glob("agent-*.log"))
     # A worker that is killed while it starts may not have recorded its start.
-    mass_kills = logs.count("every worker is killed") + logs.count("starting a new keeper")
+    mass_kills = logs.count("all workers are killed") + logs.count("starting a new keeper")
     print(f"workers started:               {len(starts)}")
     print(f"workers killed by Rekindle:    {killed}")
     print(f"leases or keepers lost:        {mass_kills}")

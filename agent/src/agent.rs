@@ -242,7 +242,7 @@ impl Agent {
                 }
                 // Somebody ends this agent.
                 None => {
-                    here.dismiss("its agent ends").await;
+                    here.dismiss("the agent is shutting down").await;
                     // An embedded agent does not drain: it stops together with its cluster.
                     if here.said().ending {
                         link.release().await;
@@ -326,7 +326,7 @@ impl RunningAgent {
             // A database that is open while the process ends may take it down. A panic there was told by its hook.
             if !ends_within(LAST_WRITES, writer).await {
                 tracing::error!(
-                    "the messages on disk are still in use: this agent ends without closing them, which loses nothing"
+                    "the message store is still in use: the agent exits without closing it; no data is lost"
                 );
             }
         }
@@ -357,9 +357,7 @@ impl RunningAgent {
         let Some(sessions) = sessions else { return };
         sessions.tell_all(Said { ending: true, ..sessions.said() }).await;
         if tokio::time::timeout(patience, sessions.departed()).await.is_err() {
-            tracing::warn!(
-                "not all roles have left within {patience:?}: they are stopped, and recovered as after a crash"
-            );
+            tracing::warn!("not all roles moved within {patience:?}: they are stopped, and recovered as after a crash");
         }
     }
 
@@ -408,7 +406,7 @@ async fn outlive_processes(folder: Option<&Path>) -> Result<Option<File>, StartE
         match error {
             TryLockError::Error(source) => return Err(unusable(source)),
             TryLockError::WouldBlock if Instant::now() > end => {
-                tracing::warn!("a process of an earlier agent was killed and does not end");
+                tracing::warn!("a worker of an earlier agent was killed but has not exited");
                 break;
             }
             TryLockError::WouldBlock => tokio::time::sleep(Duration::from_millis(5)).await,
@@ -495,7 +493,7 @@ fn remove_garbage(blobs: Option<&Blobs>, cluster: Client, tasks: &TaskTracker, s
 fn open_blobs(url: &str, data_dir: Option<&Path>) -> Result<Blobs, StartError> {
     let opened = match data_dir {
         Some(folder) => Blobs::open(url, folder.join("fetched")),
-        None => Err("it needs a data folder: `agent start --data-dir`".to_owned()),
+        None => Err("it needs a data directory: `agent start --data-dir`".to_owned()),
     };
     opened.map_err(|reason| StartError::Blobs { url: url.to_owned(), reason })
 }

@@ -24,7 +24,7 @@ pub enum StartError {
     #[error("{0}")]
     Resources(String),
     /// The data folder cannot be used.
-    #[error("cannot use the data folder `{}`: {source}", .folder.display())]
+    #[error("cannot use the data directory `{}`: {source}", .folder.display())]
     DataDir {
         /// The folder.
         folder: PathBuf,
@@ -32,15 +32,13 @@ pub enum StartError {
         source: io::Error,
     },
     /// What is known of this agent from its last run cannot be read.
-    #[error(
-        "{0}\nhint: without it this agent waits for the end of the lease that it held; remove the file to go on so"
-    )]
+    #[error("{0}\nhint: remove the file to continue; the agent then waits for its previous lease to expire")]
     Token(SecretError),
     /// What is kept of sessions cannot be opened.
     #[error(
-        "cannot open the messages in `{}`: {reason}\n\
-         hint: if its disk is full, make room: nothing in it is lost. Only without that folder this agent starts, as one whose disk \
-         is lost", .folder.display()
+        "cannot open the message store in `{}`: {reason}\n\
+         hint: if the disk is full, free some space; no data is lost. If you remove that directory, the agent \
+         starts as if its disk were lost", .folder.display()
     )]
     Messages {
         /// The folder.
@@ -57,7 +55,7 @@ pub enum StartError {
         reason: String,
     },
     /// Another process uses the data folder.
-    #[error("the data folder `{}` is in use by another agent", .folder.display())]
+    #[error("the data directory `{}` is in use by another agent", .folder.display())]
     DataDirInUse {
         /// The folder.
         folder: PathBuf,
@@ -69,7 +67,7 @@ pub enum StartError {
     #[error(transparent)]
     Host(io::Error),
     /// The keeper does not start.
-    #[error("cannot start the keeper of the workers: {0}")]
+    #[error("cannot start the keeper process: {0}")]
     Keeper(#[source] io::Error),
 }
 
@@ -78,8 +76,8 @@ pub enum StartError {
 pub enum AgentError {
     /// Another process of the same name holds the lease; every worker here is killed.
     #[error(
-        "another agent named `{agent}` took over from {address}; every worker of this one was stopped\n\
-         hint: each agent of a cluster needs a name of its own"
+        "another agent named `{agent}` took over from {address}; all workers of this agent were stopped\n\
+         hint: give each agent of a cluster a unique name"
     )]
     Superseded {
         /// The name.
@@ -88,12 +86,12 @@ pub enum AgentError {
         address: String,
     },
     /// Messages of other agents cannot be taken any more.
-    #[error("messages of other agents cannot be taken any more: {0}")]
+    #[error("cannot accept messages from other agents any more: {0}")]
     Serving(String),
     /// What has to be on disk cannot be put there, or not be read.
     #[error(
-        "the disk failed: {0}; every worker of this agent was stopped\n\
-         hint: nothing that it has acknowledged is lost: start it again once the disk works and has room"
+        "the disk failed: {0}; all workers of this agent were stopped\n\
+         hint: no acknowledged data is lost; restart the agent once the disk works and has free space"
     )]
     Disk(String),
 }

@@ -126,7 +126,7 @@ pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, outpu
             Ok(etcd) => Some(etcd),
             Err(_) if scratch.go_on().is_err() => None,
             Err(error) => {
-                say(&format!("etcd is left out: {error:#}"));
+                say(&format!("etcd is skipped: {error:#}"));
                 None
             }
         };
@@ -144,7 +144,7 @@ pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, outpu
 
 impl Site {
     async fn measure(&mut self, args: &BenchCluster, folder: &Path) -> Result<Report> {
-        self.prepare().await.context("the cluster does not begin")?;
+        self.prepare().await.context("the cluster did not start")?;
         let whats = if args.what.is_empty() { What::value_variants() } else { &args.what };
         let pairs = whats.iter().flat_map(|what| args.clients.iter().map(move |clients| (*what, *clients)));
         let cases = pairs.flat_map(|(what, clients)| {
@@ -294,14 +294,15 @@ impl Site {
         };
         let next = async {
             loop {
-                let (begin, end) = acknowledged.recv().await.context("nobody writes any more")?;
+                let (begin, end) = acknowledged.recv().await.context("all writers have stopped")?;
                 if begin > gone {
                     return anyhow::Ok(end - asked);
                 }
             }
         };
-        let gap =
-            timeout(REQUEST_TIMEOUT * 3, next).await.context("nobody can write since the leader was killed")??;
+        let gap = timeout(REQUEST_TIMEOUT * 3, next)
+            .await
+            .context("no write has succeeded since the leader was killed")??;
         drop(writers);
         if let Some(etcd) = self.etcd.as_mut().filter(|_| system == System::Etcd) {
             etcd.revive()?;
@@ -400,9 +401,9 @@ async fn stream(client: Client, under_way: usize, end: Instant) -> Result<(Histo
         next(&mut asked)?;
     }
     while !asked.is_empty() {
-        let reply = timeout(REQUEST_TIMEOUT, replies.next()).await.context("a stream gives no answer")?;
+        let reply = timeout(REQUEST_TIMEOUT, replies.next()).await.context("a stream did not respond")?;
         let reply = reply.context("a stream ended")??;
-        let begin = asked.remove(&reply.request_id).context("an answer to nothing")?;
+        let begin = asked.remove(&reply.request_id).context("received a response without a request")?;
         match reply.outcome {
             Some(v1::command_reply::Outcome::Refusal(_)) => failed += 1,
             _ => times.record(micros(begin.elapsed()))?,

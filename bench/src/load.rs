@@ -85,7 +85,7 @@ pub(super) fn run(
 
 async fn measure(site: &Site, kinds: &[Kind], each: Duration) -> Result<Report> {
     // Waits for the first leader, too.
-    commit(&site.client).await.context("the cluster does not begin")?;
+    commit(&site.client).await.context("the cluster did not start")?;
     let idle = under(site, "nothing", each, std::future::pending()).await?;
     let usual = idle.p99_us;
     let mut loads = vec![idle];
@@ -107,7 +107,7 @@ async fn under(site: &Site, load: &str, each: Duration, press: impl Future<Outpu
     let Measured { times, failed } = tokio::select! {
         measured = probe::measure(site, each) => measured?,
         ended = press => {
-            ended.with_context(|| format!("the load `{load}` broke off"))?;
+            ended.with_context(|| format!("the load `{load}` failed"))?;
             bail!("the load `{load}` ended by itself")
         }
     };
@@ -167,7 +167,7 @@ async fn reached(site: &Site) -> Result<Reached> {
             }
         }
     };
-    timeout(COMMIT_TIMEOUT, asked).await.context("no node says how it is")
+    timeout(COMMIT_TIMEOUT, asked).await.context("no node reports its status")
 }
 
 #[derive(Serialize)]
@@ -267,7 +267,7 @@ fn written_by(process: i32) -> Result<u64> {
     let path = format!("/proc/{process}/io");
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
     let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-    Ok(bytes.with_context(|| format!("{path} says nothing of what was written"))?.parse()?)
+    Ok(bytes.with_context(|| format!("{path} has no count of written bytes"))?.parse()?)
 }
 
 fn text(report: &Report) -> String {

@@ -205,7 +205,7 @@ async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, 
             Ok(shown) => shown,
             // Hours of measurement do not end because a busy machine gave no answer to one look.
             Err(error) if answered.elapsed() < SILENCE => {
-                tracing::warn!(%error, "the nodes do not say how the session is");
+                tracing::warn!(%error, "cannot get the session's status");
                 continue;
             }
             Err(error) => return Err(error.into()),
@@ -223,7 +223,7 @@ async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, 
 
 /// The curve of a row as CSV and as a picture, and its recoveries.
 fn write_files(out: &Path, name: &str, title: &str, curve: &Curve) -> Result<()> {
-    std::fs::create_dir_all(out).with_context(|| format!("cannot make the folder {}", out.display()))?;
+    std::fs::create_dir_all(out).with_context(|| format!("cannot make the directory {}", out.display()))?;
     let files = [("csv", curve.to_csv()), ("recoveries.csv", curve.recoveries_to_csv()), ("svg", curve.to_svg(title))];
     for (end, text) in files {
         let path = out.join(format!("{name}.{end}"));

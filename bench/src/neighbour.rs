@@ -38,7 +38,7 @@ impl Neighbour {
         let end = Instant::now() + Duration::from_secs(60);
         while client.get_status(v1::GetStatusRequest::default()).await?.agents.len() < 2 {
             if Instant::now() > end {
-                bail!("the second agent does not come");
+                bail!("the second agent did not register");
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

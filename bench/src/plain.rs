@@ -78,7 +78,7 @@ impl Echoing {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
-            .context("cannot start the process that answers")?;
+            .context("cannot start the server process")?;
         Ok(Echoing(child))
     }
 

@@ -106,7 +106,7 @@ async fn enough(client: &Client, session: &str, crashes: u32) -> Result<()> {
         if last.0 != summary.recoveries {
             last = (summary.recoveries, Instant::now());
         } else if last.1.elapsed() > RECOVERY_TIMEOUT * 10 {
-            bail!("recovery {} does not end; {resumed} have", summary.recoveries);
+            bail!("recovery {} did not finish; {resumed} have", summary.recoveries);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

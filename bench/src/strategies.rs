@@ -142,7 +142,7 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
     let mut runs = block_on_beside_workers(on_a_cluster(&cases, scratch, global))?;
     match in_erlang {
         Some(playing) => runs.extend(playing.finish(scratch)?),
-        None => say("Erlang is left out: `erlc` is not there"),
+        None => say("Erlang is skipped: `erlc` is not installed"),
     }
     let report = Report::new(args.seed, args.length, &runs, &pipes_ms);
     if let Some(out) = &args.out {
@@ -232,7 +232,7 @@ impl Counts {
         let hit = std::fs::read_dir(marks.with_file_name(SPENT))?.count() as u64;
         let marks = std::fs::read_to_string(marks)?;
         let count = |mark: char| marks.matches(mark).count() as u64;
-        ensure!(count('w') == 0, "a worker has received what nobody sent");
+        ensure!(count('w') == 0, "a worker received a message that was never sent");
         Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), hit })
     }
 }

@@ -34,7 +34,11 @@ impl TlsFlags {
             (None, Some(ca), Some(certificate), Some(key)) => {
                 TlsFiles { ca: ca.clone(), certificate: certificate.clone(), key: key.clone() }
             }
-            (None, ..) => return Err(exit::usage("--tls-ca, --tls-cert and --tls-key go together, or with --tls-dir")),
+            (None, ..) => {
+                return Err(exit::usage(
+                    "--tls-ca, --tls-cert and --tls-key must be given together, or with --tls-dir",
+                ));
+            }
             (Some(folder), ..) => {
                 let TlsFiles { ca, certificate, key } = TlsFiles::in_folder(folder);
                 let or = |flag: &Option<PathBuf>, file| flag.clone().unwrap_or(file);
@@ -53,14 +57,17 @@ impl Trust {
         if !address.ip().is_loopback() && !transport.is_tls() {
             if !self.insecure {
                 return Err(exit::usage(format!(
-                    "{address} can be reached from other machines, and whoever reads that network could command this cluster\n\
-                     hint: give it --secret-file and --tls-dir (`rekindle tls create FOLDER --host HOSTS` makes both); on a \
-                     network that nobody else reads, --insecure does without TLS, and a secret that is given is still asked for"
+                    "{address} can be reached from other machines, and without TLS anyone who can read that network \
+                     could control this cluster\n\
+                     hint: pass --secret-file and --tls-dir (`rekindle tls create DIR --host HOSTS` creates both); \
+                     on a trusted network, --insecure runs without TLS, and still requires the secret if one is \
+                     given"
                 )));
             }
             tracing::warn!(
                 %address,
-                "connections are not encrypted: whoever can read them can do what those can who make them; --tls-dir encrypts them"
+                "connections are not encrypted: anyone who can read the traffic can steal its credentials; \
+                 --tls-dir encrypts them"
             );
         }
         check_exposure(address, secret.as_ref(), self.insecure).map_err(exit::usage)?;
@@ -73,7 +80,8 @@ impl Trust {
         if !address.ip().is_loopback() {
             tracing::warn!(
                 %address,
-                "whoever can read connections to the page can read the tokens that are shown there: let a proxy encrypt them"
+                "connections to the web UI are not encrypted: anyone who can read the traffic can steal its tokens; \
+                 put a TLS proxy in front of it"
             );
         }
         rekindle_web::listen(address)

@@ -146,7 +146,7 @@ impl TryFrom<f64> for Processors {
     fn try_from(processors: f64) -> Result<Self, String> {
         if !(0.01..=100_000.0).contains(&processors) {
             return Err(format!(
-                "{processors} is no share of processors: `0.5` is half of one, `2` are two; at least 0.01"
+                "{processors} is not a valid CPU limit: `0.5` is half a CPU, `2` is two; the minimum is 0.01"
             ));
         }
         Ok(Processors((processors * 1_000.0).round() as u64))
@@ -359,7 +359,8 @@ impl DeploymentFile {
     pub fn read(path: &Path) -> Result<Self> {
         if has_extension(path, "scr") {
             bail!(
-                "{} is a protocol, and this takes the deployment file that names it and the programs of its roles\n\
+                "{} is a protocol, but this command takes the deployment file that names it and the programs of its \
+                 roles\n\
                  hint: `rekindle protocol check` reads protocols",
                 path.display()
             );
@@ -463,11 +464,12 @@ impl DeploymentFile {
             let name = declared_name(name);
             if role.agent.is_some() {
                 bail!(
-                    "[roles.{name}]: `agent` names the only host of the role, and `place` says how to choose one: keep one of them"
+                    "[roles.{name}]: `agent` pins the role to one host, and `place` selects hosts by label: keep \
+                     one of them"
                 );
             }
             let wanted = Wanted::from(place);
-            check_label(&wanted.label).with_context(|| format!("[roles.{name}]: `place` does not say a label"))?;
+            check_label(&wanted.label).with_context(|| format!("[roles.{name}]: `place` is not a valid label"))?;
             labels.insert(id, wanted);
         }
         Ok(Placement { spread: self.spread.clone().filter(|name| name != "host"), labels })

@@ -46,8 +46,8 @@ impl fmt::Display for Unwatched {
         let session = &self.session;
         write!(
             f,
-            "the reader of standard output went away before session `{session}` ended: how it ends is not known here\n\
-             hint: the session goes on; `rekindle session show {session}` says how it stands"
+            "standard output was closed before session `{session}` ended, so its outcome is unknown\n\
+             hint: the session continues; `rekindle session show {session}` shows its status"
         )
     }
 }

@@ -157,7 +157,7 @@ impl Reader {
             let names = roles.iter().map(|role| self.name(*role)).filter(|name| self.wants(name));
             let names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
             let names = names.join(", ");
-            (!names.is_empty()).then(|| format!("words of {names} are missing: agent `{agent}` does not answer"))
+            (!names.is_empty()).then(|| format!("logs of {names} are missing: agent `{agent}` does not respond"))
         })
     }
 
@@ -211,8 +211,8 @@ impl Reader {
         if self.wanted.previous && found == 0 && self.silent.is_empty() {
             let session = &self.session;
             bail!(
-                "no process of session `{session}` is known that ran before the newest one of its role\n\
-                 hint: without --previous you see what the newest ones say"
+                "no earlier process is known for any role of session `{session}`\n\
+                 hint: omit --previous to see the logs of the latest processes"
             );
         }
         Ok(())

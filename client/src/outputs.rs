@@ -77,6 +77,6 @@ impl GivenOut {
     pub fn gap(&self) -> Option<String> {
         let GivenOut { role, number, missed, .. } = self;
         let role = crate::terminal::output::shown(role);
-        (*missed > 0).then(|| format!("outputs {} to {} of {role} are forgotten", number - missed, number - 1))
+        (*missed > 0).then(|| format!("outputs {} to {} of {role} were deleted", number - missed, number - 1))
     }
 }

@@ -90,7 +90,7 @@ impl Snapshot {
         let text = rekindle_files::read_text(path, BYTES, Links::Followed);
         let text = text.with_context(|| format!("cannot read the snapshot {}", path.display()))?;
         let file: File =
-            serde_json::from_str(&text).with_context(|| format!("{} is no snapshot of a session", path.display()))?;
+            serde_json::from_str(&text).with_context(|| format!("{} is not a session snapshot", path.display()))?;
         let found = file.rekindle_snapshot;
         ensure!(
             (INLINE_FORMAT..=WITH_STEPS).contains(&found),
@@ -143,7 +143,7 @@ impl File {
                 border: role.border,
                 sent: counts(&role.sent),
                 received: counts(&role.received),
-                checkpoint: checkpoint.with_context(|| format!("what role {} saved is no JSON", role.role))?,
+                checkpoint: checkpoint.with_context(|| format!("the checkpoint of role {} is not JSON", role.role))?,
                 large_checkpoint: role.blob.as_ref().map(Large::of).transpose()?,
             };
             Ok((role.role.clone(), known))
@@ -173,8 +173,8 @@ impl File {
         let Some((role, large)) = self.large().next() else { return Ok(None) };
         let url = url.with_context(|| {
             format!(
-                "the state of role `{role}`, {} bytes, is one for a blob store\n\
-                 hint: --blobs names that of the agents, as it is reached from here",
+                "the state of role `{role}`, {} bytes, needs a blob store\n\
+                 hint: pass --blobs with the URL of the agents' store, as reachable from this host",
                 large.bytes
             )
         })?;

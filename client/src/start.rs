@@ -105,7 +105,8 @@ impl Prepared {
         let anew: Vec<String> = anchors.map(|anchor| self.image.role_name(anchor.role).to_owned()).collect();
         if self.spec.max_rollback.is_some() && !anew.is_empty() {
             bail!(
-                "`max_rollback` cannot be kept to: {} can only begin anew, and whoever talks to them would wait for ever\n\
+                "`max_rollback` cannot be enforced: {} can only restart from the beginning, so their peers would \
+                 wait forever\n\
                  hint: let workers save their state at borders, with `mode = \"checkpoint\"`",
                 cause::roles(&anew)
             );
@@ -135,7 +136,7 @@ impl Prepared {
     /// As `run` starts it: every role may run on any agent, whatever the file says, for there is just one; and what
     /// workers leave in the temporary folder goes to `temporary`.
     pub fn on_this_machine(&mut self, temporary: &Path) -> Result<()> {
-        let temporary = temporary.to_str().context("the path of the data folder is not UTF-8")?;
+        let temporary = temporary.to_str().context("the path of the data directory is not UTF-8")?;
         self.spec.placement = Placement::default();
         for role in &mut self.spec.roles {
             role.agent = None;
@@ -195,7 +196,7 @@ const AT_BORDERS: &str = "Let roles save their state at borders, with `mode = \"
 /// What becomes of a session that forgets nothing.
 fn waits_for_ever(image: &Image) -> String {
     let most = image.role_ids().map(|role| history_of(image, role)).min().unwrap_or_default();
-    format!("the protocol has a loop: past {most} events of a role its worker would wait for ever")
+    format!("the protocol has a loop: past {most} events of a role its worker would wait forever")
 }
 
 /// Something about a deployment that its user should know before it runs.
@@ -215,10 +216,10 @@ impl Warning {
             Hold::StartsOver => ("can only start over", AT_BORDERS),
             Hold::RunsAgain => ("can only run again from the start, unless checkpoints are saved", AT_BORDERS),
             Hold::NoBorder => (
-                "can go round in a `par`, or without hearing where a round ends, and so pass no border at which the others save their \
-                 states too",
-                "Let the loop stand outside of the `par` and end alike in all branches, or give roles that know nothing from round to round \
-                 `mode = \"stateless\"`",
+                "can loop inside a `par`, or without learning where a round ends, and so pass no border at which \
+                 the other roles checkpoint",
+                "Move the loop out of the `par` and end it the same way in all branches, or give roles that keep no \
+                 state between rounds `mode = \"stateless\"`",
             ),
         };
         let named = cause::roles(&folded(&roles).split(", ").map(str::to_owned).collect::<Vec<_>>());
@@ -228,8 +229,7 @@ impl Warning {
 
     /// The past of the session is kept whatever its roles do.
     fn forgets_nothing(image: &Image) -> Self {
-        let message = "everything since the start of this session is kept, because who is restarted does not follow from its \
-                       protocol";
+        let message = "everything since the start of this session is kept, because its strategy ignores the protocol";
         let hint = format!("{}. Leave `strategy` out", waits_for_ever(image));
         Warning { roles: Vec::new(), message: message.to_owned(), hint }
     }
@@ -256,8 +256,8 @@ fn is_refused(error: &anyhow::Error, because: &str) -> bool {
 }
 
 /// When a session takes over another deployment than it was started with.
-pub const TAKES_OVER: &str = "a paused session takes over by itself how its workers are run: `command`, `env`, limits and the \
-                                     like";
+pub const TAKES_OVER: &str =
+    "a paused session accepts changes to how its workers are run, such as `command`, `env` and limits";
 
 /// Reports that nothing was started, and the state of the session that has the name. Returns whether that is paused.
 pub async fn report_existing(client: &Client, session: &str) -> Result<bool> {
@@ -267,7 +267,7 @@ pub async fn report_existing(client: &Client, session: &str) -> Result<bool> {
         let reason = rekindle_statemachine::printable::excerpt(&summary.reason, 500);
         format!("session {session} exists with this deployment and is paused ({reason}): nothing was started")
     } else {
-        format!("session {session} runs already, with this deployment: nothing was started")
+        format!("session {session} is already running with this deployment: nothing was started")
     });
     Ok(paused)
 }

@@ -337,7 +337,7 @@ pub async fn follow(
         let summary = Box::pin(follow_lines(client, session, output, |line| Ok(output.line(line)?)));
         return either(summary, interrupted).await;
     }
-    let mut live = Live::start(|count| format!("… {count} lines are missing: the terminal took none"))?;
+    let mut live = Live::start(|count| format!("… {count} lines were dropped: the terminal was not reading"))?;
     live.show(client.clone(), session, output);
     let above = live.above().clone();
     let summary = Box::pin(follow_lines(client, session, output, |line| {
@@ -375,8 +375,8 @@ async fn follow_lines(
             event = events.next() => event.transpose()?,
             summary = watcher.pauses() => {
                 say(&format!(
-                    "hint: `rekindle session resume {session}` lets it go on from here, with `--from stable` all roles go \
-                     back; `session show {session}` says more"
+                    "hint: `rekindle session resume {session}` resumes it from here, and with `--from stable` all \
+                     roles roll back; `session show {session}` has details"
                 ));
                 return Ok(summary);
             }

@@ -60,7 +60,7 @@ pub fn read(path: &Path, limit: u64, links: Links) -> io::Result<Vec<u8>> {
     if u64::try_from(bytes.len()).is_ok_and(|length| length <= limit) {
         return Ok(bytes);
     }
-    Err(io::Error::new(ErrorKind::FileTooLarge, format!("it has more than {limit} bytes, which is the limit for it")))
+    Err(io::Error::new(ErrorKind::FileTooLarge, format!("it exceeds the limit of {limit} bytes")))
 }
 
 /// Makes a file that does not exist yet, for this user alone.
@@ -206,14 +206,14 @@ fn tighten(path: &Path, marks: &[&str], links: Links) -> io::Result<()> {
     let shared = metadata.mode() & 0o002 != 0;
     let is = |known: &fs::Metadata| (known.dev(), known.ino()) == (metadata.dev(), metadata.ino());
     if shared && SHARED_DIRECTORIES.iter().any(|known| fs::metadata(known).is_ok_and(|known| is(&known))) {
-        return refused("everybody may write in it; name a folder of its own below it");
+        return refused("it is world-writable; name a dedicated directory below it");
     }
     let own = fs::read_dir(path)?.next().is_none() || marks.iter().any(|mark| path.join(mark).exists());
     if own && metadata.uid() == fs::metadata("/proc/self")?.uid() {
         return folder.set_permissions(Permissions::from_mode(0o700));
     }
     if shared {
-        return refused("everybody may write in it; name a folder of its own, or take that right away");
+        return refused("it is world-writable; name a dedicated directory, or remove that permission");
     }
     Ok(())
 }

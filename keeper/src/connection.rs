@@ -30,7 +30,8 @@ impl Connection {
     /// Starts a keeper: `command` is a program, with arguments, that calls [`run`](crate::run). It keeps `held` open, and with it
     /// a lock on that file, until all that it started has ended. Nothing that it starts has the variables `without`.
     pub fn start(command: &[OsString], held: Option<&File>, without: &[&str]) -> io::Result<Self> {
-        let (program, arguments) = command.split_first().ok_or_else(|| io::Error::other("no command for a keeper"))?;
+        let (program, arguments) =
+            command.split_first().ok_or_else(|| io::Error::other("the keeper's command is empty"))?;
         let (ours, theirs) = UnixStream::pair()?;
         let output = held.map(File::try_clone).transpose()?.map_or_else(Stdio::null, Stdio::from);
         let mut guard = Command::new(program);

@@ -115,7 +115,7 @@ impl Groups {
 
     /// Moves the supervisor and its children out of the way.
     fn make_room(&self) -> Result<(), String> {
-        let failed = |error: io::Error| format!("the agent cannot move to a control group of its own: {error}");
+        let failed = |error: io::Error| format!("the agent cannot move to its own cgroup: {error}");
         // The parent of the keeper is the guard, whose parent is the supervisor.
         let guard = getppid().as_raw();
         let supervisor = process_tree::Process::find(guard).map_or(guard, |guard| guard.parent);
@@ -125,8 +125,8 @@ impl Groups {
         let strangers = self.above.own_members().into_iter().filter(|pid| !ours.contains(pid)).count();
         if strangers > 0 {
             return Err(format!(
-                "{strangers} other processes are in the control group of the agent: start it in one of its own, such \
-                 as a systemd unit with `Delegate=yes`"
+                "{strangers} other processes are in the agent's cgroup: start it in its own cgroup, such as a \
+                 systemd unit with `Delegate=yes`"
             ));
         }
         let beside = self.supervisors();

@@ -263,7 +263,7 @@ impl Keeper {
         let (born, dead) = (self.heard.clone(), self.heard.clone());
         let on_start = move |outcome| born.send(Heard::Born(number, outcome)).is_ok();
         if let Err(error) = worker::start(start, on_start, move || drop(dead.send(Heard::Dead(number)))) {
-            self.born(number, Err(Obstacle::passing(format!("no thread for it: {error}"))));
+            self.born(number, Err(Obstacle::passing(format!("cannot start a thread for it: {error}"))));
         }
     }
 

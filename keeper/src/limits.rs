@@ -31,9 +31,9 @@ pub(crate) fn set(limits: &Limits, place: Option<(&Groups, &Group)>) -> Vec<Stri
         let Some(value) = value else { return };
         let outcome = match place {
             Some((groups, group)) => groups.enable(controller).and_then(|()| {
-                group.write(file, &value).map_err(|error| format!("its control group does not take `{value}`: {error}"))
+                group.write(file, &value).map_err(|error| format!("its cgroup rejects `{value}`: {error}"))
             }),
-            None => Err("the agent may make no control groups (cgroup v2) here".to_owned()),
+            None => Err("the agent is not permitted to create cgroups (cgroup v2) here".to_owned()),
         };
         if let Err(why) = outcome {
             unlimited.push(format!("`{key}`: {why}"));

@@ -32,7 +32,7 @@ impl fmt::Display for NotFound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.not_executable, &self.folder, &self.denied) {
             (Some(file), ..) => write!(f, "`{}` is not executable", file.display())?,
-            (None, Some(folder), _) => write!(f, "`{}` is a folder", folder.display())?,
+            (None, Some(folder), _) => write!(f, "`{}` is a directory", folder.display())?,
             (None, None, Some(file)) if self.looked_at.len() == 1 => {
                 return write!(f, "cannot access `{}`: permission denied on a directory in that path", file.display());
             }
@@ -54,7 +54,7 @@ impl fmt::Display for NotFound {
         }
         write!(f, " (looked at {})", places.join(", "))?;
         if let Some(file) = &self.not_executable {
-            return write!(f, "; `chmod +x {}` makes it so", file.display());
+            return write!(f, "; run `chmod +x {}`", file.display());
         }
         let words: Vec<String> = self.command.split_whitespace().map(|word| format!("{word:?}")).collect();
         if words.len() > 1 {
@@ -166,6 +166,6 @@ mod tests {
         let text = places.find("data").expect_err("it cannot be run").to_string();
         assert!(text.starts_with(&format!("`{}` is not executable (looked at ", plain.display())), "{text}");
         let text = places.find("./").expect_err("a folder").to_string();
-        assert!(text.starts_with(&format!("`{}` is a folder ", root.path().join("d/").display())), "{text}");
+        assert!(text.starts_with(&format!("`{}` is a directory ", root.path().join("d/").display())), "{text}");
     }
 }

@@ -28,7 +28,7 @@ pub(crate) fn obstacle(path: &Path, error: &io::Error) -> Obstacle {
 /// The file of a program, and how to run it.
 pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf, Command), Obstacle> {
     let Ok([input, output, error]) = <[OwnedFd; 3]>::try_from(files) else {
-        return Err(Obstacle::passing("the order to start it came without its pipes"));
+        return Err(Obstacle::passing("the start request did not include its pipes"));
     };
     let folder = Path::new(&program.folder);
     // The `.` makes the lookup need search permission on the directory itself.
@@ -39,7 +39,7 @@ pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf
         return Err(Obstacle::lasting(message));
     }
     if program.folder.is_empty() || found.is_err() {
-        let message = format!("it is to run in `{}`, which is no folder on this host", program.folder);
+        let message = format!("its working directory `{}` is not a directory on this host", program.folder);
         return Err(Obstacle::lasting(message));
     }
     let (name, arguments) = program.command.split_first().ok_or_else(|| Obstacle::lasting("it has no command"))?;

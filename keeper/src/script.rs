@@ -8,7 +8,7 @@ use std::path::Path;
 const FIRST_LINE_BYTES: u64 = 256;
 
 pub(crate) const NOT_A_PROGRAM: &str =
-    "it is no program of this machine, and no script: those begin with a line such as `#!/bin/sh`";
+    "it is neither an executable for this machine nor a script: a script begins with a line such as `#!/bin/sh`";
 
 /// Why a text file cannot start on any host, and the remedy. `None` for a binary, a good script or an unreadable file.
 pub fn defect(file: &Path) -> Option<&'static str> {

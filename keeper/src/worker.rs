@@ -128,12 +128,12 @@ fn spawn(start: Start) -> Result<Born, Obstacle> {
     if matches!(launched, Err(Failed::Outside)) {
         unlimited = limits::set(&program.limits, None);
         let outside = Launcher::start(None);
-        let outside = outside.map_err(|error| Obstacle::passing(format!("no process for it: {error}")))?;
+        let outside = outside.map_err(|error| Obstacle::passing(format!("cannot create a process for it: {error}")))?;
         launched = outside.launch(&program, &files);
     }
     let (process, group, kill_switch) = launched.map_err(|failed| match failed {
         Failed::Obstacle(obstacle) => obstacle,
-        Failed::Outside => Obstacle::passing("the process that was to become it has ended"),
+        Failed::Outside => Obstacle::passing("its launcher process has exited"),
     })?;
     let pid = pid(&process);
     unlimited.extend(limits::set_of_processes(pid, &program.limits, group.as_ref()));

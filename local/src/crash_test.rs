@@ -180,10 +180,10 @@ impl Report {
 pub fn text(report: &Report) -> String {
     let Report { role, events, killed, recoveries, .. } = report;
     let mut lines = vec![format!(
-        "{role} does {events} events; it was killed after {killed} of them, which took {recoveries} recoveries"
+        "{role} has {events} events; it was killed after {killed} of them, which took {recoveries} recoveries"
     )];
     if !report.unsteady.is_empty() {
-        lines.push(format!("never the same twice, so not compared: {}", report.unsteady.join(", ")));
+        lines.push(format!("differs between runs, so not compared: {}", report.unsteady.join(", ")));
     }
     lines.extend(report.findings.iter().map(|finding| {
         let mut after: Vec<String> = finding.killed_after.iter().take(LISTED).map(u64::to_string).collect();
@@ -193,7 +193,7 @@ pub fn text(report: &Report) -> String {
         format!("killed after event {}: {}", after.join(", "), finding.what)
     }));
     if report.findings.is_empty() {
-        lines.push("each time it went on as if nothing had happened".to_owned());
+        lines.push("after every crash it behaved as without the crash".to_owned());
     }
     lines.join("\n") + "\n"
 }
@@ -220,8 +220,8 @@ mod tests {
         report.take(4, &played(End::Stopped("it is paused".into()), vec![time]), &unsteady);
         assert_eq!(
             text(&report),
-            "B does 4 events; it was killed after 4 of them, which took 4 recoveries\n\
-             never the same twice, so not compared: `price`.time\n\
+            "B has 4 events; it was killed after 4 of them, which took 4 recoveries\n\
+             differs between runs, so not compared: `price`.time\n\
              killed after event 2, 3: its message 1 to A differs\n\
              killed after event 4: it is paused\n"
         );

@@ -105,7 +105,7 @@ impl LocalSite {
     /// `told`.
     pub async fn start(config: SiteConfig, told: mpsc::UnboundedSender<Fault>) -> Result<Self> {
         std::fs::create_dir_all(&config.folder)
-            .with_context(|| format!("cannot make the folder {}", config.folder.display()))?;
+            .with_context(|| format!("cannot make the directory {}", config.folder.display()))?;
         let lock = lock(&config.folder)?;
         let secret_file = config.secret_file.as_deref();
         let secret = secret_file.map(secret::of_folder).transpose()?;
@@ -115,7 +115,7 @@ impl LocalSite {
         let address = listener.local_addr()?.to_string();
         let mut agent = AgentConfig::new(AgentId("local".to_owned()), endpoints.clone(), workers::keeper());
         agent.secret.clone_from(&secret);
-        let data = config.folder.canonicalize().context("cannot find the data folder")?.join("agent");
+        let data = config.folder.canonicalize().context("cannot find the data directory")?.join("agent");
         let blobs = config.blobs.unwrap_or_else(|| format!("file://{}", data.join("blobs").display()));
         agent.blobs = Some(blobs.clone());
         agent.data_dir = Some(data);
@@ -185,7 +185,7 @@ fn lock(folder: &Path) -> Result<File> {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
             bail!(
-                "another run uses the folder {}\nhint: wait for its end, or take another --data-dir",
+                "another run uses the directory {}\nhint: wait for it to finish, or choose another --data-dir",
                 folder.display()
             )
         }

@@ -205,7 +205,7 @@ async fn keep(plan: Plan, mut child: Child, mut orders: mpsc::Receiver<Order>) {
             status = child.wait() => {
                 let code = status.as_ref().ok().and_then(std::process::ExitStatus::code);
                 if [Ending::NoPart, Ending::Removed].iter().any(|end| code == Some(i32::from(end.exit_status()))) {
-                    tracing::error!("node {} may not take part, and stays away; why is in {}", plan.id, plan.log.display());
+                    tracing::error!("node {} cannot join the cluster and is not restarted; the reason is in {}", plan.id, plan.log.display());
                     return forgo(orders).await;
                 }
                 if !ordered {

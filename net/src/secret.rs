@@ -67,7 +67,7 @@ impl fmt::Debug for ClusterSecret {
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     /// Others can read or write it.
-    #[error("{} may be read by others (mode {mode:03o})\nhint: chmod 600 {}", .path.display(), .path.display())]
+    #[error("{} is readable by other users (mode {mode:03o})\nhint: chmod 600 {}", .path.display(), .path.display())]
     Exposed {
         /// The file.
         path: PathBuf,
@@ -83,7 +83,7 @@ pub enum SecretError {
         expected: &'static str,
     },
     /// Whoever wants another one removes it.
-    #[error("{} exists already; it is left as it is", .path.display())]
+    #[error("{} already exists; it was not changed", .path.display())]
     Exists {
         /// The file.
         path: PathBuf,
@@ -165,9 +165,9 @@ pub fn check_exposure(address: SocketAddr, secret: Option<&ClusterSecret>, insec
         return Ok(());
     }
     Err(format!(
-        "{address} can be reached from other machines, and whoever reaches it could command this cluster\n\
-         hint: give every node and agent the same --secret-file (`rekindle cluster secret FILE` makes one), \
-         or listen on a loopback address; --insecure takes the risk"
+        "{address} can be reached from other machines, and anyone who reaches it could control this cluster\n\
+         hint: give every node and agent the same --secret-file (`rekindle cluster secret FILE` creates one), or \
+         listen on a loopback address; --insecure accepts the risk"
     ))
 }
 
@@ -279,7 +279,7 @@ impl Guard {
                 .as_bytes()
                 .strip_prefix(BEARER)
                 .and_then(Token::parse)
-                .map_or_else(|| Shown::Nothing("something that is no token"), Shown::Token),
+                .map_or_else(|| Shown::Nothing("a malformed token"), Shown::Token),
             None => Shown::Nothing("no secret"),
         }
     }
@@ -293,20 +293,20 @@ impl Guard {
     pub fn check<T>(&self, request: &Request<T>) -> Result<(), Status> {
         let problem = match self.look(request) {
             Shown::NoNeed | Shown::Secret => return Ok(()),
-            Shown::Token(_) => "a token, which is for clients,",
+            Shown::Token(_) => "a client token",
             Shown::Nothing(shown) => shown,
         };
         self.complain(&origin(request), problem);
         Err(Status::unauthenticated(format!(
-            "the call carries {problem}, and this cluster has one: start every node and agent of the cluster with \
-             the same --secret-file"
+            "the call carries {problem}, but this cluster requires its secret: start every node and agent of the \
+             cluster with the same --secret-file"
         )))
     }
 
     /// Says in the log that a call is refused, now and then.
     pub fn complain(&self, from: &str, problem: &'static str) {
         if self.complaints.is_due(problem) {
-            tracing::warn!(from, "a call is refused: it carries {problem}");
+            tracing::warn!(from, "rejected a call: it carries {problem}");
         }
     }
 }

@@ -53,7 +53,7 @@ const TLS: u8 = 0x16;
 const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 const GO_AWAY: u8 = 7;
 const INADEQUATE_SECURITY: u8 = 0xc;
-const TLS_ONLY: &[u8] = b"this port speaks TLS: start with --tls-dir, or with --tls-ca, --tls-cert and --tls-key";
+const TLS_ONLY: &[u8] = b"this port requires TLS: start with --tls-dir, or with --tls-ca, --tls-cert and --tls-key";
 
 /// How others are reached, and how they come in. Clones share the certificates.
 #[derive(Clone, Default)]
@@ -148,12 +148,12 @@ impl Transport {
         let refused = match timeout(HANDSHAKE, tls.accept(io)).await {
             Ok(Ok(stream)) => return Some(Secured::Tls(Box::new(Coalescing::new(stream)))),
             Ok(Err(error)) => errors::why(&error),
-            Err(_) => Some("it does not say who it is"),
+            Err(_) => Some("the TLS handshake timed out"),
         };
         if let Some(reason) = refused
             && tls.complaints.is_due(reason)
         {
-            tracing::warn!(reason, "a connection is refused");
+            tracing::warn!(reason, "rejected a connection");
         }
         None
     }
@@ -193,12 +193,12 @@ impl Transport {
                 Ok(Ok(false)) => {}
                 Ok(Ok(true)) => {
                     told = None;
-                    tracing::info!("there are new certificates: connections that begin now have them");
+                    tracing::info!("reloaded the certificates: new connections use them");
                 }
                 Ok(Err(error)) => {
                     let error = error.to_string();
                     if told.as_ref() != Some(&error) {
-                        tracing::warn!(error, "new certificates cannot be used: those that were there before are");
+                        tracing::warn!(error, "cannot use the new certificates: the previous ones stay in use");
                         told = Some(error);
                     }
                 }
@@ -341,7 +341,7 @@ impl Service<Uri> for Dial {
             let Some(reason) = errors::why(&error) else { return Err(error) };
             if tells && tls.complaints.is_due(reason) {
                 let peer = uri.authority().map(ToString::to_string).unwrap_or_default();
-                tracing::warn!(peer, reason, "no connection comes about");
+                tracing::warn!(peer, reason, "cannot establish a connection");
             }
             Err(errors::refusal(reason))
         })

@@ -182,7 +182,7 @@ fn split_history(state: &[u8]) -> io::Result<(Vec<Op>, &[u8])> {
     loop {
         let next = rest.split_first_chunk::<LENGTH>();
         let next = next.and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
-        let (page, after) = next.ok_or_else(|| io::Error::other("its history is cut"))?;
+        let (page, after) = next.ok_or_else(|| io::Error::other("its history is truncated"))?;
         if page.is_empty() {
             return Ok((writes, after));
         }
@@ -294,7 +294,7 @@ fn state_end(head: &[u8]) -> Option<u64> {
 
 fn decode(bytes: &[u8]) -> Result<(Header, StateMachine, Vec<Op>), String> {
     if !bytes.starts_with(&MAGIC[..MAGIC.len().min(bytes.len())]) || bytes.is_empty() {
-        return Err("it is no snapshot of a cluster, or its beginning is damaged".to_owned());
+        return Err("it is not a cluster snapshot, or its header is damaged".to_owned());
     }
     let parts = split(bytes);
     let whole = bytes.split_last_chunk::<CHECKSUM>().is_some_and(|(rest, sum)| *blake3::hash(rest).as_bytes() == *sum);
@@ -306,10 +306,10 @@ fn decode(bytes: &[u8]) -> Result<(Header, StateMachine, Vec<Op>), String> {
         }
         Some(Err(reason)) if whole => Err(reason),
         Some(Ok((header, state))) if (state.len() as u64) < header.bytes => {
-            Err(format!("it is cut: {} of {} bytes of the state are there", state.len(), header.bytes))
+            Err(format!("it is truncated: it has {} of {} bytes of the state", state.len(), header.bytes))
         }
-        None if !whole => Err("it is cut, or its beginning is damaged".to_owned()),
-        Some(_) | None => Err("it is damaged: its bytes are not those that were written".to_owned()),
+        None if !whole => Err("it is truncated, or its header is damaged".to_owned()),
+        Some(_) | None => Err("it is damaged: its checksum does not match".to_owned()),
     }
 }
 
@@ -397,9 +397,9 @@ mod tests {
     #[test]
     fn the_reason_says_what_kind_of_damage_it_is() {
         let saved = saved();
-        assert!(refused(b"{}").contains("no snapshot of a cluster"));
-        assert!(refused(b"").contains("no snapshot of a cluster"));
-        assert!(refused(&saved[..saved.len() - CHECKSUM - 1]).contains("it is cut"));
+        assert!(refused(b"{}").contains("not a cluster snapshot,"));
+        assert!(refused(b"").contains("not a cluster snapshot,"));
+        assert!(refused(&saved[..saved.len() - CHECKSUM - 1]).contains("it is truncated: it has"));
         let mut damaged = saved.clone();
         damaged[saved.len() - CHECKSUM - 1] ^= 1;
         assert!(refused(&damaged).contains("it is damaged"));
@@ -418,7 +418,7 @@ mod tests {
         assert_eq!((restored.node, restored.cluster.as_str()), (1, "other"));
         assert_ne!(restored.identity, restored.from.identity);
         let error = restore(&file, &folder, "127.0.0.1:1", None).expect_err("it is in use");
-        assert!(error.to_string().contains("a folder of its own"), "{error}");
+        assert!(error.to_string().contains("needs an empty directory"), "{error}");
         assert!(restore(&file, &place.path().join("next"), "127.0.0.1:1", Some("a b")).is_err());
         assert!(!place.path().join("next").exists(), "nothing is made for what cannot begin");
     }

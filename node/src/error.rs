@@ -9,17 +9,18 @@ use rekindle_statemachine::ids::NodeId;
 
 use crate::runtime::exit::{Ending, is_full};
 
-const HINT_OF_LEVEL: &str = "hint: start it with the release of the other nodes, and without --highest-level; nothing leads back from a feature level";
+const HINT_OF_LEVEL: &str = "hint: start it with the release of the other nodes, and without --highest-level; a feature level cannot be \
+     lowered";
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration contradicts itself.
-    #[error("wrong configuration: {0}")]
+    #[error("invalid configuration: {0}")]
     Config(String),
     /// The folder belongs to another node.
     #[error(
-        "{} belongs to node {node} of cluster `{cluster}`: give this node a folder of its own, or start it as that node",
+        "{} belongs to node {node} of cluster `{cluster}`: give this node its own directory, or start it as that node",
         path.display()
     )]
     Foreign {
@@ -31,7 +32,7 @@ pub enum StartError {
         node: String,
     },
     /// A new cluster is to begin there, and it holds the data of a node, or a part of it.
-    #[error("{} holds the data of a node already: a new cluster begins in a folder of its own", path.display())]
+    #[error("{} already holds a node's data: a new cluster needs an empty directory", path.display())]
     InUse {
         /// The data folder.
         path: PathBuf,
@@ -50,15 +51,17 @@ pub enum StartError {
         marker: PathBuf,
     },
     /// The folder is in use.
-    #[error("{} is in use: a node runs on it already; stop that one first", path.display())]
+    #[error("{} is in use by a running node; stop that node first", path.display())]
     Locked {
         /// The data folder.
         path: PathBuf,
     },
     /// What is in the folder is not what a node left there.
     #[error(
-        "{} is damaged: {reason}\nnothing was changed. The other nodes go on while they are a majority; keep a copy, and do not start this node \
-         on an empty folder: it would have forgotten what it acknowledged\nhint: `rekindle cluster replace` puts a new node in its place",
+        "{} is damaged: {reason}\n\
+         nothing was changed. The other nodes continue while they have a quorum. Keep a copy, and do not start this \
+         node on an empty directory: it would lose entries that it has acknowledged\n\
+         hint: `rekindle cluster replace` replaces it with a new node",
         path.display()
     )]
     Corrupt {
@@ -68,7 +71,7 @@ pub enum StartError {
         reason: String,
     },
     /// The folder cannot be used.
-    #[error("cannot use {}: {source}; check that it may be written and that there is space", path.display())]
+    #[error("cannot use {}: {source}; check that it is writable and that the disk has free space", path.display())]
     DataDir {
         /// The data folder.
         path: PathBuf,
@@ -77,9 +80,9 @@ pub enum StartError {
     },
     /// The nodes are others than those of the cluster.
     #[error(
-        "--peers does not name the nodes that node {id} knows from its log: {}\nnothing was changed. Start it with --peers \
-         {known}; nodes are added and replaced by commands to the cluster, and one that is to live elsewhere is started there \
-         with --join instead of --peers (docs/guides/nodes.md)",
+        "--peers does not match the members in the log of node {id}: {}\n\
+         nothing was changed. Start it with --peers {known}. Use `rekindle cluster add` or `replace` to change the \
+         members; to move a node, start it at its new address with --join instead of --peers (docs/guides/nodes.md)",
         differences.join("; ")
     )]
     PeersChanged {
@@ -107,7 +110,8 @@ pub enum StartError {
     Refused(Refusal),
     /// Log and state could not be recovered.
     #[error(
-        "node {id} cannot recover its log: {reason}\nhint: if its folder is damaged, keep a copy, and replace the node: `rekindle cluster replace {id}` says how"
+        "node {id} cannot recover its log: {reason}\n\
+         hint: if its directory is damaged, keep a copy, and replace the node with `rekindle cluster replace {id}`"
     )]
     Recovery {
         /// This node.
@@ -119,7 +123,7 @@ pub enum StartError {
 
 /// Why a running node stopped. The process should exit: the node can only go on by being started again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("node {id} cannot go on: {cause}")]
+#[error("node {id} cannot continue: {cause}")]
 pub struct NodeFailure {
     /// This node.
     pub id: NodeId,
@@ -185,11 +189,11 @@ impl StartError {
 pub enum Refusal {
     /// The folder is empty, and the cluster knows the node.
     #[error(
-        "the folder {} is empty, but node {node} at {endpoint} has the log of a cluster that node {id} is part of: what \
-         node {id} had acknowledged would be forgotten, so it neither votes nor counts. Nothing was stored\n\
-         hint: if its disk is only not mounted, mount it and start the node again; if it is lost, replace the node: \
-         `rekindle cluster replace {id}` says how. The others go on while they are a majority. If the log of node {node} is \
-         the left-over of an older cluster, empty that folder instead",
+        "the directory {} is empty, but node {node} at {endpoint} has the log of a cluster that node {id} is part \
+         of: node {id} has lost entries that it acknowledged, so it must not vote. Nothing was stored\n\
+         hint: if its disk is not mounted, mount it and start the node again; if the disk is lost, replace the node \
+         with `rekindle cluster replace {id}`. The other nodes continue while they have a quorum. If the log of \
+         node {node} is left over from an older cluster, empty that directory instead",
         folder.display()
     )]
     Forgotten {
@@ -204,9 +208,10 @@ pub enum Refusal {
     },
     /// The cluster does not know the node.
     #[error(
-        "node {id} is not part of the cluster that node {node} at {endpoint} is part of: its nodes are {members}. Nothing \
-         was stored\nhint: check --id and --peers; a node that is to join a cluster which runs is started with --join {endpoint} \
-         instead of --peers"
+        "node {id} is not a member of the cluster of node {node} at {endpoint}: its nodes are {members}. Nothing \
+         was stored\n\
+         hint: check --id and --peers; to join a running cluster, start the node with --join {endpoint} instead of \
+         --peers"
     )]
     NoMember {
         /// This node.
@@ -220,9 +225,10 @@ pub enum Refusal {
     },
     /// The folder is part of another cluster.
     #[error(
-        "the folder {} is part of another cluster than node {node} at {endpoint}, though both may have the same name\n\
-         hint: check that each node has its own folder and its own peers; an older cluster may have left that folder. If the cluster \
-         was restored from a snapshot, its other nodes join it with empty folders",
+        "the directory {} belongs to a different cluster than node {node} at {endpoint}, even if both have the same \
+         name\n\
+         hint: check each node's --data-dir and --peers; the directory may be left over from an older cluster. If \
+         the cluster was restored from a snapshot, its other nodes must join it with empty directories",
         folder.display()
     )]
     OtherCluster {
@@ -237,10 +243,10 @@ pub enum Refusal {
     },
     /// The folder was put back from a copy.
     #[error(
-        "the folder {} is older than what node {id} has acknowledged: its log ends with entry {end}, and node {node} at \
-         {endpoint}, which leads, has the word of node {id} for all up to {acknowledged}. What was acknowledged since would be \
-         forgotten, so it neither votes nor counts any more\nhint: a node's folder is never put back from a copy; replace the node: \
-         `rekindle cluster replace {id}` says how",
+        "the directory {} is older than what node {id} has acknowledged: its log ends with entry {end}, but the \
+         leader, node {node} at {endpoint}, has acknowledgements from node {id} up to {acknowledged}. The node has \
+         lost acknowledged entries, so it must not vote\n\
+         hint: never restore a node's directory from a copy; replace the node with `rekindle cluster replace {id}`",
         folder.display()
     )]
     Older {
@@ -259,13 +265,14 @@ pub enum Refusal {
     },
     /// The rules by which the cluster applies its log are others than those that the node knows.
     #[error(
-        "node {id} speaks the feature levels {} to {highest}, and the cluster is at {level}, says node {node} at {endpoint}: it could \
-         not apply the log as the others do, and takes no part\n{}",
+        "node {id} supports feature levels {} to {highest}, but the cluster is at {level} according to node {node} \
+         at {endpoint}: it cannot apply the log, and does not join\n\
+         {}",
         Level::LOWEST,
         if level > highest {
             HINT_OF_LEVEL
         } else {
-            "hint: start it with the release of the other nodes, and go to this one through those between them"
+            "hint: start it with the release of the other nodes, then upgrade through the releases in between"
         }
     )]
     Level {
@@ -282,8 +289,9 @@ pub enum Refusal {
     },
     /// The same, as its own log says.
     #[error(
-        "node {id} speaks no feature level above {highest}, and the cluster has gone on to {level}: it could not apply the log as the \
-         others do, and takes no part\n{HINT_OF_LEVEL}"
+        "node {id} supports no feature level above {highest}, but the cluster is now at {level}: it cannot apply \
+         the log, and does not join\n\
+         {HINT_OF_LEVEL}"
     )]
     LevelInLog {
         /// This node.
@@ -295,8 +303,8 @@ pub enum Refusal {
     },
     /// The cluster gives a node that wants to join no place.
     #[error(
-        "node {id} cannot take part with the folder {}: {message}\nhint: nothing was stored in it yet; empty it and start the node \
-         again, and the cluster gives it a new number",
+        "node {id} cannot join with the directory {}: {message}\n\
+         hint: it holds no data yet; empty it and start the node again, and the cluster assigns a new id",
         folder.display()
     )]
     NoPlace {
@@ -309,9 +317,9 @@ pub enum Refusal {
     },
     /// The cluster has taken the node out.
     #[error(
-        "node {id} was removed from the cluster{}, and takes no part in it any more\nhint: the folder {} is of no more use; to \
-         take part again, start a node on an empty folder with --join",
-        by.map(|by| format!(", says node {by}")).unwrap_or_default(),
+        "node {id} was removed from the cluster{}\n\
+         hint: the directory {} is no longer needed; to rejoin, start a node on an empty directory with --join",
+        by.map(|by| format!(", according to node {by}")).unwrap_or_default(),
         folder.display()
     )]
     Removed {

@@ -208,7 +208,7 @@ where
     drop(members);
     let door = Door { transport: config.transport.clone(), admission };
     let servers = serve(&threads, (incoming, door), for_nodes(&engine, gate), clients, &tasks, &stop);
-    tracing::info!(id = %config.id, %address, cluster = config.cluster, "node runs");
+    tracing::info!(id = %config.id, %address, cluster = config.cluster, "node is running");
     Ok(RunningNode {
         id: config.id,
         address,
@@ -308,7 +308,7 @@ fn open_storage(config: &NodeConfig, seams: &Seams) -> Result<Storage, StartErro
     let disk = data_dir::open(folder, &config.cluster, config.id, limits)?;
     // From here on the folder is this node's alone.
     if let Some(words) = reserve.last_words().map_err(io)? {
-        tracing::warn!(id = %config.id, words, "the last run of this node ended by itself");
+        tracing::warn!(id = %config.id, words, "the previous run of this node exited unexpectedly");
     }
     exit::keep_words_in(reserve.handle().map_err(io)?);
     Ok(Storage { disk, room: Some(room), limits, reserve: Some(Arc::new(reserve)) })
@@ -428,7 +428,7 @@ fn check(config: &NodeConfig) -> Result<(), StartError> {
     }
     data_dir::check_cluster(&config.cluster)?;
     if config.lease_ttl.is_zero() {
-        return wrong("a lease must last some time".to_owned());
+        return wrong("the lease TTL must be above zero".to_owned());
     }
     Ok(())
 }
@@ -475,7 +475,7 @@ impl RunningNode {
         let removed = async {
             let Some(folder) = &self.folder else { return std::future::pending().await };
             data_dir::removed(folder).await;
-            format!("its data folder {} is gone: what it acknowledges would be on no disk", folder.display())
+            format!("its data directory {} was removed, so acknowledged entries would not be durable", folder.display())
         };
         let [nodes, clients] = &mut self.servers;
         let stopped = |served| match served {

@@ -365,7 +365,7 @@ impl Client {
             alone
         } else {
             let waited = timeout_at(deadline, self.search.lock()).await.ok().filter(|_| Instant::now() < deadline);
-            let found_none = || "another call of this client looked for the leader, and found none".to_owned();
+            let found_none = || "a concurrent call of this client found no leader".to_owned();
             waited.ok_or_else(|| Unfound::NoLeader(found_none()))?
         };
         if let Some(node) = self.known() {

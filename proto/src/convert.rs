@@ -10,3 +10,4 @@ pub mod request;
 pub mod saved;
 pub mod token;
 pub mod view;
+pub(crate) mod wording;

@@ -36,7 +36,7 @@ impl Place {
     fn way_out(self) -> &'static str {
         match self {
             Place::Wire => "run the same release at both ends",
-            Place::Disk => "start this folder with the release that wrote it",
+            Place::Disk => "start this directory with the release that wrote it",
             Place::File => "use the release that wrote it",
         }
     }

@@ -65,7 +65,7 @@ pub struct LeaderHint {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// Committed and refused; final.
-    #[error(transparent)]
+    #[error("{}", crate::convert::wording::reword(&.0.to_string()))]
     Rejected(#[from] Rejection),
     /// Not well-formed, so never proposed; final.
     #[error("{message}")]
@@ -102,13 +102,13 @@ pub enum RequestError {
         leader: Option<LeaderHint>,
     },
     /// May still be carried out; only the same request id asks safely again.
-    #[error("the outcome is not known: {message}; ask again with the same request id")]
+    #[error("the outcome is not known: {message}; retry with the same request id")]
     OutcomeUnknown {
         /// What happened.
         message: String,
     },
     /// Not proposed: there is no room on the node's disk.
-    #[error("the disk of this node is nearly full: {free} bytes are free, it takes on work again with {needed}")]
+    #[error("the disk of this node is nearly full: {free} bytes are free, and it accepts writes again at {needed}")]
     DiskFull {
         /// Bytes that are free.
         free: u64,
@@ -135,7 +135,7 @@ pub enum RequestError {
 
 fn hint(leader: Option<&LeaderHint>) -> String {
     leader.map_or_else(
-        || "no leader is known, an election may be on".to_owned(),
+        || "no leader is known; an election may be in progress".to_owned(),
         |leader| format!("node {} leads, at {}", leader.id, leader.endpoint),
     )
 }

@@ -331,10 +331,11 @@ impl Program {
 
     fn overtaken(global: &Global, role: Role) -> Diagnostic {
         let (text, span) = (global.role_name(role), global.roles[usize::from(role)].span);
-        let message = format!("`{text}` may hear the end of one branch before messages that were sent to it earlier");
+        let message =
+            format!("`{text}` may receive the end of one branch before messages that were sent to it earlier");
         Diagnostic::new(Code::OrphanMessage, span, message)
-            .label("it waits for several senders at once, and takes what comes first")
-            .hint(format!("let one role tell `{text}` in every branch how it goes on"))
+            .label("it waits for several senders at once, and receives whichever message arrives first")
+            .hint(format!("let the same role inform `{text}` in every branch"))
     }
 
     fn worst_case(&self, global: &Global, locals: &[Local], options: CheckOptions) -> Result<(), Vec<Diagnostic>> {
@@ -415,7 +416,8 @@ impl Program {
     fn undecided(&self, global: &Global, role: Role) -> Diagnostic {
         let bound = implementability::MAX_STEPS;
         let role = global.role_name(role);
-        Wording { program: self, global }.not_proved(&format!("more than {bound} steps to see what `{role}` may know"))
+        Wording { program: self, global }
+            .not_proved(&format!("more than {bound} steps to determine what `{role}` may know"))
     }
 
     pub(crate) fn too_many_states(global: &Global, role: Role) -> Diagnostic {

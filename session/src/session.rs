@@ -129,8 +129,8 @@ impl Session {
     /// The state of each role that runs here.
     pub fn describe(&self, now: Instant) -> Vec<RoleNow> {
         let interruption = |id| match self.processes.finishing(id) {
-            _ if self.suspended => Some("is stopped until its local supervisor hears from the cluster"),
-            finishing => finishing.and(Some("finishes a step before it goes back")),
+            _ if self.suspended => Some("is frozen until its agent renews its lease"),
+            finishing => finishing.and(Some("finishes a step before it rolls back")),
         };
         self.roles.iter().map(|(&id, role)| describe::role(&self.config, id, role, interruption(id), now)).collect()
     }

@@ -186,12 +186,12 @@ impl WorkerLine {
     /// `own` takes the one value that a line may hold.
     fn understand(line: &[u8], own: impl FnOnce(Option<&RawValue>) -> Box<RawValue>) -> Result<Self, Garbage> {
         if line.iter().find(|byte| !byte.is_ascii_whitespace()) != Some(&b'{') {
-            let what = "a line on standard output that is no JSON object (print to standard error)".to_owned();
+            let what = "a line on standard output that is not a JSON object (print to standard error)".to_owned();
             return Err(Garbage { what, said: stray(line) });
         }
         let fields: Fields<'_> = serde_json::from_slice(line).map_err(|error| {
             let length = line.len();
-            format!("a line of {length} bytes that is no JSON object ({}{error})", no_number(line, error.column()))
+            format!("a line of {length} bytes that is not a JSON object ({}{error})", no_number(line, error.column()))
         })?;
         match string("type", fields.kind)?.as_str() {
             "send" => Ok(WorkerLine::Send {
@@ -228,7 +228,7 @@ impl WorkerLine {
 
 fn string(name: &str, field: Option<&RawValue>) -> Result<String, String> {
     let field = field.ok_or_else(|| format!("a line without `{name}`"))?;
-    serde_json::from_str(field.get()).map_err(|_| format!("a line whose `{name}` is no string"))
+    serde_json::from_str(field.get()).map_err(|_| format!("a line whose `{name}` is not a string"))
 }
 
 /// Text for people may have half of a surrogate pair, as the name of a file has in Python that is not UTF-8: it stays as it was written.
@@ -451,7 +451,7 @@ mod tests {
 
     #[test]
     fn everything_else_says_what_is_wrong() {
-        let what = "a line on standard output that is no JSON object (print to standard error)".to_owned();
+        let what = "a line on standard output that is not a JSON object (print to standard error)".to_owned();
         assert_eq!(misunderstood("hello"), Garbage { what, said: "hello".to_owned() });
         for number in NO_NUMBERS {
             let said = garbage(&format!(r#"{{"type":"send","to":"A","label":"x","payload":[1,{number}]}}"#));
@@ -460,7 +460,7 @@ mod tests {
         assert_eq!(garbage("{}"), "a line without `type`");
         assert_eq!(garbage(r#"{"type":"sned"}"#), "a line of unknown type `sned`");
         assert_eq!(garbage(r#"{"type":"send","to":"A"}"#), "a line without `label`");
-        assert_eq!(garbage(r#"{"type":"send","to":7,"label":"x"}"#), "a line whose `to` is no string");
+        assert_eq!(garbage(r#"{"type":"send","to":7,"label":"x"}"#), "a line whose `to` is not a string");
         assert_eq!(garbage(r#"{"type":"checkpoint","data":1,"path":"x"}"#), "a checkpoint with `data` and with `path`");
         assert!(garbage(&"x".repeat(10_000)).len() < 1_000);
     }

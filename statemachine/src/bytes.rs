@@ -24,7 +24,7 @@ pub enum DecodeError {
         known: u8,
     },
     /// Of a feature level that is not spoken here.
-    #[error("it is of feature level {found}, and {highest} is the highest that is spoken here")]
+    #[error("it has feature level {found}, and the highest supported level is {highest}")]
     Level {
         /// The level found.
         found: Level,

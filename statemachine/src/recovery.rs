@@ -264,17 +264,19 @@ impl Record<'_> {
         let line = self.decision?.line.roles.get(role.index())?;
         let who = match self.strategy {
             Strategy::Protocol => None,
-            Strategy::OneForOne => Some(("one-for-one", "who failed starts over")),
-            Strategy::RestForOne => Some(("rest-for-one", "who failed starts over, and who is declared after it")),
-            Strategy::AllForOne => Some(("all-for-one", "everybody starts over")),
+            Strategy::OneForOne => Some(("one-for-one", "the failed role starts over")),
+            Strategy::RestForOne => {
+                Some(("rest-for-one", "the failed role and all roles declared after it start over"))
+            }
+            Strategy::AllForOne => Some(("all-for-one", "every role starts over")),
         };
         if let Some((name, who)) = who {
             return Some(format!("`recovery` of this session is `{name}`: {who}"));
         }
         if self.opening.widened.contains(&role) && !self.opening.has_failed(role) {
             let everyone = self.opening.scope == Scope::All;
-            let who = if everyone { "every role starts" } else { "it may be concerned and starts" };
-            return Some(format!("failures became too many, so {who} over"));
+            let who = if everyone { "every role starts" } else { "it may be affected and starts" };
+            return Some(format!("there were too many failures, so {who} over"));
         }
         Some(because(role, line, image))
     }

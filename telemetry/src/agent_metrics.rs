@@ -44,15 +44,23 @@ impl Default for Counters {
         let (workers_started, leader_changes, suspended) = (Counter::default(), Counter::default(), Counter::default());
         let (leases_lost, reports_refused, holds_lease) = (Counter::default(), Counter::default(), Gauge::default());
         registry.register("workers_started", "Worker processes that were started", workers_started.clone());
-        registry.register("leader_changes", "Changes of the leader that it heard of", leader_changes.clone());
-        registry.register("suspended", "Times that all workers were stopped for want of a leader", suspended.clone());
-        registry.register("leases_lost", "Times that the cluster ended its lease", leases_lost.clone());
-        registry.register("reports_refused", "Reports that the cluster refused for good", reports_refused.clone());
+        registry.register("leader_changes", "Leader changes that the agent observed", leader_changes.clone());
+        registry.register(
+            "suspended",
+            "Times that all workers were frozen because no leader renewed the lease",
+            suspended.clone(),
+        );
+        registry.register("leases_lost", "Times that its lease expired", leases_lost.clone());
+        registry.register("reports_refused", "Reports that the cluster rejected permanently", reports_refused.clone());
         registry.register("holds_lease", "1 while its workers may run", holds_lease.clone());
         let (roles, kept_bytes, fenced) = (Level::default(), Level::default(), Counter::default());
         registry.register("roles", "Roles that it runs", roles.clone());
-        registry.register("kept_bytes", "Of the messages that are kept for them", kept_bytes.clone());
-        registry.register("messages_fenced", "Messages that came after a recovery had undone them", fenced.clone());
+        registry.register("kept_bytes", "Bytes of messages retained for its roles", kept_bytes.clone());
+        registry.register(
+            "messages_fenced",
+            "Messages that arrived after a recovery had rolled them back",
+            fenced.clone(),
+        );
         let disagreements = Counter::default();
         registry.register("disagreements", "Copies of replicated roles that were outvoted", disagreements.clone());
         let led = AtomicBool::new(false);

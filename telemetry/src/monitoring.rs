@@ -62,7 +62,7 @@ pub fn serve(listener: Option<TcpListener>, observed: impl Observed, transport: 
         .with_state(observed);
     tokio::spawn(async move {
         if let Err(error) = axum::serve(door, routes).await {
-            tracing::warn!(%error, "metrics are not served any more");
+            tracing::warn!(%error, "the metrics server has stopped");
         }
     });
     Ok(())
@@ -72,7 +72,7 @@ fn metrics(observed: &dyn Observed, transport: &Transport) -> impl IntoResponse 
     let mut text = observed.metrics();
     text.truncate(text.trim_end_matches(END).len());
     text.push_str(&certificate_expiry(transport));
-    text.push_str("# HELP rekindle_log_lines_dropped Lines for standard error that nobody read in time.\n");
+    text.push_str("# HELP rekindle_log_lines_dropped Log lines dropped because standard error was not read in time.\n");
     text.push_str("# TYPE rekindle_log_lines_dropped counter\n");
     text.push_str(&format!("rekindle_log_lines_dropped_total {}\n{END}", stderr_log::dropped()));
     ([(header::CONTENT_TYPE, TEXT)], text)

@@ -45,9 +45,9 @@ pub async fn export(exporter: Exporter, (cluster, node): (String, NodeId), recov
         let sent = exporter.send(&body.to_string()).await;
         match (std::mem::replace(&mut is_away, sent.is_err()), sent) {
             (false, Err(error)) => {
-                tracing::warn!(%error, "the collector of --otlp takes no traces: they are lost until it does");
+                tracing::warn!(%error, "cannot export traces to the --otlp collector: they are dropped until it accepts them");
             }
-            (true, Ok(())) => tracing::warn!("the collector of --otlp takes traces again"),
+            (true, Ok(())) => tracing::warn!("the --otlp collector accepts traces again"),
             (false, Ok(())) | (true, Err(_)) => {}
         }
     }

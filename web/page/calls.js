@@ -41,11 +41,11 @@ export async function call(path, options, query) {
   try {
     answer = await fetch(`/api/${path.map(encodeURIComponent).join("/")}${search}`, { ...options, headers });
   } catch {
-    throw new Problem(0, "nobody answers");
+    throw new Problem(0, "the server does not respond");
   }
   if (answer.ok) return answer;
   const said = await answer.json().catch(() => ({}));
-  throw new Problem(answer.status, said.error ?? `the answer is ${answer.status}`);
+  throw new Problem(answer.status, said.error ?? `HTTP status ${answer.status}`);
 }
 
 export const ask = async (...path) => (await call(path, {})).json();

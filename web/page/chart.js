@@ -43,7 +43,7 @@ function arrow(message, { x, tops, names }) {
   const room = Math.floor((Math.abs(x2 - x1) - 22) / LETTER);
   const text = label.length > room ? `${label.slice(0, Math.max(1, room - 1))}…` : label;
   const kind = ["message", undone && "undone", flies && "flies", again && "again"].filter(Boolean).join(" ");
-  const said = undone ? ", undone" : flies ? ", on its way" : "";
+  const said = undone ? ", undone" : flies ? ", in flight" : "";
   return svg(
     "g",
     { class: kind },
@@ -59,7 +59,7 @@ function gap({ lane, count, row, undone }, { x, tops }) {
   return svg(
     "g",
     { class: undone ? "gap undone" : "gap" },
-    svg("title", {}, `${count} events that nobody saw${undone ? ", undone" : ""}`),
+    svg("title", {}, `${count} events that were not recorded${undone ? ", undone" : ""}`),
     svg("rect", { x: x(lane) - 20, y: y - 10, width: 40, height: 15, rx: 7.5 }),
     svg("text", { x: x(lane), y: y + 1.5, "text-anchor": "middle" }, `+${count}`),
   );
@@ -83,7 +83,7 @@ function recovery({ recovery: it, line, row }, { x, tops, width }) {
     return `C${half} ${before} ${half} ${y} ${to} ${y}`;
   });
   const failed = new Set(it.failed.map(({ role }) => role));
-  const took = it.resumed_ms === null ? "…" : `, all went on after ${lasting(it.resumed_ms - it.detected_ms)}`;
+  const took = it.resumed_ms === null ? "…" : `, all resumed after ${lasting(it.resumed_ms - it.detected_ms)}`;
   return svg(
     "g",
     { class: "recovery", id: `recovery-${it.number}` },
@@ -98,7 +98,7 @@ function recovery({ recovery: it, line, row }, { x, tops, width }) {
 const lost = (x, y, end) => svg("rect", { class: "lost", x: x - 7, y, width: 14, height: Math.max(0, end - y) });
 
 function fate(place, x, y) {
-  const text = place.spared ? "left alone" : place.undone === 0 ? "restarted" : `back to ${place.position}`;
+  const text = place.spared ? "unaffected" : place.undone === 0 ? "restarted" : `back to ${place.position}`;
   return svg("text", { class: place.spared ? "spared" : "restarted", x, y, "text-anchor": "middle" }, text);
 }
 

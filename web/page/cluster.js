@@ -20,8 +20,8 @@ export class Cluster {
       html("h1", {}, cluster.cluster),
       html("p", { class: "about" }, `${leader}, in term ${cluster.term}; version ${cluster.version}`),
       html("h2", {}, "Nodes"),
-      table(["Node", "State", "Address", "Log up to", "Applied up to", "Up for"], cluster.nodes.map(node)),
-      html("h2", {}, "Local supervisors"),
+      table(["Node", "State", "Address", "Last log index", "Last applied", "Up for"], cluster.nodes.map(node)),
+      html("h2", {}, "Agents"),
       table(
         ["Name", "State", "Address", "Roles", "Labels", ""],
         cluster.agents.map((agent) => supervisor(agent, act)),
@@ -43,7 +43,7 @@ function supervisor({ agent, live, duty, address, roles, capacity, labels }, act
   const state = dotted(live, live ? duty : "silent");
   const assign = (assignment) => () => act(() => command(["agents", agent, assignment]));
   const drain = async () => {
-    if (await sure(`All roles leave ${agent} for other hosts.`, "Drain")) assign("drain")();
+    if (await sure(`All roles move from ${agent} to other hosts.`, "Drain")) assign("drain")();
   };
   const button = (text, onclick) => html("button", { type: "button", onclick, "aria-label": `${text} ${agent}` }, text);
   const open = duty === "open" ? [button("Cordon", assign("cordon")), button("Drain", drain)] : button("Uncordon", assign("uncordon"));

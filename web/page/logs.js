@@ -49,8 +49,8 @@ export class Logs {
       ),
       this.missing.map((what) => html("p", { class: "none" }, what)),
       lines.length === 0
-        ? html("p", { class: "none" }, "Nobody has said anything.")
-        : html("ol", { class: "log", tabindex: 0, "aria-label": "What workers say" }, lines.map(line)),
+        ? html("p", { class: "none" }, "No worker has logged anything.")
+        : html("ol", { class: "log", tabindex: 0, "aria-label": "Worker logs" }, lines.map(line)),
     ];
   }
 }
@@ -61,7 +61,7 @@ function line({ role, incarnation, at_ms, text, missing }) {
     "li",
     {},
     html("time", {}, time),
-    html("b", { title: `process ${incarnation}` }, role),
+    html("b", { title: `incarnation ${incarnation}` }, role),
     html("span", {}, text ?? `… ${missing} lines are not kept`),
   );
 }

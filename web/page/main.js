@@ -76,14 +76,14 @@ async function act(deed) {
     show(place("trouble"));
   } catch (problem) {
     if (!(problem instanceof Problem)) throw problem;
-    show(place("trouble"), `That was refused: ${problem.message}`);
+    show(place("trouble"), `The request was rejected: ${problem.message}`);
   }
   wake();
 }
 
 function tell(problem, shown) {
-  const stands = shown.seen ? ` What you see is how it stood at ${shown.seen.toLocaleTimeString()}.` : "";
-  const what = problem.status === 0 ? "Nobody answers here any more." : `${problem.message}.`;
+  const stands = shown.seen ? ` This is the state as of ${shown.seen.toLocaleTimeString()}.` : "";
+  const what = problem.status === 0 ? "The server no longer responds." : `${problem.message}.`;
   show(place("trouble"), what + stands);
 }
 
@@ -99,11 +99,11 @@ function askForToken(problem) {
     html(
       "form",
       { class: "token", onsubmit: enter },
-      html("h1", {}, "Who are you?"),
-      html("p", {}, "This cluster answers those who show a token. ", html("code", {}, "rekindle cluster token create"), " makes one."),
+      html("h1", {}, "Sign in"),
+      html("p", {}, "This cluster requires a token. ", html("code", {}, "rekindle cluster token create"), " creates one."),
       html("label", { for: "token" }, "Token"),
       html("input", { id: "token", name: "token", type: "password", autocomplete: "off", required: true }),
-      html("button", { class: "strong" }, "Show it"),
+      html("button", { class: "strong" }, "Submit"),
     ),
   );
   place("token").focus();

@@ -17,9 +17,9 @@ export function recoveries(all, show) {
 function card(recovery, show) {
   const { number, failed, detected_ms, decided_ms, resumed_ms } = recovery;
   const title = `Recovery ${number}`;
-  if (detected_ms === null) return html("article", {}, html("h3", {}, title), html("p", {}, "No more is remembered of it."));
-  const open = decided_ms === null ? "is being decided" : "is under way";
-  const state = resumed_ms === null ? open : `went on after ${lasting(resumed_ms - detected_ms)}`;
+  if (detected_ms === null) return html("article", {}, html("h3", {}, title), html("p", {}, "Its details were deleted."));
+  const open = decided_ms === null ? "is being decided" : "is in progress";
+  const state = resumed_ms === null ? open : `resumed after ${lasting(resumed_ms - detected_ms)}`;
   return html(
     "article",
     {},
@@ -41,7 +41,7 @@ function fate({ restarted, undone }, { role, to, because }) {
   const back = restarted.includes(role);
   const events = undone[role]?.events ?? 0;
   const place = to === null ? "restarted" : events > 0 ? `back to ${to}, ${count(events, "event")} undone` : `restarted at ${to}`;
-  const what = back ? place : "left alone";
+  const what = back ? place : "unaffected";
   return html("li", { class: back ? "restarted" : "spared" }, html("b", {}, role), html("span", {}, what), html("small", {}, because));
 }
 
@@ -51,7 +51,7 @@ export function told(before, look) {
   const isNew = ({ number, resumed_ms }) => resumed_ms !== null && (known.get(number)?.resumed_ms ?? null) === null;
   const news = look.recoveries_in_short.filter(isNew);
   const said = news.map(({ number, failed, restarted, untouched }) => {
-    const spared = untouched.length > 0 ? `${list(untouched)} went on` : "nobody was spared";
+    const spared = untouched.length > 0 ? `${list(untouched)} continued` : "no role was unaffected";
     return `Recovery ${number}: ${list(failed.map(({ role }) => role))} failed, ${list(restarted)} restarted, ${spared}.`;
   });
   if (before && before.phase !== look.phase) said.push(`The session is ${look.phase}.`);

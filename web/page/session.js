@@ -73,7 +73,7 @@ export class Session {
         ),
       ),
       html("section", {}, html("h2", {}, "Roles"), this.#roles(act)),
-      html("section", {}, html("h2", {}, "What workers say"), this.logs.draw(now.roles.map(({ role }) => role), () => act(() => {}))),
+      html("section", {}, html("h2", {}, "Worker logs"), this.logs.draw(now.roles.map(({ role }) => role), () => act(() => {}))),
     ];
   }
 
@@ -109,7 +109,7 @@ export class Session {
       html(
         "figcaption",
         {},
-        ["recovery line", "undone", "on its way", "received again"].map((text, at) => html("span", { class: `key key-${at}` }, text)),
+        ["recovery line", "undone", "in flight", "received again"].map((text, at) => html("span", { class: `key key-${at}` }, text)),
       ),
     );
   }
@@ -131,15 +131,15 @@ export class Session {
       button("Resume from the stable line", does("resume-from-stable")),
     ];
     const end = OVER.includes(now)
-      ? button("Forget", asked(`Forget ${session}, with all that is kept of it?`, "delete", "Forget"))
-      : button("Cancel", asked(`End ${session} for good?`, "cancel", "End it"));
+      ? button("Forget", asked(`Delete ${session} and all its data?`, "delete", "Forget"))
+      : button("Cancel", asked(`Cancel ${session}? It cannot be resumed.`, "cancel", "Cancel session"));
     return html("div", { class: "buttons" }, paused, end);
   }
 
   #roles(act) {
     const { session, generation, roles, phase: now } = this.now;
     const restart = (role) => async () => {
-      const question = `Restart ${role}? Whoever depends on what it did since it last saved its state goes back with it.`;
+      const question = `Restart ${role}? Roles that depend on its work since its last checkpoint roll back with it.`;
       if (await sure(question, "Restart")) {
         act(() => command(["sessions", session, "restart"], { generation, role }));
       }

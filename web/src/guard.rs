@@ -17,7 +17,7 @@ pub(super) fn check(headers: &HeaderMap, guarded: bool) -> Result<(), &'static s
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let host = text(header::HOST.as_str()).unwrap_or_default();
     if !guarded && !is_address(host) {
-        return Err("this page has no name: open it at its address, or at localhost");
+        return Err("this host name is not allowed: open the web UI at its IP address, or at localhost");
     }
     // Browsers say where a request comes from; other programs may ask as they like, since nobody sends them here.
     let own = match (text(SITE), text(header::ORIGIN.as_str())) {
@@ -25,7 +25,7 @@ pub(super) fn check(headers: &HeaderMap, guarded: bool) -> Result<(), &'static s
         (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, origin)| origin == host),
         (None, None) => true,
     };
-    if own { Ok(()) } else { Err("another page has no business here") }
+    if own { Ok(()) } else { Err("cross-site requests are not allowed") }
 }
 
 /// Whether a host, with or without a port, is an address or this machine's own name.

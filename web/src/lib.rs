@@ -139,7 +139,7 @@ pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
     tokio::spawn(async move {
         let routes = routes.into_make_service_with_connect_info::<Peer>();
         if let Err(error) = axum::serve(door, routes).await {
-            tracing::warn!(%error, "the page is not served any more");
+            tracing::warn!(%error, "the web server has stopped");
         }
     });
     Ok(())
@@ -172,7 +172,7 @@ impl FromRequestParts<Arc<Site>> for Visitor {
             return if from.is_some_and(|from| guard::is_from_own_user(from, site.address)) {
                 Ok(Visitor(site.client.clone()))
             } else {
-                Err(Problem::refused("this page is for the user who runs it").into_response())
+                Err(Problem::refused("this web UI is only for the user who started it").into_response())
             };
         }
         let shown = match parts.headers.get(header::AUTHORIZATION) {

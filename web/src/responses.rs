@@ -34,7 +34,7 @@ impl Problem {
 
     /// What is shown cannot be a token.
     pub(super) fn no_token() -> Self {
-        let error = anyhow::anyhow!("this is no token: one is a name, a dot, and 64 digits");
+        let error = anyhow::anyhow!("malformed token: a token is a name, a dot, and 64 digits");
         Problem { status: StatusCode::UNAUTHORIZED, failure: Failure::new(&error) }
     }
 }

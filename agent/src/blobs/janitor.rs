@@ -147,7 +147,7 @@ impl Janitor {
                 self.tidy_after_others(&session).await;
                 continue;
             }
-            tracing::info!(session = %session.0, generation = %session.1, "checkpoints of a session that is over are removed");
+            tracing::info!(session = %session.0, generation = %session.1, "deleted the checkpoints of a finished session");
             let path = self.blobs.of_session(&session);
             complain(&path, self.blobs.0.place.clear(&path).await);
         }

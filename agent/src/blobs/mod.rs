@@ -190,7 +190,7 @@ impl Blobs {
         for _ in 1..ATTEMPTS {
             match self.save(session, role, name, source, limit).await {
                 Err(NotSaved::Failed(reason)) => {
-                    tracing::debug!(session = %session.0, %name, reason, "a checkpoint is not saved yet");
+                    tracing::debug!(session = %session.0, %name, reason, "cannot save a checkpoint yet");
                     tokio::time::sleep(backoff.next_wait()).await;
                 }
                 outcome => return outcome,
@@ -249,11 +249,11 @@ impl Blobs {
             // The bucket does not exist, or the directory is not mounted.
             Err(error) => NotFetched::Failed(format!("{url}: {}", describe(&error))),
             Ok(id) if id != blob.store => {
-                NotFetched::Elsewhere(format!("its checkpoint is in another blob store than {url}"))
+                NotFetched::Elsewhere(format!("its checkpoint is in a different blob store than {url}"))
             }
             Ok(_) if blob.name.is_of_beginning() => {
-                let who = "the command with `--from` copies it there, and may be run again";
-                NotFetched::Failed(format!("the state with which it begins is not in {url} yet: {who}"))
+                let who = "the command with `--from` uploads it, and can be run again";
+                NotFetched::Failed(format!("its initial state is not in {url} yet: {who}"))
             }
             Ok(_) => NotFetched::Lost(missing),
         }
@@ -280,7 +280,7 @@ impl Place {
                 Folder::open(Path::new(path)).map(Place::Folder).map_err(|error| error.to_string())
             }
             Some(("s3", _)) => Bucket::open(url).map(Place::Bucket),
-            _ => Err("it is neither file:///FOLDER nor s3://BUCKET/PREFIX".to_owned()),
+            _ => Err("it is neither file:///DIRECTORY nor s3://BUCKET/PREFIX".to_owned()),
         }
     }
 

@@ -54,9 +54,9 @@ impl BlobStore {
         let Some(directory) = url.strip_prefix("file://") else { return Self::create(url) };
         match Folder::existing(Path::new(directory)) {
             Ok(folder) => Ok(Self::at(Place::Folder(folder), url)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Err(BlobError::Failed(format!("{url} is no blob store: no agent has used that directory on this host")))
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(BlobError::Failed(format!(
+                "{url} is not a blob store: no agent has used that directory on this host"
+            ))),
             Err(error) => Err(BlobError::Failed(format!("{url}: {error}"))),
         }
     }

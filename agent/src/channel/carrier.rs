@@ -216,7 +216,7 @@ impl Carrier {
                         drop(session.inputs.send(Input::Disconnected { address: self.address.clone() }).await);
                     }
                 }
-                Err(error) => tracing::debug!(address = self.address, %error, "no connection to another agent"),
+                Err(error) => tracing::debug!(address = self.address, %error, "cannot connect to another agent"),
             }
             tokio::time::sleep(backoff.next_wait()).await;
         }
@@ -291,7 +291,7 @@ impl Carrier {
     fn complain(&self, (session, _): &Named) {
         if self.carriers.shared.complaints.is_due("answer") {
             let address = &self.address;
-            tracing::warn!(address, %session, "answers are ignored: who gives them does not know the session's secret");
+            tracing::warn!(address, %session, "acknowledgements are ignored: their sender does not have the session's secret");
         }
     }
 }

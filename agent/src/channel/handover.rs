@@ -135,7 +135,7 @@ pub(crate) async fn fetch(
         match ask(&approach, &address, (&session, generation.0), (role, patience), next, seals).await {
             Ok(belongings) => return Some(belongings),
             Err(status) if status.code() == Code::NotFound => return None,
-            Err(status) => tracing::debug!(address, status = status.message(), "messages are not handed over"),
+            Err(status) => tracing::debug!(address, status = status.message(), "cannot transfer a role's messages"),
         }
         if Instant::now() > end {
             return None;
@@ -166,13 +166,15 @@ async fn ask(
     seals.set(&mut request);
     let mut client =
         ChannelsClient::with_interceptor(channel, credential.clone()).max_decoding_message_size(MESSAGE_LIMIT);
-    let late = |_| Status::deadline_exceeded("they do not come in time");
+    let late = |_| Status::deadline_exceeded("the transfer timed out");
     // The process before has to end first.
     let mut envelopes = timeout(patience, client.hand_over(request)).await.map_err(late)??.into_inner();
     let mut belongings = KeptRole::default();
     while let Some(envelope) = timeout(HANDOVER_TIMEOUT, envelopes.message()).await.map_err(late)?? {
         if !seals.hold(&envelope) {
-            return Err(Status::unauthenticated("what is handed over is not sealed with the secret of the session"));
+            return Err(Status::unauthenticated(
+                "the transferred messages are not authenticated with the session's secret",
+            ));
         }
         let sent = envelope.from == u32::from(role.0);
         let peer = if sent { envelope.to } else { envelope.from };

@@ -38,7 +38,10 @@ impl Belonging {
         let Some(file) = folder.map(|folder| folder.join(FILE)) else { return Ok(Self::default()) };
         let cluster = match rekindle_files::read_text(&file, BYTES, Links::Refused) {
             Ok(text) => decode(text.trim()).ok_or_else(|| {
-                io::Error::new(ErrorKind::InvalidData, format!("{} names no cluster; remove it", file.display()))
+                io::Error::new(
+                    ErrorKind::InvalidData,
+                    format!("{} does not contain a cluster identity; remove it", file.display()),
+                )
             })?,
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(error),
@@ -87,7 +90,7 @@ impl Belonging {
         let text: String = cluster.iter().map(|byte| format!("{byte:02x}")).collect();
         let Some(file) = self.file.clone() else { return };
         if let Err(error) = blocking(move || rekindle_files::replace(&file, text.as_bytes())).await {
-            tracing::warn!(%error, "which cluster this agent belongs to is not written down");
+            tracing::warn!(%error, "cannot save the identity of this agent's cluster");
         }
     }
 }

@@ -112,12 +112,12 @@ impl Search {
         self.told = true;
         let failures: Vec<String> = self.failures.iter().map(|(endpoint, why)| format!("{endpoint}: {why}")).collect();
         let failures = failures.join("; ");
-        tracing::warn!(failures, "no leader of the cluster is found; this agent goes on looking");
+        tracing::warn!(failures, "cannot find the cluster's leader; retrying");
     }
 
     fn end(&self) {
         if self.told {
-            tracing::warn!("a leader of the cluster is found after {} s", self.begun.elapsed().as_secs());
+            tracing::warn!("found the cluster's leader after {} s", self.begun.elapsed().as_secs());
         }
     }
 }
@@ -216,7 +216,7 @@ impl Endpoints {
             }
             Verdict::Refused { reason, message, .. } => {
                 if self.told.as_ref() != Some(&message) {
-                    tracing::warn!(reason = message, "the cluster refuses this agent, which goes on trying");
+                    tracing::warn!(reason = message, "the cluster rejected this agent; retrying");
                     self.told = Some(message);
                 }
                 // Somebody else answers at that endpoint; that is no word of the cluster.
@@ -277,7 +277,7 @@ impl Endpoints {
             ask_the_node_itself(&mut request);
         }
         let mut hear = client.attach(request).await?.into_inner();
-        let first = hear.message().await?.ok_or_else(|| Status::unavailable("the stream ended at once"))?;
+        let first = hear.message().await?.ok_or_else(|| Status::unavailable("the stream closed immediately"))?;
         Ok(Attached { say, hear, first, hello_at, route })
     }
 

@@ -191,7 +191,8 @@ impl Link {
                 Over::OlderDisk => {
                     tracing::warn!(
                         agent = %self.agent,
-                        "what is on disk of sessions is an older copy: it is given up, and its roles go back as if the disk were lost"
+                        "the session data on disk is an outdated copy: it is discarded, and its roles roll back as \
+                         if the disk were lost"
                     );
                     self.store.start_over().await;
                     self.endpoints.back_off().await;
@@ -246,7 +247,7 @@ impl Link {
     async fn suspend(&mut self) {
         let load = Load::current();
         let cause = if load.is_overload() { format!(" (this host is overloaded: {load})") } else { String::new() };
-        tracing::warn!(agent = %self.agent, "no leader renewed the lease in time{cause}: the workers are stopped until it is renewed");
+        tracing::warn!(agent = %self.agent, "no leader renewed the lease in time{cause}: the workers are frozen until it is renewed");
         self.keeper.wake();
         self.sessions.tell_all(Said { suspended: true, ..self.sessions.said() }).await;
         (self.hook)(&LocalEvent::Suspended);
@@ -256,7 +257,7 @@ impl Link {
     async fn go_on(&mut self) {
         self.prolong();
         if self.sessions.said().suspended {
-            tracing::warn!(agent = %self.agent, "the lease stands: the workers go on");
+            tracing::warn!(agent = %self.agent, "the lease was renewed: the workers resume");
             self.sessions.tell_all(Said { suspended: false, ..self.sessions.said() }).await;
             (self.hook)(&LocalEvent::GoesOn);
         }
@@ -280,7 +281,7 @@ impl Link {
 
     /// What the agent ran belongs to others now.
     async fn start_anew(&mut self, why: &str) {
-        tracing::warn!(agent = %self.agent, why, "the lease is over: every worker is killed");
+        tracing::warn!(agent = %self.agent, why, "the lease expired: all workers are killed");
         self.sessions.clear().await;
         self.sessions.tell_all(Said { suspended: false, ..self.sessions.said() }).await;
         while self.reports.try_recv().is_ok() {}
@@ -340,7 +341,7 @@ impl Link {
                 Some(report) = self.reports.recv(), if self.pending.len() < MOST_PENDING => self.pending.push(report),
                 () = at(renew_at), if !renew => {}
                 () = at(self.lease.overdue_at()) => {
-                    tracing::debug!(agent = %self.agent, "the leader does not answer");
+                    tracing::debug!(agent = %self.agent, "the leader does not respond");
                     self.endpoints.avoid_current();
                     return Over::Stream;
                 }
@@ -405,7 +406,7 @@ impl Link {
                 self.begun.extend(order.order);
                 match decode_order(&v1::AgentOrder { order: std::mem::take(&mut self.begun), ..order }) {
                     Ok(order) => self.order(order).await,
-                    Err(error) => tracing::error!(%error, "an order cannot be read"),
+                    Err(error) => tracing::error!(%error, "cannot decode a directive"),
                 }
             }
             Some(Hear::Reply(reply)) => self.answered(&reply).await,
@@ -472,7 +473,7 @@ impl Link {
         let answer = match decode_reply(&reply.reply) {
             Ok(answer) => answer,
             Err(error) => {
-                tracing::error!(%error, "an answer cannot be read");
+                tracing::error!(%error, "cannot decode a reply");
                 return;
             }
         };
@@ -515,7 +516,7 @@ impl Link {
             tracing::debug!(%session, role, %rejection, "a report came too late");
             return;
         }
-        tracing::warn!(%session, role, %rejection, "a report is refused");
+        tracing::warn!(%session, role, %rejection, "the cluster rejected a report");
         (self.hook)(&LocalEvent::ReportRefused { session: session.clone(), reason: rejection.to_string() });
     }
 

@@ -59,9 +59,7 @@ impl Allowance {
             return;
         }
         let rate = self.per_second;
-        out(&format!(
-            "… {lines} lines ({bytes} bytes) are left out: more than {rate} bytes a second; the newest of them:"
-        ));
+        out(&format!("… {lines} lines ({bytes} bytes) were dropped: more than {rate} bytes per second; the latest:"));
         for line in &newest {
             out(line);
         }
@@ -121,7 +119,7 @@ mod tests {
         }
         log.clear();
         allowance.take("after", start + Duration::from_secs(1), |line| log.push(line.to_owned()));
-        assert!(log[0].starts_with("… ") && log[0].contains("left out"), "{log:?}");
+        assert!(log[0].starts_with("… ") && log[0].contains("were dropped"), "{log:?}");
         assert_eq!(log.last().map(String::as_str), Some("after"));
         log.clear();
         allowance.take("and on", start + Duration::from_secs(1), |line| log.push(line.to_owned()));

@@ -196,7 +196,7 @@ impl Actor {
             return true;
         }
         let Some(store) = &self.host.store else {
-            tracing::error!(session = %self.surroundings.session, "a session that needs a disk came to an agent without one");
+            tracing::error!(session = %self.surroundings.session, "a durable session was assigned to an agent without a data directory");
             return false;
         };
         let loaded = store.load(self.named()).await;
@@ -395,7 +395,7 @@ impl Actor {
                 let (count, session) = (envelopes.len(), self.named());
                 let parcels: Vec<_> = envelopes.into_iter().filter_map(parcel).collect();
                 if parcels.len() < count {
-                    tracing::error!(session = %session.0, "a message whose payload is no JSON is refused");
+                    tracing::error!(session = %session.0, "rejected a message whose payload is not JSON");
                 }
                 let answers = self.session.incoming(parcels, now).into_iter().map(|it| said(&session, it));
                 self.answers.push(self.session.asked(), (answer, answers.collect()));
@@ -442,7 +442,7 @@ impl Actor {
             Effect::Stop { role, gently } => {
                 self.launches.remove(&role);
                 match self.workers.get(&role) {
-                    Some(worker) if gently => worker.stop("it is started anew, or elsewhere"),
+                    Some(worker) if gently => worker.stop("the role is being restarted or moved"),
                     Some(worker) => worker.kill(),
                     None => {}
                 }
@@ -577,7 +577,7 @@ impl Actor {
             }
         };
         if !all_gone {
-            tracing::error!(session = %self.surroundings.session, "a killed worker does not end: it still hangs in the kernel");
+            tracing::error!(session = %self.surroundings.session, "a killed worker has not exited: it is blocked in the kernel");
         }
         for (role, worker) in &self.workers {
             self.surroundings.words.end(self.speaker(*role, worker.incarnation()));

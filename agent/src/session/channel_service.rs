@@ -66,9 +66,9 @@ impl ChannelService {
     fn refuse(&self, (session, _): &Named, peer: Option<SocketAddr>) -> Status {
         if self.complaints.is_due("message") {
             let peer = peer.map_or_else(|| "somebody".to_owned(), |address| address.to_string());
-            tracing::warn!(peer, %session, "a message is refused: it is not sealed with the secret of its session");
+            tracing::warn!(peer, %session, "rejected a message: it is not authenticated with its session's secret");
         }
-        Status::unauthenticated(format!("the message is not sealed with the secret of session `{session}`"))
+        Status::unauthenticated(format!("the message is not authenticated with the secret of session `{session}`"))
     }
 
     async fn hand_on(&self, session: &Named, envelopes: Vec<v1::Envelope>) -> Result<Answer, Forged> {
@@ -125,7 +125,7 @@ impl Channels for ChannelService {
         let peer = request.remote_addr();
         let request = request.into_inner();
         let session = (SessionId(request.session.clone()), Generation(request.generation));
-        let missing = || Status::not_found("nothing of this role is here");
+        let missing = || Status::not_found("this agent has no data of this role");
         let (inputs, seals) = self.sessions.find(&session).ok_or_else(missing)?;
         if !seals.hold(&request) {
             return Err(self.refuse(&session, peer));

@@ -139,13 +139,13 @@ impl Sessions {
             let mut table = self.table();
             let replaced: Vec<_> = table.running.extract_if(earlier).collect();
             for (session, running) in replaced {
-                running.stop.gently("the session is over");
+                running.stop.gently("the session has ended");
                 table.retire(session, running);
             }
         }
         let Some(controls) = self.session_for(&order) else {
             self.look_on_disk(&order);
-            tracing::debug!(session = %order.session, revision = order.revision, "an order for a session that is not here");
+            tracing::debug!(session = %order.session, revision = order.revision, "received a directive for an unknown session");
             return;
         };
         // A session that has just ended needs no orders.
@@ -311,7 +311,7 @@ impl Sessions {
             let Ok(kept) = loaded.await else { return };
             for role in roles {
                 let Some(known) = kept.roles.get(&role) else {
-                    tracing::error!(%session, role = role.0, "what this agent is asked for is not on its disk");
+                    tracing::error!(%session, role = role.0, "the requested data is not on this agent's disk");
                     continue;
                 };
                 let (session, incarnation, history) = (session.clone(), known.incarnation, known.history());
@@ -406,7 +406,7 @@ impl Sessions {
 /// Waits until no process of a session is left that was stopped.
 async fn gone(session: &SessionId, task: JoinHandle<()>) {
     if task.await.is_err() {
-        tracing::error!(%session, "a session broke down");
+        tracing::error!(%session, "a session's task failed");
     }
 }
 

@@ -40,14 +40,16 @@ impl Room {
 
     /// An error if the folder is gone: what is written then is on no disk.
     pub(super) fn look(&self) -> Result<Space, String> {
-        let Volume { total, free } = (self.look)().map_err(|error| format!("the folder of the messages: {error}"))?;
+        let Volume { total, free } = (self.look)().map_err(|error| format!("the message directory: {error}"))?;
         let (left, was) = ((total / 16).min(MOST_LEFT), self.short.load(Ordering::Relaxed));
         // A quarter more, so that it does not go to and fro.
         let needed = left + left / 4;
         let short = free < if was { needed } else { left };
         match (was, short) {
-            (false, true) => tracing::warn!(free, needed, "the disk is nearly full: durable sessions wait for room"),
-            (true, false) => tracing::warn!(free, "there is room on the disk again"),
+            (false, true) => {
+                tracing::warn!(free, needed, "the disk is nearly full: durable sessions wait for free space")
+            }
+            (true, false) => tracing::warn!(free, "the disk has free space again"),
             (false, false) | (true, true) => {}
         }
         self.short.store(short, Ordering::Relaxed);

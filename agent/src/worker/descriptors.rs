@@ -22,7 +22,7 @@ pub(crate) fn raise() -> Option<u64> {
         if soft < wanted
             && let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, wanted, hard)
         {
-            tracing::warn!(%error, "the limit of open files stays as it is");
+            tracing::warn!(%error, "cannot raise the open file limit");
         }
         Some(soft)
     })
@@ -36,6 +36,7 @@ pub(crate) fn leave_enough(newest: &impl AsRawFd) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "too many open files: its agent may have {limit}, and needs the last ones itself; raise that limit or set --capacity"
+        "too many open files: its agent is limited to {limit}, and reserves the last ones for itself; raise that \
+         limit or set --capacity"
     )))
 }

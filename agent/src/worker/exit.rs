@@ -24,7 +24,7 @@ pub(super) fn account(words: String, told: Told) -> String {
     }
     let Some((end, used)) = told.filter(|(_, used)| *used != Used::default()) else { return words };
     let mut line =
-        format!("[it took at most {} of memory and {} of processor time", size(used.memory_bytes), time(used.cpu_ms));
+        format!("[it used at most {} of memory and {} of CPU time", size(used.memory_bytes), time(used.cpu_ms));
     if let End::OutOfMemory { limit_bytes: Some(limit) } = end {
         line.push_str(&format!("; it was killed at its limit of {} of memory", size(limit)));
     }
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn what_a_worker_took_comes_after_its_words() {
         let used = Used { memory_bytes: 3 << 30, cpu_ms: 1_234 };
-        let took = "it took at most 3.0 GiB of memory and 1.2 s of processor time";
+        let took = "it used at most 3.0 GiB of memory and 1.2 s of CPU time";
         assert_eq!(account("oh\nno".to_owned(), Some((End::Status(1), used))), format!("oh\nno\n[{took}]"));
         let end = End::OutOfMemory { limit_bytes: Some(64 << 20) };
         let killed = "it was killed at its limit of 64 MiB of memory";
@@ -61,6 +61,6 @@ mod tests {
     #[test]
     fn it_is_there_however_much_a_worker_said() {
         let used = Used { memory_bytes: 1, cpu_ms: 1 };
-        assert!(account("x".repeat(10_000), Some((End::Status(1), used))).ends_with("processor time]"));
+        assert!(account("x".repeat(10_000), Some((End::Status(1), used))).ends_with("CPU time]"));
     }
 }

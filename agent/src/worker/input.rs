@@ -46,7 +46,7 @@ impl Writer {
                 () = dead.cancelled() => return,
                 written = self.stdin.write_all(&text) => {
                     if let Err(error) = written {
-                        tracing::debug!(%error, "a worker does not read");
+                        tracing::debug!(%error, "a worker is not reading its input");
                         if asked {
                             return self.outlive(&dead).await;
                         }

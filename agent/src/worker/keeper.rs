@@ -264,7 +264,7 @@ impl Keeper {
             connection = loop {
                 match Connection::start(&self.0.command, self.0.held.as_ref(), &variables::ALL) {
                     Ok(connection) => break Arc::new(connection),
-                    Err(error) => tracing::error!(%error, "no keeper can be started"),
+                    Err(error) => tracing::error!(%error, "cannot start a keeper"),
                 }
                 if self.0.stopping.load(Ordering::Acquire) {
                     return;
@@ -300,7 +300,7 @@ impl Keeper {
             }
             Event::Lingers { number, pid } => {
                 let Some(process) = table.processes.get_mut(&number) else { return };
-                tracing::warn!(role = process.name, pid, "a killed worker does not end: it still hangs in the kernel");
+                tracing::warn!(role = process.name, pid, "a killed worker has not exited: it is blocked in the kernel");
                 if let Some(waiting) = process.hangs.take() {
                     // Nobody waits for a worker that was left.
                     let _ = waiting.send(pid);

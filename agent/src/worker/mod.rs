@@ -271,7 +271,7 @@ impl Attendant {
             match blob.content {
                 Content::Json => {
                     let text = blobs.text(&session, self.launch.role, blob).await?;
-                    let json = RawValue::from_string(text).map_err(|_| Setback::Lost("it is no JSON".to_owned()))?;
+                    let json = RawValue::from_string(text).map_err(|_| Setback::Lost("it is not JSON".to_owned()))?;
                     start.checkpoint = Some(json);
                 }
                 Content::File => {
@@ -329,7 +329,7 @@ impl Attendant {
                 stderr: pipe::Receiver::from_owned_fd(stderr)?,
             })
         };
-        let begun = started.await.map_err(|_| Obstacle::passing("its keeper is gone"))??;
+        let begun = started.await.map_err(|_| Obstacle::passing("its keeper has exited"))??;
         let ends = ends(begun).map_err(|error| {
             self.process.kill();
             Obstacle::passing(format!("its pipes cannot be used: {error}"))
@@ -354,11 +354,11 @@ impl Attendant {
                         .map_err(|error| format!("the file {}: {error}", file.display()))
                 }
                 Secret::Variable(from) => {
-                    std::env::var(from).map_err(|_| format!("`{from}`, which its agent does not have"))
+                    std::env::var(from).map_err(|_| format!("`{from}`, which is not set for its agent"))
                 }
             };
             let value =
-                value.map_err(|missing| Obstacle::lasting(format!("`{variable}` is to come from {missing}")))?;
+                value.map_err(|missing| Obstacle::lasting(format!("cannot read `{variable}` from {missing}")))?;
             secrets.push(value.clone());
             environment.insert(variable.clone(), value);
         }

@@ -91,7 +91,7 @@ impl Records {
             let bytes = rekindle_files::read(&file, RECORD_BYTES, Links::Refused);
             let entry = bytes.ok().and_then(|bytes| serde_json::from_slice::<Entry>(&bytes).ok());
             let Some(entry) = entry else {
-                tracing::warn!(file = %file.display(), "this is no record of a worker; nobody is killed for it");
+                tracing::warn!(file = %file.display(), "this is not a valid worker record; no process is killed");
                 // A link or a pipe is removed itself; a folder stays.
                 let _ = fs::remove_file(&file);
                 continue;
@@ -109,7 +109,8 @@ impl Records {
                     session,
                     role,
                     group,
-                    "a record names a process that no agent of this data folder is known to have started; it is left alone"
+                    "a record names a process that no agent of this data directory is known to have started; it is \
+                     not killed"
                 ),
             }
             fs::remove_file(&file)?;
@@ -169,7 +170,7 @@ impl Records {
         match removed.and_then(|()| rekindle_files::create_new(&file)?.write_all(&bytes)) {
             Ok(()) => Some(Record { file }),
             Err(error) => {
-                tracing::warn!(%error, file = %file.display(), "a worker is not written down");
+                tracing::warn!(%error, file = %file.display(), "cannot write a worker's record");
                 None
             }
         }
@@ -180,7 +181,7 @@ impl Record {
     /// The process is gone.
     pub(crate) fn erase(self) {
         if let Err(error) = fs::remove_file(&self.file) {
-            tracing::warn!(%error, file = %self.file.display(), "a worker's record stays");
+            tracing::warn!(%error, file = %self.file.display(), "cannot delete a worker's record");
         }
     }
 }

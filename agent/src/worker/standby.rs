@@ -135,7 +135,7 @@ async fn keep_loaded(launch: Launch, around: Surroundings, mut claimed: oneshot:
             }
             Err(obstacle) => obstacle.message,
         };
-        tracing::warn!(session = %around.session, role = launch.name, cause, "a standby has ended before it was needed");
+        tracing::warn!(session = %around.session, role = launch.name, cause, "a standby exited before it was needed");
     }
 }
 

@@ -38,7 +38,7 @@ impl Versions {
         let mut all = blake3::Hasher::new();
         for file in &files {
             let digest = self.digest(&folder.join(file)).map_err(|error| {
-                io::Error::new(error.kind(), format!("`{file}`, of which its version is made: {error}"))
+                io::Error::new(error.kind(), format!("cannot read `{file}`, which is listed in `version`: {error}"))
             })?;
             all.update(digest.as_bytes());
         }
@@ -95,7 +95,7 @@ mod tests {
         fs::write(other.path().join("lib.py"), "").expect("a file");
         assert_ne!(of(other.path(), "work.py lib.py").expect("readable"), before);
         let missing = of(one.path(), "work.py lib.py").expect_err("it is not there").to_string();
-        assert!(missing.starts_with("`lib.py`, of which its version is made: "), "{missing}");
+        assert!(missing.starts_with("cannot read `lib.py`, which is listed in `version`: "), "{missing}");
         // Nobody writes into it, and nobody waits for that.
         nix::unistd::mkfifo(&one.path().join("pipe"), nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
         let refused = of(one.path(), "pipe").expect_err("no regular file").to_string();

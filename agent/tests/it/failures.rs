@@ -160,7 +160,7 @@ read never
         violation(
             "1|3",
             &["B!ping", "B!done"],
-            "a line on standard output that is no JSON object (print to standard error)"
+            "a line on standard output that is not a JSON object (print to standard error)"
         )
     );
 }
@@ -240,7 +240,7 @@ async fn the_last_words_of_a_worker_go_with_its_failure() {
     let (_, words) = leader.command(words).await;
     let (said, took) = words.rsplit_once('\n').expect("a line about what it took");
     assert!(said.ends_with("5000\nTypeError") && words.len() <= 4_096, "{words}");
-    assert!(took.starts_with("[it took at most ") && took.ends_with(" of processor time]"), "{took}");
+    assert!(took.starts_with("[it used at most ") && took.ends_with(" of CPU time]"), "{took}");
     assert_eq!(host.logged("token").await, "A: token ***");
 }
 
@@ -295,7 +295,7 @@ async fn a_program_that_is_not_there_is_named_with_the_places_looked_at() {
     order_2.session.0 = session.to_owned();
     order(&leader, &["one"], &order_2).await;
     let message = cannot_start(&leader, B).await;
-    assert_eq!(message, "it is to run in `/no/such/folder`, which is no folder on this host");
+    assert_eq!(message, "its working directory `/no/such/folder` is not a directory on this host");
 
     // Once it is there, it is started, and nobody has to ask for that.
     write_script(host.folder.path(), "no-such-program", IDLER);

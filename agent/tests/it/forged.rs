@@ -56,9 +56,9 @@ async fn a_forged_message_is_refused_and_the_session_goes_on() {
             Err(status) => status,
         };
         assert_eq!(refusal.code(), Code::Unauthenticated);
-        assert!(refusal.message().contains("not sealed with the secret of session `s1`"), "{refusal}");
+        assert!(refusal.message().contains("not authenticated with the secret of session `s1`"), "{refusal}");
     }
-    assert_eq!(logs::lines("a message is refused").len(), 1, "one line says it all");
+    assert_eq!(logs::lines("rejected a message:").len(), 1, "one line says it all");
 
     open_gate(west.folder.path(), "gate").await;
     // `B` ends well only if it got every number of `A` once, and no other.
@@ -103,7 +103,7 @@ async fn who_listens_where_an_agent_was_cannot_make_messages_vanish() {
     let mut plan = west.plan(numbers(), Mode::Restart, &[("west", &west), ("east", &east)], &[SOURCE, SINK]);
     plan.places[1].address.clone_from(&address);
     run(&leader, &["west", "east"], &mut plan).await;
-    logs::line("answers are ignored").await;
+    logs::line("acknowledgements are ignored").await;
 
     plan.places[1].address.clone_from(&east.address);
     let go = plan.next(Goal::Run);

@@ -51,7 +51,7 @@ impl Etcd {
         let end = Instant::now() + START_TIMEOUT;
         while client.write(Duration::from_secs(1)).await.is_err() {
             if Instant::now() > end {
-                bail!("etcd does not begin; its words are in {}, as long as this runs", folder.display());
+                bail!("etcd did not start; its log is in {} while this command runs", folder.display());
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -102,11 +102,11 @@ impl Etcd {
             let leader = known[0].as_ref().map(|status| status.leader).filter(|leader| *leader != 0);
             if leader.is_some() && known.iter().all(|status| status.as_ref().map(|status| status.leader) == leader) {
                 let place = known.iter().flatten().position(|status| Some(status.member()) == leader);
-                return place.context("etcd is led by nobody that it knows");
+                return place.context("etcd's leader is not one of its members");
             }
             sleep(POLL_INTERVAL).await;
         }
-        bail!("nobody leads etcd")
+        bail!("etcd has no leader")
     }
 
     /// Kills a node.

@@ -57,7 +57,7 @@ impl Row {
 
     pub(super) fn new(case: Case, system: System, measured: &Measured) -> Result<Self> {
         let times = &measured.times;
-        ensure!(!times.is_empty(), "{} by {} clients: not one was answered", name(case.what), case.clients);
+        ensure!(!times.is_empty(), "{} by {} clients: no request was answered", name(case.what), case.clients);
         Ok(Row {
             what: case.what,
             clients: case.clients,
@@ -142,7 +142,8 @@ pub(super) fn text(report: &Report) -> String {
     let mut text = columns(&std::iter::once(heading.map(str::to_owned).to_vec()).chain(rows).collect::<Vec<_>>());
     let _ = writeln!(text, "rekindle: elections under this load: {}", report.elections);
     for Gap { system, loss, kills, median_ms, max_ms } in &report.gaps {
-        let (system, how) = (of(*system), if *loss == Loss::Killed { "was killed" } else { "was to hand over" });
+        let (system, how) =
+            (of(*system), if *loss == Loss::Killed { "was killed" } else { "was asked to transfer leadership" });
         let _ = writeln!(
             text,
             "{system}: the next write after the leader {how} took {median_ms:.0} ms (median of {kills}, at most {max_ms:.0} ms)"
@@ -154,7 +155,7 @@ pub(super) fn text(report: &Report) -> String {
 
 /// The rows as CSV, all of it as text, and a picture for each thing that is asked.
 pub(super) fn write_files(out: &Path, report: &Report) -> Result<()> {
-    std::fs::create_dir_all(out).with_context(|| format!("cannot make the folder {}", out.display()))?;
+    std::fs::create_dir_all(out).with_context(|| format!("cannot make the directory {}", out.display()))?;
     let write = |name: &str, text: &str| {
         let path = out.join(name);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))

@@ -176,7 +176,7 @@ impl Ready {
         loop {
             sleep(POLL_INTERVAL).await;
             let gone = self.others.iter().filter(|agent| !agent.is_attached()).count();
-            ensure!(gone == 0, "{gone} of {LEASES} agents were sent away");
+            ensure!(gone == 0, "{gone} of {LEASES} agents lost their lease");
         }
     }
 

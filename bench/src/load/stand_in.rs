@@ -59,7 +59,7 @@ impl StandIn {
                 }
             }
         };
-        let (say, hear) = timeout(COMMIT_TIMEOUT * 6, attached).await.context("no leader takes an agent")?;
+        let (say, hear) = timeout(COMMIT_TIMEOUT * 6, attached).await.context("no leader accepts the agent")?;
         let (tell, running) = watch::channel(Running::new());
         let renewing = tokio::spawn(renew(say.clone()));
         let listening = tokio::spawn(listen(name.to_owned(), say.clone(), hear, tell));
@@ -76,7 +76,7 @@ impl StandIn {
         let session = SessionId(session.to_owned());
         let mut running = self.running.clone();
         let known = timeout(COMMIT_TIMEOUT, running.wait_for(|running| running.contains_key(&session))).await;
-        let known = known.context("the session is not given to the agent")??;
+        let known = known.context("the session was not assigned to the agent")??;
         known.get(&session).copied().context("it was there a moment ago")
     }
 
@@ -84,7 +84,8 @@ impl StandIn {
     pub(super) async fn has_been_given(&self, sessions: usize) -> Result<()> {
         let mut running = self.running.clone();
         let given = timeout(COMMIT_TIMEOUT * 12, running.wait_for(|running| running.len() >= sessions)).await;
-        given.with_context(|| format!("only {} of {sessions} sessions came", self.running.borrow().len()))??;
+        given
+            .with_context(|| format!("only {} of {sessions} sessions were assigned", self.running.borrow().len()))??;
         Ok(())
     }
 

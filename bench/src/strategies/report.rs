@@ -153,7 +153,7 @@ impl Report {
 
     /// Every run as CSV, the tables as text, and a picture for each workload.
     pub(super) fn write(&self, out: &Path, runs: &[Run]) -> Result<()> {
-        std::fs::create_dir_all(out).with_context(|| format!("cannot make the folder {}", out.display()))?;
+        std::fs::create_dir_all(out).with_context(|| format!("cannot make the directory {}", out.display()))?;
         let write = |name: &str, text: &str| {
             let path = out.join(name);
             std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))

@@ -10,7 +10,6 @@ use clap::{Arg, Args, Subcommand};
 use rekindle_node::{Level, NodeConfig};
 use rekindle_proto::client::normalise;
 use rekindle_telemetry::traces;
-use rekindle_telemetry::traces;
 
 use super::{ConfigFile, Monitoring, Trust};
 
@@ -119,7 +118,7 @@ pub(crate) struct NodeStart {
 fn level(text: &str) -> Result<u32, String> {
     let (lowest, highest) = (Level::LOWEST, Level::HIGHEST);
     let level = text.parse().ok().filter(|level| (lowest..=highest).contains(&Level(*level)));
-    level.ok_or_else(|| format!("this release speaks the feature levels {lowest} to {highest}"))
+    level.ok_or_else(|| format!("this release supports feature levels {lowest} to {highest}"))
 }
 
 fn peer(text: &str) -> Result<(u64, String), String> {

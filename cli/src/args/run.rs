@@ -60,11 +60,11 @@ pub(crate) struct Run {
 
 /// Accepts only loopback addresses, because the user behind a connection can be identified only on this machine.
 pub(super) fn own_address(text: &str) -> Result<SocketAddr, String> {
-    let address: SocketAddr = text.parse().map_err(|_| format!("`{text}` is no address, such as 127.0.0.1:7180"))?;
+    let address: SocketAddr = text.parse().map_err(|_| format!("`{text}` is not an address such as 127.0.0.1:7180"))?;
     if address.ip().is_loopback() {
         return Ok(address);
     }
-    Err("the page of a run is for this machine: 127.0.0.1 or ::1".to_owned())
+    Err("the web UI of a run must listen on loopback: 127.0.0.1 or ::1".to_owned())
 }
 
 /// A fault to inject: `ROLE@N`.

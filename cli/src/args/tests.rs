@@ -11,28 +11,28 @@ use super::*;
 
 const HEAD: &str = "# The command line
 
-Data goes to standard output, talk and logs to standard error. With `-o json` each command prints one JSON object on one
+Data goes to standard output, messages and logs to standard error. With `-o json` each command prints one JSON object on one
 line; `protocol check` prints one for each file, `session logs` one for each line of a worker, `session output` one for
-each output, and `session watch` one for each event before the one that it ends with. An error is an object as well, and said on standard error too: its `error`, `hints` for
-what to do next, the `reason` of a refusal by the cluster, the `errors` of a protocol, and the `exit_status`.
+each output, and `session watch` one for each event before the final one. An error is also printed as an object, with the `error`, `hints` for
+what to do next, the `reason` of a rejection by the cluster, the `errors` of a protocol, and the `exit_status`.
 `-o svg` is for `protocol graph` and `analyze`, `-o dot` for `protocol graph` and `project`; elsewhere they are usage errors.
 
 | exit status | means |
 |---|---|
 | 0 | done |
-| 1 | refused or invalid, or a session that did not complete |
+| 1 | rejected or invalid, or a session that did not complete |
 | 2 | wrong usage |
-| 3 | outcome unknown: the request may have been carried out; or a watched session whose reader went away before it ended |
+| 3 | outcome unknown: the request may have been carried out; or a watched session whose output was closed before it ended |
 | 4 | no leader reachable |
-| 10 | `node start`: the node may not take part with this folder, or with these `--peers`; to start it again changes nothing |
-| 11 | `node start`: the disk is full; the node can be started again, and says what it waits for until there is room |
-| 12 | `node start`: a write failed, or hangs |
-| 13 | `node start`: a part of the node stopped; it can be started again |
-| 14 | a defect: please report what it said |
-| 15 | `node start`: the node was removed from the cluster; to start it again changes nothing |
-| 129, 130, 143 | `run` was ended by SIGHUP, SIGINT or SIGTERM, or whoever watched a session, which goes on |
+| 10 | `node start`: the node cannot join with this data directory or these `--peers`; a restart does not help |
+| 11 | `node start`: the disk is full; the node can be restarted, and waits for free space |
+| 12 | `node start`: a disk write failed or stalled |
+| 13 | `node start`: a component of the node stopped; it can be restarted |
+| 14 | a bug: please report the message |
+| 15 | `node start`: the node was removed from the cluster; a restart does not help |
+| 129, 130, 143 | SIGHUP, SIGINT or SIGTERM ended `run`, or a command that watched a session; that session continues |
 
-The flags of the first section may stand in every command; they are not repeated below. Environment variables give
+The flags of the first section apply to every command; they are not repeated below. Environment variables give
 defaults for them.
 ";
 

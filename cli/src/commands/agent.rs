@@ -118,9 +118,9 @@ fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<E
             say_who_stays(&client, agent).await?;
         }
         output.value(&Assigned { agent, duty: duty.word() }, |_| match duty {
-            Duty::Open => format!("agent {agent} is given roles"),
-            Duty::Cordoned => format!("agent {agent} is given no more roles"),
-            Duty::Draining => format!("roles leave agent {agent}; `agent list` shows how many are left"),
+            Duty::Open => format!("agent {agent} accepts roles"),
+            Duty::Cordoned => format!("agent {agent} accepts no new roles"),
+            Duty::Draining => format!("agent {agent} is draining; `agent list` shows how many roles are left"),
         })?;
         Ok(ExitCode::SUCCESS)
     })
@@ -132,10 +132,10 @@ async fn say_who_stays(client: &Client, agent: &str) -> Result<()> {
     let mut roles = client.get_agent(agent, false).await?.roles;
     roles.retain(|role| !role.stays.is_empty());
     for v1::AgentRole { session, role, stays, .. } in roles.iter().take(NAMED) {
-        say(&shown(&format!("note: role {role} of session {session} does not leave: it {stays}")));
+        say(&shown(&format!("note: role {role} of session {session} is not moved: it {stays}")));
     }
     if roles.len() > NAMED {
-        say(&format!("note: nor do {} more: `agent show -o json` has all", roles.len() - NAMED));
+        say(&format!("note: {} more are not moved; `agent show -o json` lists all", roles.len() - NAMED));
     }
     Ok(())
 }
@@ -159,14 +159,14 @@ fn give_up(agent: &str, force: bool, global: &Global, output: &Output) -> Result
         let client = client(global)?;
         if !force && agents(&client).await?.iter().any(|known| known.id == agent && known.live) {
             bail!(
-                "agent `{}` is alive: to give it up kills its workers, and what is on its disk is lost\n\
-                 hint: `agent drain` lets its roles leave; with --force it is given up all the same",
+                "agent `{}` is alive: declaring it lost kills its workers and discards the data on its disk\n\
+                 hint: `agent drain` moves its roles to other agents; --force declares it lost anyway",
                 shown(agent)
             );
         }
         let request = v1::LoseAgentRequest { agent: agent.to_owned(), ..Default::default() };
         client.lose_agent(request).await?;
-        output.value(&Lost { agent, lost: true }, |_| format!("agent {agent} is given up"))?;
+        output.value(&Lost { agent, lost: true }, |_| format!("agent {agent} is declared lost"))?;
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -201,19 +201,19 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
         tokio::select! {
             never = counters.follow(&agent), if start.monitoring.metrics.is_some() => match never {},
             signal = interrupts.next() => {
-                tracing::info!(signal, "agent is to end: its roles leave if they can");
+                tracing::info!(signal, "agent is shutting down: moving its roles where possible");
                 tokio::select! {
                     () = agent.drain(start.drain) => {}
                     // Whoever asks twice does not want to wait.
                     _ = interrupts.next() => {}
                 }
                 agent.shutdown_or_kill(async { _ = interrupts.next().await }).await;
-                tracing::info!(signal, "agent ends");
+                tracing::info!(signal, "agent is exiting");
                 Ok(ExitCode::SUCCESS)
             }
             () = agent.wait() => match agent.failed() {
                 Some(error) => Err(error.into()),
-                None => bail!("the agent cannot go on; the log says why"),
+                None => bail!("the agent cannot continue; see its log for the cause"),
             },
         }
     })

@@ -25,7 +25,7 @@ pub(super) fn watch(many: &Many, is_wanted: fn(&Kind) -> bool, global: &Global, 
                 changes = stream.next() => changes.context("the watch has ended")??,
                 signal = interrupts.next() => {
                     if let Some(revision) = told {
-                        say(&format!("hint: --after {revision} goes on here"));
+                        say(&format!("hint: --after {revision} resumes from here"));
                     }
                     return Ok(signalled(signal));
                 }

@@ -72,7 +72,7 @@ fn text(status: &Status) -> String {
         "NODE",
         "ENDPOINT",
         "ROLE",
-        "HAS LOG UP TO",
+        "LAST LOG INDEX",
         "HEARD",
         "SAYS",
         "TERM",
@@ -80,7 +80,7 @@ fn text(status: &Status) -> String {
         "APPLIED",
         "UP",
         "VERSION",
-        "SPEAKS LEVEL",
+        "MAX LEVEL",
     ];
     let mut nodes = vec![heads.map(str::to_owned).to_vec()];
     nodes.extend(status.nodes.iter().map(row));

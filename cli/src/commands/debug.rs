@@ -31,7 +31,7 @@ pub(crate) fn run(DebugCommand::Bundle(bundle): &DebugCommand, global: &Global, 
         missing: &'a BTreeMap<String, String>,
     }
     let (file, path) = (&bundle.file, bundle.file.display());
-    ensure!(file.symlink_metadata().is_err(), "{path} is there already\nhint: name another file");
+    ensure!(file.symlink_metadata().is_err(), "{path} already exists\nhint: name another file");
     let archive = Draft::begin(file).with_context(|| format!("cannot write {path}"))?;
     let found = gather(bundle, &Global { timeout: global.timeout.min(REQUEST_TIMEOUT), ..global.clone() })?;
     found.pack(archive).with_context(|| format!("cannot write {path}"))?;

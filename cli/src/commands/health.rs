@@ -52,7 +52,7 @@ async fn nodes(client: &Client) -> Vec<Check> {
         Ok(status) if status.leader_id == 0 => Check { of, healthy: false, says: "knows of no leader".to_owned() },
         Ok(status) if !status.not_ready.is_empty() => Check { of, healthy: false, says: status.not_ready },
         Ok(status) => {
-            let says = format!("node {} serves, node {} leads", status.node_id, status.leader_id);
+            let says = format!("node {} is ready, node {} leads", status.node_id, status.leader_id);
             Check { of, healthy: true, says }
         }
         Err(why) => Check { of, healthy: false, says: format!("no answer ({why})") },
@@ -64,6 +64,6 @@ async fn nodes(client: &Client) -> Vec<Check> {
 async fn local_supervisor(name: &str, client: &Client) -> Result<Check> {
     let status = client.get_status(v1::GetStatusRequest::default()).await?;
     let live = status.agents.iter().any(|agent| agent.id == name && agent.live);
-    let says = if live { "holds its lease" } else { "holds no lease: the cluster does not count on it" };
+    let says = if live { "holds its lease" } else { "holds no lease: the cluster assigns it no roles" };
     Ok(Check { of: name.to_owned(), healthy: live, says: says.to_owned() })
 }

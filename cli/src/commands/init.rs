@@ -22,7 +22,7 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
     // An existing repository keeps its own settings.
     let files: Vec<_> = files.iter().filter(|(name, _)| !(name.starts_with('.') && exists(name))).collect();
     if let Some((name, _)) = files.iter().find(|(name, _)| exists(name)) {
-        bail!("{} exists already, so nothing was written\nhint: name a new directory", directory.join(name).display());
+        bail!("{} already exists, so nothing was written\nhint: name a new directory", directory.join(name).display());
     }
     fs::create_dir_all(directory).with_context(|| format!("cannot create the directory {}", directory.display()))?;
     let app = app_name(&directory.canonicalize()?);

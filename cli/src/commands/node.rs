@@ -67,7 +67,7 @@ fn check(start: &NodeStart) -> Result<()> {
     }
     if start.lease_ttl < start.election_timeout * 4 {
         return Err(exit::usage(
-            "--lease-ttl must be at least four times --election-timeout, or the loss of a leader ends leases",
+            "--lease-ttl must be at least four times --election-timeout, or leases expire during an election",
         ));
     }
     Ok(())
@@ -118,7 +118,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         let ended = tokio::select! {
             signal = interrupts.next() => {
                 node.shutdown().await;
-                tracing::info!(signal, "node ends");
+                tracing::info!(signal, "node is exiting");
                 Ok(ExitCode::SUCCESS)
             }
             // In an orderly end something may wait for a disk that hangs.
@@ -156,7 +156,8 @@ async fn identify(
         Some(endpoint) => endpoint.clone(),
         None if address.ip().is_unspecified() => {
             return Err(exit::usage(format!(
-                "{address} says nobody where to find this node\nhint: add --advertise HOST:PORT, where the others reach it"
+                "other nodes cannot connect to the address {address}\n\
+                 hint: add --advertise HOST:PORT with an address that they can reach"
             )));
         }
         None => address.to_string(),
@@ -169,9 +170,9 @@ async fn tell_how_it_joins(cluster: Result<Client>, endpoint: String, id: NodeId
     // One that does not join has nobody to ask.
     let Ok(client) = cluster else { return };
     match follow(&client, Some(id.0), &endpoint).await {
-        Ok(true) => stderr_log::say(&format!("node {id} votes")),
+        Ok(true) => stderr_log::say(&format!("node {id} is a voter")),
         Ok(false) => {}
-        Err(error) => tracing::warn!(%id, error = format!("{error:#}"), "how this node is getting on is not known"),
+        Err(error) => tracing::warn!(%id, error = format!("{error:#}"), "cannot get the progress of this node's join"),
     }
 }
 
@@ -179,7 +180,7 @@ async fn tell_how_it_joins(cluster: Result<Client>, endpoint: String, id: NodeId
 fn inherited_listener(parent: i32) -> Result<TcpListener> {
     prctl::set_pdeathsig(Signal::SIGKILL).context("cannot tie this node to its parent")?;
     // A parent that died before that would never be missed.
-    ensure!(getppid() == Pid::from_raw(parent), "the process that started this node is gone");
+    ensure!(getppid() == Pid::from_raw(parent), "the process that started this node has exited");
     let socket = std::io::stdin().as_fd().try_clone_to_owned()?;
     Ok(TcpListener::from(socket))
 }

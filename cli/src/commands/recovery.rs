@@ -58,7 +58,7 @@ fn list(recoveries: &[v1::Recovery], output: &Output) -> Result<()> {
         if recoveries.is_empty() {
             return "no recoveries".to_owned();
         }
-        let heading = ["NUMBER", "PHASE", "FAILED", "RESTARTED", "LEFT ALONE", "CRASH TO RESUMED"];
+        let heading = ["NUMBER", "PHASE", "FAILED", "RESTARTED", "UNAFFECTED", "CRASH TO RESUMED"];
         let rows = recoveries.iter().zip(&stages).map(|(recovery, stage)| {
             let names = |restarted| {
                 let lines = recovery.line.iter().filter(|line| line.restarted == restarted);

@@ -70,7 +70,7 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
 
 async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &Output) -> Result<ExitCode> {
     let mut interrupts = Interrupts::new()?;
-    let missing = |count: u64| format!("{GAP}… {count} lines are missing: nobody read them");
+    let missing = |count: u64| format!("{GAP}… {count} lines were dropped: standard output was not read");
     let no_thread = "cannot start the thread that writes to standard output";
     let mut live =
         if live::is_wanted(args.plain, output) { Some(Live::start(missing).context(no_thread)?) } else { None };
@@ -82,7 +82,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
     let folder = DataFolder::new(args.data_dir.clone())?;
     let temporary = folder.path().join("tmp");
     rekindle_files::own_folder(&temporary, &[], Links::Refused)
-        .with_context(|| format!("cannot make the folder {}", temporary.display()))?;
+        .with_context(|| format!("cannot make the directory {}", temporary.display()))?;
     prepared.on_this_machine(&temporary)?;
     let mut wanted: Vec<_> =
         args.crash.iter().cloned().map(|Crash { role, events }| Fault::Worker { role, events }).collect();
@@ -110,7 +110,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         }
     };
     if stays && matches!(outcome, Ok(End::Summary(_))) {
-        say("the session is over; its page stays until Ctrl-C");
+        say("the session has ended; the web UI stays up until Ctrl-C");
         interrupts.next().await;
     }
     // Whoever interrupts once more does not want to wait for workers that take their time.
@@ -128,7 +128,9 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
             let warning = output.paint_error(Tone::Change, "warning:");
             for fault in wanted {
                 if let Fault::Worker { role, events } = fault {
-                    say(&format!("{warning} --crash {role}@{events} did not happen: the role did not get there"));
+                    say(&format!(
+                        "{warning} --crash {role}@{events} did not happen: the role did not reach that event"
+                    ));
                 }
             }
             match late_signal {
@@ -233,13 +235,16 @@ async fn begin(client: &Client, prepared: &Prepared, session: &str) -> Result<()
     match prepared.start(client, session).await {
         Ok(started) if started.already_running => {
             if started.taken_over {
-                say(&format!("session {session} goes on, and starts its workers as this deployment says from now on"));
+                say(&format!(
+                    "session {session} resumes, and starts its workers with the settings of this deployment from \
+                     now on"
+                ));
             } else {
                 report_existing(client, session).await?;
             }
             let summary = client.get_session(session, false).await?.summary.unwrap_or_default();
             if SessionPhase::from_wire(summary.phase)? == SessionPhase::Paused {
-                say("it was paused: whoever runs it again lets it go on");
+                say("it was paused: running it again resumes it");
                 client
                     .resume_session(v1::ResumeSessionRequest { session: session.to_owned(), ..Default::default() })
                     .await?;
@@ -249,14 +254,15 @@ async fn begin(client: &Client, prepared: &Prepared, session: &str) -> Result<()
         Err(error) if is_name_taken(&error) => {
             bail!(
                 "the session did not start: {error:#}\n\
-                 hint: take another name with --session, or another --data-dir: this one remembers the session"
+                 hint: choose another name with --session, or another --data-dir: this one has a record of the \
+                 session"
             );
         }
         Err(error) if is_name_in_use(&error) => {
             bail!(
                 "the session did not start: {error:#}\n\
-                 hint: it goes on with the files that it was started with; {TAKES_OVER}\n\
-                 hint: --session takes another name, and --from begins where a snapshot of another session stood"
+                 hint: it resumes only with the files that it was started with; {TAKES_OVER}\n\
+                 hint: --session sets another name, and --from starts from a snapshot of another session"
             );
         }
         Err(error) => return Err(error.context("the session did not start")),
@@ -284,7 +290,7 @@ async fn finish(
         None => {}
         Some(error) if error.kind() == io::ErrorKind::BrokenPipe => {
             let warning = output.paint_error(Tone::Change, "warning:");
-            say(&format!("{warning} the reader of standard output went away; the job went on to its end"));
+            say(&format!("{warning} standard output was closed; the job still ran to its end"));
         }
         Some(error) => return Err(not_whole(&error).into()),
     }

@@ -128,25 +128,26 @@ fn start(
             Err(error) if is_name_taken(&error) => {
                 bail!(
                     "the session did not start: {error:#}\n\
-                     hint: `rekindle session delete {session}` frees the name; --session takes another one"
+                     hint: `rekindle session delete {session}` frees the name; --session sets another one"
                 );
             }
             Err(error) if is_name_in_use(&error) => {
                 bail!(
                     "the session did not start: {error:#}\n\
-                     hint: to go on with what it has saved and these files, `rekindle session snapshot {session} FILE`, then \
-                     `rekindle session start` with --from FILE and another --session\n\
+                     hint: to continue from its checkpoints with these files, run `rekindle session snapshot \
+                     {session} FILE`, then `rekindle session start` with --from FILE and another --session\n\
                      hint: {TAKES_OVER}\n\
-                     hint: `rekindle session cancel {session}` ends the other one, and `rekindle session delete {session}` frees the \
-                     name then"
+                     hint: `rekindle session cancel {session}` ends the existing session, and `rekindle session \
+                     delete {session}` then frees the name"
                 );
             }
             Err(error) => return Err(error),
         };
         if taken_over {
             say(&format!(
-                "session {session} is paused, and starts its workers as this deployment says from now on\n\
-                 hint: `rekindle session resume {session}` lets it go on"
+                "session {session} is paused, and starts its workers with the settings of this deployment from now \
+                 on\n\
+                 hint: `rekindle session resume {session}` resumes it"
             ));
         } else if already_running && report_existing(&client, &session).await? {
             say(&format!("hint: `rekindle session resume {session}` resumes it"));
@@ -171,7 +172,7 @@ async fn follow(session: &str, plain: bool, global: &Global, output: &Output) ->
     let summary = match watch::follow(&client(global)?, session, plain, output, interrupts.next()).await? {
         Watched::ToTheEnd(summary) => summary,
         Watched::Until(signal) => {
-            say(&format!("hint: the session goes on; `rekindle session watch {session}` shows it again"));
+            say(&format!("hint: the session continues; `rekindle session watch {session}` shows it again"));
             return Ok(signalled(signal));
         }
     };
@@ -191,7 +192,7 @@ async fn listen(client: Client, session: String) {
             .await
     };
     if let Err(error) = listen.await {
-        say(&format!("what the workers say cannot be shown: {error:#}"));
+        say(&format!("cannot show the worker logs: {error:#}"));
     }
 }
 
@@ -214,7 +215,7 @@ fn resume(
         let request =
             v1::ResumeSessionRequest { session: session_id, generation, from_stable, role, ..Default::default() };
         client(global)?.resume_session(request).await?;
-        output.value(&Resumed { session, resumed: true }, |_| format!("session {session} goes on"))?;
+        output.value(&Resumed { session, resumed: true }, |_| format!("session {session} is resumed"))?;
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -234,7 +235,10 @@ fn restart(session: &str, role: &str, generation: Option<u64>, global: &Global, 
         once_it_runs(global.timeout, || client.restart_role(request.clone())).await?;
         let restarted = Restarted { session, role, restarted: true };
         output.value(&restarted, |_| {
-            format!("role {role} of session {session} is started anew once it stands where nothing is done twice; say it again not to wait")
+            format!(
+                "role {role} of session {session} restarts at the next position where no work is repeated; repeat \
+                 the command to restart it now"
+            )
         })?;
         Ok(ExitCode::SUCCESS)
     })
@@ -345,10 +349,7 @@ fn text(session: &Shown, output: &Output) -> String {
     }
     for role in session.roles.iter().filter(|role| !role.last_failure.is_empty()) {
         let (name, failure) = (shown(&role.role), shown(&role.last_failure));
-        text.push_str(&format!(
-            "{name} failed {} times in a row, and got no further since: {failure}\n",
-            role.failures
-        ));
+        text.push_str(&format!("{name} failed {} times in a row without progress: {failure}\n", role.failures));
         text.push_str(&watch::last_words(&role.last_words));
     }
     text

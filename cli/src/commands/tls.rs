@@ -31,7 +31,7 @@ struct Made<'a> {
 pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
     let Tls::Create(TlsCreate { folder, hosts, days }) = tls;
     rekindle_files::own_folder(folder, &[CA_KEY], Links::Followed)
-        .with_context(|| format!("cannot use the folder {}", folder.display()))?;
+        .with_context(|| format!("cannot use the directory {}", folder.display()))?;
     let issued = existing::is_issued(folder);
     let authority = Authority::open(folder, *days)?;
     let hosts = &hosts_for(folder, hosts)?;
@@ -53,10 +53,13 @@ pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
     output.value(&made, |made| {
         let (folder, start) = (made.folder.display(), made.start.join("\n"));
         format!(
-            "{folder} holds an authority, certificates for {}, and a secret. Whoever has {CA_KEY} can make others: keep it \
-             apart.\nEach host needs the folder that its command names, and the secret:\n\n{start}\n\n\
-             If the cluster runs already, its nodes keep their commands, and a further one needs only the token. Guard that as the \
-             secret:\n\n{}\n",
+            "{folder} holds a CA, certificates for {}, and a cluster secret. {CA_KEY} can issue further \
+             certificates: store it separately.\n\
+             Each host needs the directory that its command names, and the secret:\n\n\
+             {start}\n\n\
+             If the cluster is already running, its nodes keep their commands, and a new node needs only the join \
+             token. Protect it like the secret:\n\n\
+             {}\n",
             made.hosts.join(", "),
             made.join
         )

@@ -65,14 +65,14 @@ async fn forge(channel: &Channel, node: usize) -> Vec<(&'static str, Status)> {
     let hello = v1::Hello { agent: "a b".into(), instance: 1, address: "127.0.0.1:7".into(), ..Default::default() };
     let hello = v1::AgentMessage { kind: Some(agent_message::Kind::Hello(hello)) };
     let mut refused = vec![
-        ("a vote of another node", peer.vote(to(node, vote())).await.expect_err("a stranger")),
-        ("a call of another node", peer.vote(to(node + 1, vote())).await.expect_err("of another node")),
+        ("a vote from another node", peer.vote(to(node, vote())).await.expect_err("a stranger")),
+        ("a call from another node", peer.vote(to(node + 1, vote())).await.expect_err("of another node")),
         (
-            "a snapshot of another node",
+            "a snapshot from another node",
             peer.install_snapshot(to(node, tokio_stream::iter([chunk]))).await.expect_err("garbage"),
         ),
         (
-            "a transfer of the leadership of another node",
+            "a transfer of the leadership from another node",
             peer.transfer_leader(to(node, garbage.clone())).await.expect_err("garbage"),
         ),
         (
@@ -83,7 +83,7 @@ async fn forge(channel: &Channel, node: usize) -> Vec<(&'static str, Status)> {
     let mut answers =
         peer.append_entries(to(node, tokio_stream::iter([garbage]))).await.expect("a stream").into_inner();
     let refusal = answers.next().await.expect("an answer").expect_err("garbage");
-    refused.push(("a stream of entries of another node", refusal));
+    refused.push(("a stream of entries from another node", refusal));
     refused
 }
 
@@ -103,11 +103,11 @@ async fn a_storm_of_forged_messages_is_a_line_for_each_kind_and_the_cluster_goes
     let most = usize::try_from(1 + begin.elapsed().as_secs() / TOLD_EVERY).expect("a short test");
     let log = site.log(leader);
     for (kind, _) in &kinds {
-        let told = log.lines().filter(|line| line.contains(&format!("{kind} is refused"))).count();
+        let told = log.lines().filter(|line| line.contains(&format!("rejected {kind}"))).count();
         assert!((1..=most).contains(&told), "{kind}: {told} lines\n{log}");
     }
     for other in (0..NODES).filter(|other| *other != leader) {
-        assert!(!site.log(other).contains("is refused"), "{}", site.log(other));
+        assert!(!site.log(other).contains("rejected a"), "{}", site.log(other));
     }
     site.all_run();
     // Nothing of it was stored: all nodes start again, refuse it again, and go on.
@@ -123,7 +123,7 @@ async fn a_storm_of_forged_messages_is_a_line_for_each_kind_and_the_cluster_goes
             let endpoint = Endpoint::from_shared(format!("http://{}", site.endpoints()[node])).expect("an endpoint");
             let Ok(channel) = endpoint.connect().await else { return false };
             let refused = RaftClient::new(channel).vote(to(node, vote())).await.expect_err("a stranger");
-            refused.message().contains("node 99 is no member")
+            refused.message().contains("node 99 is not a member")
         })
         .await;
         let status = v1::GetStatusRequest { stale: true, digest: false };
@@ -194,7 +194,7 @@ fn without_descriptors_a_node_neither_spins_nor_floods_its_log() {
     let open = fs::read_dir(format!("/proc/{}/fd", alone.node.pid())).expect("it runs").count();
     // Not one more can be opened, whatever it is for.
     alone.allow_files(open.saturating_sub(1));
-    let lines = || alone.log().lines().filter(|line| line.contains("no more connections can be taken")).count();
+    let lines = || alone.log().lines().filter(|line| line.contains("temporarily not accepting connections")).count();
     let crowd: Vec<TcpStream> = (0..CROWD).filter_map(|_| TcpStream::connect(&alone.endpoint).ok()).collect();
     wait_for("the node to say that it has none", || lines() > 0);
     // Connections wait all the time, so a node that spins uses a whole processor, if it gets one.

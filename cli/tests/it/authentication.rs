@@ -34,7 +34,7 @@ fn a_secret_is_made_once_and_kept_from_others() {
     assert_eq!(fs::metadata(&file).expect("a file").permissions().mode() & 0o777, 0o600);
     let again = finish(&mut rekindle(["cluster", "secret", name]));
     assert_eq!(again.status.code(), Some(1));
-    assert!(said(&again).contains("exists already"), "{}", said(&again));
+    assert!(said(&again).contains("already exists"), "{}", said(&again));
     assert_eq!(fs::read_to_string(&file).expect("left"), secret);
     fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).expect("ours");
     let exposed = node(folder.path(), "127.0.0.1:0", &["--secret-file", name]);
@@ -89,7 +89,7 @@ fn a_node_that_has_no_more_descriptors_says_so_once_and_goes_on() {
     let lines = || {
         let log = fs::read_to_string(&log).expect("a log");
         // Who has shown no right makes room, if there are places left to count before the descriptors are gone.
-        let says = ["no more connections can be taken", "every place is taken"];
+        let says = ["temporarily not accepting connections", "the connection limit is reached: unauthenticated"];
         log.lines().filter(|line| says.iter().any(|full| line.contains(full))).count()
     };
     wait_for("the node to say that it is full", || lines() > 0);

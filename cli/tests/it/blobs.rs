@@ -198,5 +198,5 @@ fn a_session_that_has_no_other_checkpoint_pauses_and_says_so() {
     let summary = last_json(&output);
     assert_eq!(summary["outcome"], "paused", "{summary}");
     let reason = summary["reason"].as_str().expect("a reason");
-    assert!(reason.contains("role `A` cannot go on from its checkpoint") && reason.contains("is missing"), "{reason}");
+    assert!(reason.contains("role `A` cannot resume from its checkpoint") && reason.contains("is missing"), "{reason}");
 }

@@ -212,7 +212,7 @@ fn what_cannot_be_generated_is_said() {
     let (status, text) = shown(&["--role", "C"]);
     assert!(status == Some(1) && text.contains("has no role `C`") && text.contains("its roles are A, B"), "{text}");
     let (status, text) = shown(&["--role", "A", "--mode", "restart"]);
-    assert!(status == Some(2) && text.contains("a deployment file has them itself"), "{text}");
+    assert!(status == Some(2) && text.contains("a deployment file sets them itself"), "{text}");
     let (status, text) = shown(&["--role", "A", "-d", "/nowhere"]);
     assert!(status == Some(1) && text.contains("/nowhere"), "{text}");
 }

@@ -69,7 +69,10 @@ fn a_person_takes_part_and_is_heard_once_whatever_fails() {
         // Somebody else answers the same draft, and has not seen the next one.
         let late = say(&["--after", &(round - 1).to_string(), "approve"]);
         let error = String::from_utf8_lossy(&late.stderr).into_owned();
-        assert!(late.status.code() == Some(1) && error.contains("has something else to say there"), "{error}");
+        assert!(
+            late.status.code() == Some(1) && error.contains("already has a different signal at that position"),
+            "{error}"
+        );
         wait_for("it to be heard", || {
             fs::read_to_string(site.path("heard")).unwrap_or_default().lines().count() >= round
         });

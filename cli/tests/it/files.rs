@@ -197,6 +197,6 @@ fn nobody_is_killed_for_a_record_that_no_agent_wrote() {
     supervisor.ended();
     assert!(stranger.0.try_wait().expect("a child").is_none(), "it was killed");
     let said = fs::read_to_string(&log).expect("a log");
-    assert_eq!(said.lines().filter(|line| line.contains("it is left alone")).count(), 1, "{said}");
+    assert_eq!(said.lines().filter(|line| line.contains("it is not killed")).count(), 1, "{said}");
     assert!(!said.contains('\u{1b}'), "{said:?}");
 }

@@ -20,7 +20,7 @@ fn health_says_who_serves_and_who_does_not() {
     let mut node = Running::start(node.arg(folder.path().join("node")).stderr(Stdio::null()));
     wait_for("the node to serve", || health(&endpoint, &[]).status.success());
     let shown = last_json(&health(&endpoint, &[]));
-    assert_eq!(shown["checks"], json!([{"of": endpoint, "healthy": true, "says": "node 1 serves, node 1 leads"}]));
+    assert_eq!(shown["checks"], json!([{"of": endpoint, "healthy": true, "says": "node 1 is ready, node 1 leads"}]));
 
     let half = health(&format!("{endpoint},{dead}"), &[]);
     assert_eq!(half.status.code(), Some(4), "one of two does not serve");
@@ -28,7 +28,7 @@ fn health_says_who_serves_and_who_does_not() {
 
     let absent = health(&endpoint, &["--agent", "east"]);
     assert_eq!(absent.status.code(), Some(4));
-    assert_eq!(last_json(&absent)["checks"][0]["says"], json!("holds no lease: the cluster does not count on it"));
+    assert_eq!(last_json(&absent)["checks"][0]["says"], json!("holds no lease: the cluster assigns it no roles"));
     node.kill();
     assert_eq!(health(&endpoint, &["--agent", "east"]).status.code(), Some(4), "no leader is there");
 }
@@ -51,7 +51,7 @@ fn a_node_without_a_quorum_is_not_healthy() {
         wait_for("all nodes to serve", || {
             let shown = last_json(&health(&endpoints.join(",")));
             survivor = (0..3).find(|index| {
-                let leads = json!(format!("node {0} serves, node {0} leads", index + 1));
+                let leads = json!(format!("node {0} is ready, node {0} leads", index + 1));
                 shown["checks"].as_array().expect("checks").iter().any(|check| check["says"] == leads)
                     == leader_survives
             });

@@ -98,7 +98,7 @@ fn a_durable_role_takes_its_messages_to_the_next_disk() {
     wait_for("progress", || site.seen() > 20);
     let (a, b) = (agent_of(&site, 0), agent_of(&site, 1));
     let drained = drain(&site, &b);
-    assert!(drained.status.success() && !String::from_utf8_lossy(&drained.stderr).contains("does not leave"));
+    assert!(drained.status.success() && !String::from_utf8_lossy(&drained.stderr).contains("is not moved"));
     wait_for("B to move", || has_settled_on(&site, &a));
     agents.values_mut().for_each(Running::kill);
     assert!(finish(&mut site.client(&["agent", "lost", &b, "--force"])).status.success());

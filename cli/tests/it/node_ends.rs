@@ -41,14 +41,14 @@ fn a_node_whose_disk_is_full_says_so_at_its_end_and_at_its_next_start() {
     });
     let said = fs::read_to_string(folder.path().join("log")).expect("readable");
     assert_eq!(ended.and_then(|status| status.code()), Some(11), "{said}");
-    assert!(said.lines().any(|line| line.starts_with("rekindle: the node ends, since the disk is full")), "{said}");
+    assert!(said.lines().any(|line| line.starts_with("rekindle: the node exits because the disk is full")), "{said}");
 
     let again = fs::File::create(folder.path().join("again")).expect("writable");
     let mut start = rekindle(["node", "start", "--id", "1", "--peers", &format!("1={endpoint}"), "--data-dir"]);
     let _node = Running::start(start.arg(folder.path().join("data")).stdout(Stdio::null()).stderr(again));
     wait_for("the next start to repeat it", || {
         let said = fs::read_to_string(folder.path().join("again")).expect("readable");
-        said.contains("the last run of this node ended by itself") && said.contains("the disk is full")
+        said.contains("the previous run of this node exited unexpectedly") && said.contains("the disk is full")
     });
 }
 
@@ -58,5 +58,5 @@ fn a_node_whose_folder_is_removed_ends() {
     wait_for("it to serve", || finish(&mut site.client(&["health"])).status.success());
     fs::remove_dir_all(site.path("node")).expect("removed");
     let (status, said) = (site.node.ended(), site.log("node"));
-    assert!(status.code() == Some(12) && said.contains("is gone"), "{status}: {said}");
+    assert!(status.code() == Some(12) && said.contains("was removed"), "{status}: {said}");
 }

@@ -99,7 +99,7 @@ fn a_local_supervisor_runs_no_session_of_another_namespace_and_that_is_said() {
     site.ask("session start pair.toml --session shop-1");
     site.recover();
     let other = site.ask("session show shop-1");
-    assert!(other["reason"].to_string().contains("`west` is kept for other namespaces"), "{other}");
+    assert!(other["reason"].to_string().contains("`west` is reserved for other namespaces"), "{other}");
 }
 
 /// Is not ready for the first request. Gives the bodies of the others.

@@ -44,7 +44,7 @@ fn a_crash_is_explained_by_name_and_a_restart_loses_nothing() {
     let file = site.path("stream.toml");
     let file = file.to_str().expect("UTF-8");
     let (_, talk) = ask(&site, &["session", "start", file, "--session", "s"]);
-    assert!(talk.contains("runs already"), "{talk}");
+    assert!(talk.contains("is already running"), "{talk}");
 
     let pid = goes_on(&site, 0)["roles"][1]["now"]["pid"].as_i64().and_then(|pid| i32::try_from(pid).ok());
     kill(nix::unistd::Pid::from_raw(pid.expect("a process")), Signal::SIGKILL).expect("it runs");
@@ -131,7 +131,7 @@ fn workers_leave_their_local_supervisor_some_descriptors() {
         site.start_session(&["--session", &format!("s{number}")]);
     }
     wait_for("a role to wait for descriptors", || {
-        ask(&site, &["session", "list"]).0.contains("needs the last ones itself")
+        ask(&site, &["session", "list"]).0.contains("reserves the last ones for itself")
     });
     wait_for("some to be free", || {
         fs::read_dir(format!("/proc/{}/fd", east.pid())).expect("it runs").count() <= LIMIT - LIMIT / 8

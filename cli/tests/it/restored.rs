@@ -78,7 +78,7 @@ fn a_new_cluster_goes_on_with_the_sessions_of_a_saved_one() {
     assert_eq!(last_json(&restored)["node"], 2, "no number is given twice");
     assert_ne!(last_json(&restored)["identity"], last_json(&restored)["from"]["identity"]);
     let again = finish(&mut rekindle(restore));
-    assert!(again.status.code() == Some(1) && said(&again).contains("a folder of its own"), "{}", said(&again));
+    assert!(again.status.code() == Some(1) && said(&again).contains("needs an empty directory"), "{}", said(&again));
 
     let old = std::mem::replace(&mut site.endpoint, at.clone());
     site.node = node(&site, "new", &["--id", "2", "--peers", &format!("2={at}")]);
@@ -90,7 +90,7 @@ fn a_new_cluster_goes_on_with_the_sessions_of_a_saved_one() {
     let mut stranger = node(&site, "node", &["--join", &at, "--listen", &old]);
     assert_eq!(stranger.ended().code(), Some(10));
     let log = fs::read_to_string(site.path("node.log")).expect("a log");
-    assert!(log.contains("is part of another cluster than node 2"), "{log}");
+    assert!(log.contains("belongs to a different cluster than node 2"), "{log}");
     // So is an agent. It loses nothing, for the old cluster may come back.
     let stranger = site.agent("east");
     wait_for("it to hear why", || site.log("east").contains("belongs to cluster"));
@@ -118,7 +118,7 @@ fn a_file_that_was_changed_anywhere_is_refused() {
         assert!(refused.status.code() == Some(1) && said(&refused).contains("cannot be used"), "byte {at}");
     }
     fs::write(&file, &bytes[..last]).expect("writable");
-    assert!(!verify().status.success(), "it is cut");
+    assert!(!verify().status.success(), "it is truncated: it has");
     let nobody = finish(
         rekindle(["cluster", "snapshot", "save", "--endpoints", "127.0.0.1:1", "--timeout", "100ms"]).arg(&file),
     );

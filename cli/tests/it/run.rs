@@ -102,7 +102,7 @@ fn text_output_tells_who_where_and_why() {
         "worker of F1 killed",
         "the leader, killed",
         "recovery 1: decided",
-        "left alone",
+        "unaffected",
         "recovery 1: resumed",
         "completed",
     ] {

@@ -117,7 +117,7 @@ fn large_states_go_with_a_snapshot_to_another_cluster() {
     let mut position = 0;
     for _ in 0..2 {
         position = checkpoint(&first);
-        assert!(refusal(&first, &["session", "snapshot", "s", file]).contains("hint: --blobs"));
+        assert!(refusal(&first, &["session", "snapshot", "s", file]).contains("hint: pass --blobs"));
         let written = finish(&mut first.client(&["session", "snapshot", "s", file, "--blobs", &store(&first)]));
         assert!(written.status.success(), "{written:?}");
     }
@@ -135,7 +135,7 @@ fn large_states_go_with_a_snapshot_to_another_cluster() {
     assert!(refusal(&second, &["session", "show", "t"]).contains("`t`"), "nothing was started");
     fs::write(&states[0], whole).expect("writable");
     let mistyped = format!("{blobs}s");
-    assert!(refusal(&second, &[&start[..8], &[&mistyped]].concat()).contains("is no blob store"));
+    assert!(refusal(&second, &[&start[..8], &[&mistyped]].concat()).contains("is not a blob store"));
     // As who did not hear the first answer.
     for _ in 0..2 {
         second.start_session(&start[3..]);

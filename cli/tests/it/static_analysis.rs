@@ -59,8 +59,8 @@ fn what_keeps_everything_is_warned_of() {
     assert_eq!(warned("Ping", "recovery = \"all-for-one\"", "checkpoint"), [""; 0]);
     for (protocol, top, of_b, because) in [
         ("Ping", "", "restart", "role `B` can only start over"),
-        ("Ping", "recovery = \"one-for-one\"", "checkpoint", "who is restarted does not follow from its protocol"),
-        ("Apart", "", "stateless", "roles `A`, `C` can go round in a `par`"),
+        ("Ping", "recovery = \"one-for-one\"", "checkpoint", "its strategy ignores the protocol"),
+        ("Apart", "", "stateless", "roles `A`, `C` can loop inside a `par`"),
     ] {
         let warnings = warned(protocol, top, of_b);
         assert!(matches!(&warnings[..], [one] if one.contains(because)), "{because}: {warnings:?}");

@@ -54,7 +54,7 @@ fn a_job_whose_reader_goes_away_goes_on_and_its_exit_status_is_the_jobs() {
         let folder = deployment(before);
         let output = run(folder.path(), &[]).stdout(closed()).stderr(Stdio::piped()).output().expect("it runs");
         assert_eq!(output.status.code(), Some(status), "{}", talk(&output));
-        assert!(talk(&output).contains("the reader of standard output went away"), "{}", talk(&output));
+        assert!(talk(&output).contains("standard output was closed"), "{}", talk(&output));
     }
 }
 

@@ -96,7 +96,7 @@ fn who_does_not_do_the_same_twice_cannot_be_tested() {
     let output = Job::new("restart", begins, TOTAL).test(&[]);
     assert_eq!(output.status.code(), Some(1));
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("B does not do the same twice"), "{error}");
+    assert!(error.contains("B is not deterministic"), "{error}");
     assert_eq!(last_json(&output)["exit_status"], 1, "there is no report");
 }
 

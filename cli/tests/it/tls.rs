@@ -122,16 +122,16 @@ fn the_page_of_a_node_comes_to_the_cluster_over_tls() {
 fn who_has_no_certificate_of_the_authority_is_told_so() {
     let site = Site::start("127.0.0.1");
     wait_for("the node to lead", || site.serves());
-    site.refuses(None, "this port speaks TLS", "it does not speak TLS");
+    site.refuses(None, "this port requires TLS", "it does not speak TLS");
     site.authority.certify(&site.path("old"), "localhost", 2020);
     site.refuses(Some("old"), "our certificate, which has expired", "its certificate has expired");
     // It believes us, and we do not believe it.
     let other = Authority::new("theirs");
     other.certify(&site.path("foreign"), "localhost", LONG);
-    site.refuses(Some("foreign"), "its certificate is of another authority", "of another authority");
+    site.refuses(Some("foreign"), "its certificate is from another CA", "from another CA");
     // The other way round.
     fs::copy(site.path("client").join("ca.pem"), site.path("foreign").join("ca.pem")).expect("copied");
-    site.refuses(Some("foreign"), "our certificate, which is of another authority", "its certificate is of another");
+    site.refuses(Some("foreign"), "our certificate, which is from another CA", "its certificate is from another");
     assert!(site.serves(), "nobody else notices");
 }
 
@@ -160,7 +160,7 @@ fn garbage_and_who_never_ends_to_greet_are_shown_out() {
         let waits = |error: &std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
         assert!(!ended.is_err_and(|error| waits(&error)), "it is still connected after {TEST_TIMEOUT:?}");
     }
-    let told = site.log().lines().filter(|line| line.contains("a connection is refused")).count();
+    let told = site.log().lines().filter(|line| line.contains("rejected a connection")).count();
     assert!((1..10).contains(&told), "{told} lines for a hundred connections");
     assert!(site.serves());
 }
@@ -168,10 +168,10 @@ fn garbage_and_who_never_ends_to_greet_are_shown_out() {
 #[test]
 fn new_certificates_are_taken_up_by_who_runs() {
     let site = Site::start("elsewhere");
-    site.refuses(Some("client"), "its certificate is for other hosts", "it refuses our certificate");
+    site.refuses(Some("client"), "its certificate is for other hosts", "it rejected our certificate");
     site.authority.certify(&site.path("node"), "127.0.0.1", LONG);
     wait_for("the node to show the new one", || site.serves());
-    assert!(site.log().contains("there are new certificates"), "{}", site.log());
+    assert!(site.log().contains("reloaded the certificates: new"), "{}", site.log());
 }
 
 #[test]
@@ -213,7 +213,7 @@ fn the_commands_that_come_with_certificates_start_a_cluster() {
     let health = status.replace("cluster status", "health").replace(":7103", ":7104");
     wait_for("the fourth node to serve", || finish(&mut shell(&health)).status.success());
     let twice = finish(&mut shell(&join));
-    assert!(String::from_utf8_lossy(&twice.stderr).contains("another node runs on"), "{twice:?}");
+    assert!(String::from_utf8_lossy(&twice.stderr).contains("another node is running on"), "{twice:?}");
     let wrong = finish(&mut shell(&join.replace("join-token", "secret")));
     assert!(String::from_utf8_lossy(&wrong.stderr).contains("holds no join token"), "{wrong:?}");
     // Made anew, they are of the same authority.

@@ -101,7 +101,7 @@ fn whoever_reaches_a_port_has_nothing_done_without_a_right() {
     assert_eq!(site.create("guest", &[])["right"], "read");
     let digits = fs::read_to_string(site.path("guest")).expect("written");
     let digits = digits.trim().strip_prefix("guest.").expect("its name");
-    refused(&site.with("--token-file", "guest", &start), "it takes `operate`");
+    refused(&site.with("--token-file", "guest", &start), "it needs `operate`");
     assert!(site.with("--token-file", "guest", &["session", "list"]).status.success());
     site.create("ops", &["--right", "operate", "--sessions", "s"]);
     let started = site.with("--token-file", "ops", &start);

@@ -102,6 +102,6 @@ fn whoever_waits_for_a_process_that_was_stopped_is_told_so() {
     let tells = |what: &str| while !lines.next().expect("a session that goes on").contains(what) {};
     tells("A waits for a message from `B`");
     kill(pid, Signal::SIGCONT).expect("it is there");
-    tells("A waits no longer");
+    tells("A is no longer waiting");
     site.completed();
 }

@@ -50,7 +50,7 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
     run.arg(example("crawler/crawler.toml")).arg("--env").arg(format!("INDEX={}", index.display()));
     let mut run = Running::start(run.stdout(Stdio::null()).stderr(fs::File::create(&said).expect("writable")));
     let said = || fs::read_to_string(&said).expect("written");
-    wait_for("the session to end", || said().contains("its page stays"));
+    wait_for("the session to end", || said().contains("has ended; the web UI stays"));
     let said = said();
     let address = said.lines().find_map(|line| line.strip_prefix("in a browser: ")).expect("an address");
 
@@ -73,7 +73,7 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
 
     run.signal(Signal::SIGINT);
     assert!(run.ended().success(), "{said}");
-    browser.reads("Nobody answers here any more. What you see is how it stood at");
+    browser.reads("The server no longer responds. This is the state as of");
     browser.reads("back to 20, 20 events undone");
 }
 
@@ -90,7 +90,7 @@ fn who_shows_a_token_can_do_what_it_is_for() {
     assert!(started.status.success(), "{started:?}");
 
     browser.open(&format!("http://127.0.0.1:{port}/#/sessions/s"));
-    browser.reads("Who are you?");
+    browser.reads("Sign in");
     let enter = |browser: &mut Browser, token: &str| {
         // The field has the focus.
         browser.wait_for("document.activeElement.id === 'token'");
@@ -107,12 +107,12 @@ fn who_shows_a_token_can_do_what_it_is_for() {
     assert_eq!(browser.value("[...document.querySelectorAll('main img, main button')].length"), json!(0));
 
     browser.value("sessionStorage.clear(); location.reload()");
-    browser.reads("Who are you?");
+    browser.reads("Sign in");
     enter(&mut browser, &token("ops"));
     browser.wait_for("[...document.querySelectorAll('button')].some((button) => button.innerText === 'Cancel')");
     browser.value("[...document.querySelectorAll('button')].find((button) => button.innerText === 'Cancel').focus()");
     browser.press("Enter", 13);
-    browser.reads("End s for good?");
+    browser.reads("Cancel s? It cannot be resumed.");
     browser.press("Tab", 9);
     browser.press("Enter", 13);
     browser.reads("cancelled");
@@ -149,7 +149,7 @@ fn only_the_page_itself_is_answered_and_only_with_a_right() {
         let request = format!("POST /api/{path}");
         assert_eq!(call(port, &request, &[&host], body).0, 401, "{path}");
         let refused = call(port, &request, &[&host, &shown], body);
-        assert!(refused.0 == 403 && refused.2.contains("it takes `"), "{path}: {refused:?}");
+        assert!(refused.0 == 403 && refused.2.contains("it needs `"), "{path}: {refused:?}");
     }
     assert_eq!(call(port, "POST /api/sessions/s/burn", &[&host, &shown], "{}").0, 400);
 }
@@ -186,5 +186,5 @@ fn without_a_secret_only_addresses_of_this_machine_are_answered() {
     let host = format!("Host: localhost:{port}");
     wait_for("a leader", || call(port, "GET /api/sessions", &[&host], "").0 == 200);
     let rebound = call(port, "GET /api/sessions", &["Host: evil.example", "Sec-Fetch-Site: same-origin"], "");
-    assert!(rebound.0 == 403 && rebound.2.contains("open it at its address"), "{rebound:?}");
+    assert!(rebound.0 == 403 && rebound.2.contains("open the web UI at its IP address"), "{rebound:?}");
 }

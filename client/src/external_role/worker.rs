@@ -43,9 +43,10 @@ struct Message {
 
 /// Plays the role.
 pub fn run(part: &str) -> Result<ExitCode> {
-    let part: Part = serde_json::from_str(part).context("not what a deployment gives to `rekindle outside`")?;
+    let part: Part = serde_json::from_str(part)
+        .context("the argument of `rekindle outside` is not valid; only a deployment file starts this command")?;
     let own = |variable: &str| {
-        std::env::var(variable).with_context(|| format!("`{variable}` is not set: only agents start this"))
+        std::env::var(variable).with_context(|| format!("`{variable}` is not set: only an agent starts this command"))
     };
     let (session, generation, socket) =
         (own("REKINDLE_SESSION")?, own("REKINDLE_GENERATION")?.parse()?, own(signals::VARIABLE)?);
@@ -84,7 +85,8 @@ async fn say<'a>(socket: &str, question: &Question, edges: &'a [Edge], roles: &[
                 return Ok(edge);
             }
             if !std::mem::replace(&mut complained, true) {
-                let text = format!("`{label}` to {to} cannot be said now, and waits for its turn for ever");
+                let text =
+                    format!("the protocol does not allow `{label}` to {to} now, so this signal will never be sent");
                 tell(&json!({"type": "log", "text": text}))?;
             }
         }
@@ -114,7 +116,7 @@ async fn hear<'a>(
 ) -> Result<&'a Edge> {
     tell(&json!({"type": "receive"}))?;
     loop {
-        let Some(line) = lines.next() else { bail!("nobody answers any more") };
+        let Some(line) = lines.next() else { bail!("the agent closed the worker's input") };
         let Message { kind, from, label, payload } = serde_json::from_str(&line?)?;
         if kind != "message" {
             continue;
@@ -123,7 +125,7 @@ async fn hear<'a>(
         let number = number(socket, question).await;
         tell(&json!({"type": "log", "text": format!("[after {number}] {from}: {label} {payload}")}))?;
         let meant = |edge: &&Edge| edge.action.label == label && roles.get(edge.action.peer.index()) == Some(&from);
-        return edges.iter().find(meant).context("a message that the protocol does not have here");
+        return edges.iter().find(meant).context("received a message that the protocol does not allow here");
     }
 }
 

@@ -45,7 +45,7 @@ impl Large {
     }
 
     fn hash(&self) -> Result<Hash> {
-        Hash::from_hex(&self.blake3).context("`blake3` is no hash")
+        Hash::from_hex(&self.blake3).context("`blake3` is not a valid hash")
     }
 }
 
@@ -64,7 +64,7 @@ impl States {
     /// Copies those of a session here, all at once: they stay in the store only until the session has later ones.
     pub(super) async fn take_out(&self, store: &BlobStore, session: &v1::SavedSession) -> Result<()> {
         rekindle_files::own_folder(&self.0, &[], Links::Followed)
-            .with_context(|| format!("cannot make the folder {}", self.0.display()))?;
+            .with_context(|| format!("cannot make the directory {}", self.0.display()))?;
         let copy = async |(role, owner, blob): (&v1::SavedRole, Owner, Blob)| {
             let whole = self.file(blob.hash);
             let part = TempPath::try_from_path(whole.with_extension(format!("{:08x}", rand::random::<u32>())))?;
@@ -92,7 +92,7 @@ impl States {
             }
             ensure!(
                 wanted.roles.iter().any(|wanted| wanted.role == role.role && wanted.blob == role.blob),
-                "session {0} has begun with another snapshot, or another blob store\n\
+                "session {0} was started with another snapshot or another blob store\n\
                  hint: `rekindle session cancel {0}` ends it, and `rekindle session delete {0}` frees the name",
                 session.session
             );

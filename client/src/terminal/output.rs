@@ -161,7 +161,7 @@ impl Output {
 
 /// The error for output that could not be written.
 pub fn not_whole(error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("cannot write to standard output, what it got is not whole: {error}"))
+    io::Error::new(error.kind(), format!("cannot write to standard output, so the output is incomplete: {error}"))
 }
 
 /// `text` in a tone, if there is to be colour.

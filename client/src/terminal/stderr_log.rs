@@ -27,7 +27,7 @@ pub fn start(format: LogFormat) -> io::Result<()> {
     // Not the handle of the standard library: whoever writes through it holds a lock that a panic would wait for.
     let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
     let queue = Queue::start("talk", stderr, |count| {
-        line(Level::WARN, &format!("{count} lines are missing here: nobody read standard error"))
+        line(Level::WARN, &format!("{count} lines were dropped: standard error was not read"))
     })?;
     QUEUE.get_or_init(|| queue);
     Ok(())

@@ -91,7 +91,7 @@ fn known(leader: u64) -> Option<u64> {
 
 /// What the cluster believes of a node, and what it says of itself.
 fn node(node: v1::Node, says: Option<Result<v1::Status, String>>) -> Result<Node, NoValue> {
-    let says = says.unwrap_or_else(|| Err("it was not asked".to_owned()));
+    let says = says.unwrap_or_else(|| Err("it was not queried".to_owned()));
     let says = says.and_then(|status| {
         if status.node_id == node.id {
             return Itself::try_from(status).map_err(|error| error.to_string());

@@ -54,13 +54,13 @@ pub(super) fn event(event: &v1::SessionEvent, output: &Output) -> Result<Option<
         Kind::Paused(paused) => output.paint(Tone::Bad, format!("paused: {}", shown(&paused.reason))),
         Kind::Continued(continued) => {
             let text = match (continued.role.as_str(), continued.from_stable) {
-                ("", true) => "goes on from the stable line".to_owned(),
-                ("", false) => "goes on from the recovery line".to_owned(),
-                (role, _) => format!("goes on, {} without what it had saved since the stable line", shown(role)),
+                ("", true) => "resumes from the stable line".to_owned(),
+                ("", false) => "resumes from the recovery line".to_owned(),
+                (role, _) => format!("resumes, {} without its checkpoints since the stable line", shown(role)),
             };
             output.paint(Tone::Good, text)
         }
-        Kind::Released(released) => output.paint(Tone::Good, format!("{} waits no longer", shown(&released.role))),
+        Kind::Released(released) => output.paint(Tone::Good, format!("{} is no longer waiting", shown(&released.role))),
         Kind::Warned(warned) => output.paint(Tone::Change, format!("{} {}", shown(&warned.role), shown(&warned.what))),
         Kind::Ended(_) => return Ok(None),
     };
@@ -81,7 +81,7 @@ fn seconds(ms: u64) -> String {
 
 fn after_crash(recovery: &v1::Recovery, at_ms: Option<u64>) -> String {
     match (recovery.detected_ms, at_ms) {
-        (Some(detected), Some(at)) => format!(", {} ms after the crash was seen", at.saturating_sub(detected)),
+        (Some(detected), Some(at)) => format!(", {} ms after the crash was detected", at.saturating_sub(detected)),
         _ => String::new(),
     }
 }
@@ -120,7 +120,7 @@ pub(super) fn lines(recovery: &v1::Recovery, indent: &str, output: &Output) -> S
                     (Tone::Change, format!("restarted at {position}{undone}{replaying}"))
                 }
                 (true, None) => (Tone::Change, "restarted".to_owned()),
-                (false, _) => (Tone::Good, "left alone".to_owned()),
+                (false, _) => (Tone::Good, "unaffected".to_owned()),
             };
             let role = output.paint(Tone::Strong, format!("{:width$}", shown(&line.role)));
             let because = output.paint(Tone::Dim, shown(&line.because));

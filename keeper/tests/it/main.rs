@@ -377,8 +377,8 @@ fn what_cannot_be_started_is_said() {
         }
     }
     assert!(said[&2].starts_with("`no-such-program` is not found"), "{said:?}");
-    assert!(said[&3].contains("`/no/such/folder`, which is no folder on this host"), "{said:?}");
+    assert!(said[&3].contains("`/no/such/folder` is not a directory on this host"), "{said:?}");
     assert!(said[&4].contains("`/no/such/shell`, which its first line names, is missing"), "{said:?}");
     assert!(said[&6].contains("Windows line ends"), "{said:?}");
-    assert!(said[&5].contains("no script"), "{said:?}");
+    assert!(said[&5].contains("nor a script"), "{said:?}");
 }

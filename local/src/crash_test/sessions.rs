@@ -89,7 +89,7 @@ impl Cast {
             bail!("role `{}` is external, so it has no worker to test\nhint: name another role with --role", args.role);
         }
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
-        let notes = folder.to_str().context("the path of the temporary folder is not UTF-8")?.to_owned();
+        let notes = folder.to_str().context("the path of the temporary directory is not UTF-8")?.to_owned();
         own.change_roles(|name, role| {
             if name != args.role {
                 let recorder = [&program, "stand-in", "record", &notes, "--"].map(str::to_owned);
@@ -125,8 +125,7 @@ impl Cast {
             End::Completed => true,
             End::Enough => false,
             End::Stopped(why) | End::Silent(why) => bail!(
-                "the session does not get to its end even if nobody is killed: {why}\n\
-                 hint: `rekindle run {}` shows it",
+                "the session does not complete even without a crash: {why}\nhint: `rekindle run {}` shows it",
                 self.deployment.0.display()
             ),
         };
@@ -152,7 +151,7 @@ impl Cast {
     fn played(&self, ends: bool) -> Result<Prepared> {
         let mut prepared = prepare_sized(&self.deployment.0, &self.deployment.1, &self.deployment.2)?;
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
-        let notes = self.folder.to_str().context("the path of the temporary folder is not UTF-8")?.to_owned();
+        let notes = self.folder.to_str().context("the path of the temporary directory is not UTF-8")?.to_owned();
         let mut command = vec![program, "stand-in".to_owned(), "play".to_owned(), notes];
         command.extend(ends.then(|| "--ends".to_owned()));
         prepared.change_roles(|name, role| {
@@ -184,8 +183,8 @@ impl Cast {
             }
         };
         bail!(
-            "{} does not do the same twice, even if nobody is killed and it hears the same: {why}\n\
-             hint: take its choices from what it hears, or from a fixed seed, while it is tested",
+            "{} is not deterministic, even without a crash and with the same messages: {why}\n\
+             hint: during the test, derive its choices from the messages that it receives, or from a fixed seed",
             self.tested
         )
     }
@@ -272,5 +271,5 @@ fn stopped(session: &v1::Session, summary: &v1::SessionSummary) -> String {
 fn waiting(session: &v1::Session) -> String {
     let waiting = session.roles.iter().filter(|role| !role.waiting.is_empty());
     let waiting: Vec<_> = waiting.map(|role| format!("{} {}", role.name, role.waiting)).collect();
-    format!("nothing goes on: {}", waiting.join("; "))
+    format!("no progress: {}", waiting.join("; "))
 }

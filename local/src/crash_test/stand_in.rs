@@ -20,7 +20,7 @@ use super::recording::{self, Event};
 
 /// What every worker is told by its environment.
 fn own(variable: &str) -> Result<String> {
-    std::env::var(variable).with_context(|| format!("`{variable}` is not set: only agents start this"))
+    std::env::var(variable).with_context(|| format!("`{variable}` is not set: only an agent starts this command"))
 }
 
 /// A line of a worker, as far as it matters here.

@@ -62,9 +62,9 @@ impl JoinToken {
         let tls_dir = data_dir.join(UNPACKED);
         rekindle_files::own_folder(data_dir, &[UNPACKED], Links::Followed)
             .and_then(|()| rekindle_files::own_folder(&tls_dir, &[], Links::Refused))
-            .with_context(|| format!("cannot use the folder {}", tls_dir.display()))?;
+            .with_context(|| format!("cannot use the directory {}", tls_dir.display()))?;
         let lock = rekindle_files::open_own(&tls_dir.join("lock"), File::options().write(true))?;
-        lock.try_lock().with_context(|| format!("another node runs on {}", data_dir.display()))?;
+        lock.try_lock().with_context(|| format!("another node is running on {}", data_dir.display()))?;
         let (TlsFiles { ca, certificate, key }, secret_file) = (TlsFiles::in_folder(&tls_dir), tls_dir.join("secret"));
         for (file, text) in
             [(&ca, &self.ca), (&certificate, &self.certificate), (&key, &self.key), (&secret_file, &self.secret)]

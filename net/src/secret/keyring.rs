@@ -65,7 +65,7 @@ impl Keyring {
 pub fn read_all(path: &Path) -> Result<Vec<ClusterSecret>, SecretError> {
     let malformed = || SecretError::Malformed {
         path: path.to_owned(),
-        expected: "secret of a cluster: make one with `rekindle cluster secret FILE`",
+        expected: "cluster secret: create one with `rekindle cluster secret FILE`",
     };
     let text = file::read(path, malformed)?;
     let lines = text.split(u8::is_ascii_whitespace).filter(|line| !line.is_empty());

@@ -55,7 +55,7 @@ impl Token {
     pub fn read(path: &Path) -> Result<Self, SecretError> {
         let malformed = || SecretError::Malformed {
             path: path.to_owned(),
-            expected: "token: make one with `rekindle cluster token create NAME FILE`",
+            expected: "token: create one with `rekindle cluster token create NAME FILE`",
         };
         Token::parse(&file::read(path, malformed)?).ok_or_else(malformed)
     }

@@ -102,7 +102,7 @@ impl Acceptor {
                         self.goes_on();
                         if made_room && self.complaints.is_due("connection") {
                             tracing::warn!(
-                                "every place is taken: connections over which nobody showed a right make room"
+                                "the connection limit is reached: unauthenticated connections are closed first"
                             );
                         }
                         return Connection::new(stream, place, self.bounds.handshake, cut);
@@ -122,7 +122,7 @@ impl Acceptor {
     async fn wait(&mut self, trouble: Trouble, why: String) {
         let known = self.trouble.replace((trouble, Instant::now()));
         if known.is_none_or(|(known, _)| known != trouble) {
-            tracing::warn!(reason = why, "no more connections can be taken for now");
+            tracing::warn!(reason = why, "temporarily not accepting connections");
         }
         // A full house turns people away at once; a system without descriptors is left alone for longer and longer.
         let pause = if trouble == Trouble::Full { FIRST_PAUSE } else { self.backoff.next_wait() };
@@ -132,7 +132,7 @@ impl Acceptor {
     fn goes_on(&mut self) {
         self.backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
         if self.trouble.take_if(|(_, last)| last.elapsed() >= QUIET_PERIOD).is_some() {
-            tracing::info!("connections are taken again");
+            tracing::info!("accepting connections again");
         }
     }
 }
@@ -206,7 +206,7 @@ impl AsyncRead for Connection {
         if read.is_pending() && self.cut.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::ConnectionAborted,
-                "the server cuts the connection",
+                "the server closed the connection",
             )));
         }
         let Some(greeting) = &mut self.greeting else { return read };
@@ -219,9 +219,11 @@ impl AsyncRead for Connection {
                 Poll::Ready(Ok(()))
             }
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-            Poll::Pending => greeting.deadline.as_mut().poll(cx).map(|()| {
-                Err(io::Error::new(io::ErrorKind::TimedOut, "the connection did not begin to speak HTTP/2 in time"))
-            }),
+            Poll::Pending => greeting
+                .deadline
+                .as_mut()
+                .poll(cx)
+                .map(|()| Err(io::Error::new(io::ErrorKind::TimedOut, "the HTTP/2 handshake timed out"))),
         }
     }
 }

@@ -47,10 +47,10 @@ fn find<T>(error: &(dyn Error + 'static), look: &impl Fn(&(dyn Error + 'static))
 fn said(error: &Tls) -> &'static str {
     match error {
         Tls::InvalidCertificate(problem) => certificate(problem),
-        Tls::NoCertificatesPresented => "it shows no certificate",
+        Tls::NoCertificatesPresented => "it presented no certificate",
         Tls::AlertReceived(alert) => alerted(*alert),
         Tls::InvalidMessage(_) => NO_TLS,
-        _ => "its TLS is not understood",
+        _ => "its TLS version or cipher suites are not supported",
     }
 }
 
@@ -64,21 +64,21 @@ fn certificate(problem: &CertificateError) -> &'static str {
             "its certificate is for other hosts: `rekindle tls create` takes their names with --host"
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "its certificate is not for this: one of a client is for calling only"
+            "its certificate does not allow this use: a client certificate cannot serve connections"
         }
-        _ => "its certificate is of another authority",
+        _ => "its certificate is from another CA",
     }
 }
 
 fn alerted(alert: AlertDescription) -> &'static str {
     match alert {
-        AlertDescription::CertificateExpired => "it refuses our certificate, which has expired, or is not valid yet",
-        AlertDescription::CertificateRequired => "it refuses us: we show no certificate",
+        AlertDescription::CertificateExpired => "it rejected our certificate, which has expired or is not valid yet",
+        AlertDescription::CertificateRequired => "it rejected the connection: we presented no certificate",
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            "it refuses our certificate, which is of another authority"
+            "it rejected our certificate, which is from another CA"
         }
-        AlertDescription::BadCertificate => "it refuses our certificate, which is for other hosts",
-        AlertDescription::UnsupportedCertificate => "it refuses our certificate, which is not for this",
-        _ => "it refuses us, and does not say why",
+        AlertDescription::BadCertificate => "it rejected our certificate, which is for other hosts",
+        AlertDescription::UnsupportedCertificate => "it rejected our certificate, which does not allow this use",
+        _ => "it rejected the connection without a reason",
     }
 }

@@ -51,7 +51,7 @@ pub enum TlsError {
         source: io::Error,
     },
     /// It holds something else.
-    #[error("{} holds no {what} in PEM\nhint: `rekindle tls create FOLDER` makes an authority with certificates", .path.display())]
+    #[error("{} holds no {what} in PEM\nhint: `rekindle tls create DIR` creates a CA and certificates", .path.display())]
     Malformed {
         /// The file.
         path: PathBuf,

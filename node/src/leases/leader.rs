@@ -176,13 +176,13 @@ impl Leader {
             let agent = holder.0.clone();
             if what == Owed::LettingGo {
                 if !self.leases.is_revoked(&holder) {
-                    tracing::warn!(%agent, %session, "an agent does not let go of a role that it has lost: its lease is not renewed");
+                    tracing::warn!(%agent, %session, "an agent has not released a role that was reassigned: its lease is not renewed");
                     self.leases.revoke(holder.clone(), now);
                     let (agent, instance) = holder;
                     self.hub.deliver(vec![Effect::Dismiss { agent, instance, superseded_by: None }]);
                 }
             } else if self.replica.state().can_be_relieved(&session, &agent) {
-                tracing::warn!(%agent, %session, %recovery, owes = ?what, "an agent answers too late: others get its roles");
+                tracing::warn!(%agent, %session, %recovery, owes = ?what, "an agent responds too slowly: its roles are reassigned");
                 relieved.push((None, Command::RelieveAgent { session, generation, agent, revision }));
             }
         }
@@ -219,7 +219,7 @@ impl Leader {
         if ended.is_empty() {
             return;
         }
-        tracing::info!(agents = ?ended, "leases are over");
+        tracing::info!(agents = ?ended, "leases expired");
         let commands = ended.into_iter().map(|(agent, instance)| (None, Command::ExpireAgent { agent, instance }));
         self.submit(commands.collect()).await;
     }
@@ -231,7 +231,7 @@ impl Leader {
         match self.consensus.submit(commands).await {
             // What fails is still to be done at the next look, here or at the next leader.
             Ok(answers) => answers.for_each(|_| std::future::ready(())).await,
-            Err(error) => tracing::debug!(%error, "what agents leave undone could not be said"),
+            Err(error) => tracing::debug!(%error, "cannot commit the leader's commands about agents"),
         }
     }
 }

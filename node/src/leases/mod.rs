@@ -60,7 +60,8 @@ impl Leases {
             let own_ms = self.ttl_ms.swap(ttl_ms, Ordering::AcqRel);
             if own_ms != ttl_ms {
                 tracing::warn!(
-                    "leases run for {ttl_ms} ms in this cluster, as it began: --lease-ttl {own_ms}ms of this node changes nothing"
+                    "the lease TTL of this cluster was set to {ttl_ms} ms at bootstrap: --lease-ttl {own_ms}ms of \
+                     this node is ignored"
                 );
             }
         }

@@ -73,11 +73,12 @@ impl fmt::Display for Obstacle {
             Obstacle::Identities { identities } => {
                 write!(
                     f,
-                    "the nodes are part of different clusters that never began ({identities}): empty their folders"
+                    "the nodes belong to different clusters that never finished bootstrapping ({identities}): empty \
+                     their directories"
                 )
             }
-            Obstacle::Founder { node } => write!(f, "node {node} is to begin the cluster"),
-            Obstacle::Unwilling { node, reason } => write!(f, "node {node} does not take part: {reason}"),
+            Obstacle::Founder { node } => write!(f, "waiting for node {node} to bootstrap the cluster"),
+            Obstacle::Unwilling { node, reason } => write!(f, "node {node} does not join: {reason}"),
         }
     }
 }
@@ -238,7 +239,7 @@ async fn found(
     }
     match consensus.initialize(&config.peers).await {
         Ok(()) => {
-            tracing::info!(cluster = config.cluster, %identity, "the cluster begins");
+            tracing::info!(cluster = config.cluster, %identity, "bootstrapping the cluster");
             Vec::new()
         }
         Err(error) => unwilling(error.to_string()),
@@ -267,8 +268,8 @@ impl Talk {
         tracing::warn!(
             id = %config.id,
             waited_ms = u64::try_from(now.duration_since(since).as_millis()).unwrap_or(u64::MAX),
-            "the folder is empty, and whether the cluster `{}` has begun is not known yet: a new cluster begins when all \
-             its nodes are there; {}",
+            "the directory is empty, and it is not known yet whether cluster `{}` exists: a new cluster bootstraps \
+             when all its nodes are running; {}",
             config.cluster,
             what.join("; ")
         );

@@ -161,9 +161,9 @@ impl Discovery {
         let known = self.consensus.others().into_values().chain(self.config.join.iter().cloned());
         let Ok(client) = self.config.client(known) else { return };
         match client.move_node(self.config.id.0, here).await {
-            Ok(()) => tracing::info!(id = %self.config.id, here, "the cluster knows where this node is now"),
+            Ok(()) => tracing::info!(id = %self.config.id, here, "the cluster has recorded this node's new address"),
             Err(error) => {
-                tracing::warn!(id = %self.config.id, here, %error, "the cluster believes this node elsewhere");
+                tracing::warn!(id = %self.config.id, here, %error, "the cluster has a different address for this node");
             }
         }
     }

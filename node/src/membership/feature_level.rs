@@ -129,7 +129,10 @@ impl Levels {
                             tracing::debug!(%error, "the feature level is not raised yet");
                         }
                     } else {
-                        self.tell(vec![format!("all speak level {to}, which is in force in {} s", left.as_secs() + 1)]);
+                        self.tell(vec![format!(
+                            "all nodes and agents support level {to}, which takes effect in {} s",
+                            left.as_secs() + 1
+                        )]);
                     }
                 }
                 Err(obstacles) => {
@@ -140,7 +143,7 @@ impl Levels {
             sleep(backoff.next_wait()).await;
         }
         let held = (self.highest < Level::HIGHEST)
-            .then(|| format!("this node was told to speak no level above {}", self.highest));
+            .then(|| format!("--highest-level limits this node to level {}", self.highest));
         self.tell(held.into_iter().collect());
         future::pending::<()>().await;
     }
@@ -167,7 +170,7 @@ impl Levels {
             let mut agents = self.agents();
             // Some may have come since they were looked at.
             if self.holders(&mut agents).iter().any(|speaker| speaker.highest.is_none_or(|highest| highest < to)) {
-                let what = "an agent has come that speaks less".to_owned();
+                let what = "an agent that supports only a lower feature level has connected".to_owned();
                 return Err(RequestError::Overloaded { what });
             }
             agents.least = to;
@@ -178,7 +181,7 @@ impl Levels {
             self.agents().least = Level::FIRST;
         }
         raised?;
-        tracing::info!(level = %to, "the feature level is raised: releases that do not speak it cannot be run any more");
+        tracing::info!(level = %to, "the feature level is raised: releases that do not support it can no longer run");
         Ok(())
     }
 
@@ -220,15 +223,16 @@ impl Levels {
 /// Why somebody has no part in the cluster.
 pub(crate) fn too_low(who: &str, highest: Level, in_force: Level) -> String {
     format!(
-        "{who} speaks feature level {highest}, and the cluster is at {in_force}\nhint: start it with the release of the nodes"
+        "{who} supports feature level {highest}, but the cluster is at {in_force}\n\
+         hint: start it with the release of the nodes"
     )
 }
 
 impl std::fmt::Display for Speaker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.highest {
-            Some(highest) => write!(f, "{} speaks no level above {highest}", self.who),
-            None => write!(f, "{} does not say which levels it speaks", self.who),
+            Some(highest) => write!(f, "{} supports no level above {highest}", self.who),
+            None => write!(f, "{} has not reported which levels it supports", self.who),
         }
     }
 }

@@ -77,7 +77,7 @@ pub(crate) async fn settle(
                 return Err(Refusal::NoPlace { id: config.id, folder: config.data_dir.clone(), message });
             }
             Err(error) => {
-                tracing::warn!(id = %config.id, %error, "the cluster that this node is to join cannot be asked");
+                tracing::warn!(id = %config.id, %error, "cannot reach the cluster to join");
             }
         }
         sleep(backoff.next_wait()).await;
@@ -106,7 +106,7 @@ async fn take_part(
     let place = client.join(request).await?;
     let wrong = |message: String| ClientError::Refused { code: tonic::Code::DataLoss, reason: String::new(), message };
     let identity = ClusterIdentity::from_wire(&place.identity).ok_or_else(|| {
-        wrong("the cluster has no identity: it was begun by an earlier release, and takes no new nodes".to_owned())
+        wrong("the cluster has no identity: an earlier release created it, and it accepts no new nodes".to_owned())
     })?;
     // Before anybody is answered: else the leader would be a stranger to this node at first.
     for said in inquirer.ask_all(config.join.iter().cloned().collect()).await {

@@ -38,7 +38,7 @@ impl Handover {
             if self.consensus.leading().is_ok()
                 && let Some(to) = self.successor().await
             {
-                tracing::warn!(id = %self.config.id, %to, "this node takes no work: another one is asked to lead");
+                tracing::warn!(id = %self.config.id, %to, "this node cannot accept writes: transferring leadership");
                 if self.consensus.hand_over(to).await.is_err() {
                     return;
                 }
@@ -59,7 +59,7 @@ impl Handover {
             }
             let voters = self.voters().await;
             if let Some(to) = voters.successor().filter(|_| voters.may_do_better() && is_stuck()) {
-                tracing::warn!(id = %self.config.id, %to, "too few that this node reaches take entries: another one is asked to lead");
+                tracing::warn!(id = %self.config.id, %to, "too few reachable nodes accept entries: transferring leadership");
                 self.consensus.stand_back();
                 if self.consensus.hand_over(to).await.is_err() {
                     return;
@@ -74,7 +74,7 @@ impl Handover {
             && let Some(to) = self.successor().await
             && let Err(error) = self.to(to).await
         {
-            tracing::warn!(id = %self.config.id, %to, %error, "the leadership could not be handed over");
+            tracing::warn!(id = %self.config.id, %to, %error, "cannot transfer leadership");
         }
     }
 

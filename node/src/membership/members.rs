@@ -97,7 +97,7 @@ impl Members {
                     && let Ok(_turn) = self.turn.try_lock()
                     && self.consensus.change(Change::Promote(id)).await.is_ok()
                 {
-                    tracing::info!(node = %id, "a node has kept up, and votes from now on");
+                    tracing::info!(node = %id, "a node has caught up, and is now a voter");
                     break;
                 }
             }
@@ -136,8 +136,8 @@ impl Members {
             Some(known) if known.voter => Err(unfit(
                 "ADDRESS_TAKEN",
                 format!(
-                    "node {0} is at {endpoint}, and has a vote; an empty folder cannot take its place by itself\n\
-                     hint: if that node has lost its disk, `rekindle cluster replace {0}` makes a place for this one",
+                    "node {0} is a voter at {endpoint}; a node with an empty directory cannot take its place\n\
+                     hint: if that node has lost its disk, run `rekindle cluster replace {0}` first",
                     known.id
                 ),
             )),
@@ -192,7 +192,7 @@ impl Members {
             drop(turn);
             // Whoever asks goes on to the next leader, which does it.
             let Some(to) = self.handover.successor().await else {
-                return Err(unfit("NO_SUCCESSOR", "no other node is fit to lead".to_owned()));
+                return Err(unfit("NO_SUCCESSOR", "no other node is eligible to lead".to_owned()));
             };
             self.handover.to(to).await?;
             return Err(self.consensus.not_leading());
@@ -216,8 +216,8 @@ impl Members {
         let known = self.member(node)?;
         if self.is_there(&known).await {
             let message = format!(
-                "node {node} runs: only one that is gone can be replaced\nhint: add the new node first, and remove this one \
-                 when that has its vote"
+                "node {node} is running: only an unreachable node can be replaced\n\
+                 hint: add the new node first, and remove this one when the new node is a voter"
             );
             return Err(unfit("NODE_RUNS", message));
         }
@@ -263,7 +263,7 @@ impl Members {
             Some(to) => {
                 let known = self.member(to)?;
                 if !known.voter {
-                    return Err(unfit("NO_VOTE", format!("node {to} has no vote yet, so it cannot lead")));
+                    return Err(unfit("NO_VOTE", format!("node {to} is not a voter yet, so it cannot lead")));
                 }
                 if !self.is_there(&known).await {
                     return Err(unfit("NOT_THERE", format!("node {to} does not answer, so it cannot lead")));
@@ -274,7 +274,7 @@ impl Members {
                 .handover
                 .successor()
                 .await
-                .ok_or_else(|| unfit("NO_SUCCESSOR", "no other node is fit to lead".to_owned()))?,
+                .ok_or_else(|| unfit("NO_SUCCESSOR", "no other node is eligible to lead".to_owned()))?,
         };
         let leader = self.handover.to(to).await?;
         // A third one was faster: whoever asks goes on to that one, which hands over in turn.
@@ -309,7 +309,7 @@ impl Members {
         }
         let id = NodeId(nodes.last.0 + 1);
         self.consensus.change(Change::Exchange { out, into: Some((id, endpoint.clone())) }).await?;
-        tracing::info!(node = %id, endpoint, instead_of = ?out, "there is a place for a node");
+        tracing::info!(node = %id, endpoint, instead_of = ?out, "registered a new node");
         expected.places.insert(endpoint, id);
         Ok(id)
     }
@@ -356,10 +356,10 @@ impl Members {
             return Ok(());
         }
         let message = if others.is_empty() {
-            format!("node {} is the only one that votes: without it there is no cluster", node.id)
+            format!("node {} is the only voter, so it cannot be removed", node.id)
         } else {
             format!(
-                "without node {} the others could decide nothing, since these are not there: {}\n\
+                "without node {} the cluster would have no quorum, because these nodes are unreachable: {}\n\
                  hint: start them, or replace them first",
                 node.id,
                 away.join(", ")
@@ -374,5 +374,5 @@ fn checked(endpoint: &str) -> Result<String, RequestError> {
 }
 
 fn taken(known: &Member) -> RequestError {
-    unfit("ADDRESS_TAKEN", format!("node {} is at {} already", known.id, known.endpoint))
+    unfit("ADDRESS_TAKEN", format!("node {} is already at {}", known.id, known.endpoint))
 }

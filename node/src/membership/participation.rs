@@ -88,9 +88,9 @@ pub(crate) struct Participation {
 /// Why a node does not become part of a cluster that begins.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
-    #[error("this node is part of another cluster already, {0}")]
+    #[error("this node already belongs to another cluster, {0}")]
     Elsewhere(ClusterIdentity),
-    #[error("this node is part of a cluster already, which a release without identities began")]
+    #[error("this node already belongs to a cluster that an earlier release created without an identity")]
     Unnamed,
     #[error(transparent)]
     Disk(#[from] io::Error),
@@ -160,7 +160,9 @@ impl Interceptor for Gate {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         match *self.0.borrow() {
             Part::Of(_) | Part::Unnamed => Ok(request),
-            Part::None => Err(Status::unavailable("the folder of this node is empty: it has no part in the cluster")),
+            Part::None => {
+                Err(Status::unavailable("the directory of this node is empty: it is not a member of the cluster"))
+            }
         }
     }
 }

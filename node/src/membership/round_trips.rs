@@ -116,9 +116,9 @@ fn advice(round_trip: Duration, timings: &Timings) -> Option<String> {
     let ten = Duration::from_millis(10);
     let ms = |duration: Duration| duration.as_millis().div_ceil(ten.as_millis()) * ten.as_millis();
     Some(format!(
-        "the way to this node and back takes {} ms, which is more than half of the shortest election timeout, {} ms: no leader may be \
-         found, or none may stay one; start every node with --heartbeat {}ms --election-timeout {}ms --lease-ttl {}ms, or more \
-         (docs/guides/networks.md)",
+        "the round trip to this node takes {} ms, which is more than half of the shortest election timeout, {} ms: \
+         elections may fail or repeat; start every node with --heartbeat {}ms --election-timeout {}ms --lease-ttl \
+         {}ms, or more (docs/guides/networks.md)",
         round_trip.as_millis(),
         timings.election_min.as_millis(),
         ms(round_trip),

@@ -401,7 +401,9 @@ impl Consensus {
         let entries = self.entries(commands)?;
         let bytes = entries.iter().map(|entry| entry.0.len()).sum();
         let turn = timeout(patience, self.turns.next(caller, entries.len().div_ceil(AS_ONE), bytes)).await;
-        let turn = turn.map_err(|_| RequestError::Overloaded { what: "others asked for more before".to_owned() })?;
+        let turn = turn.map_err(|_| RequestError::Overloaded {
+            what: "the request timed out in the admission queue; retry later".to_owned(),
+        })?;
         let answers = self.groups.submit(entries).await?;
         Ok(async move {
             let answers = answers.await;
@@ -438,7 +440,8 @@ impl Consensus {
             return Ok(());
         }
         let message = format!(
-            "this needs feature level {needed}, and the cluster is at {in_force}\nhint: `rekindle cluster level` says what it waits for"
+            "this needs feature level {needed}, and the cluster is at {in_force}\n\
+             hint: `rekindle cluster level` shows why the level is not raised"
         );
         Err(RequestError::Unfit { reason: "LEVEL", message })
     }
@@ -562,7 +565,7 @@ async fn watch_for_failure(
                 return FailureCause::Stopped(fatal.to_string());
             }
             if metrics.changed().await.is_err() {
-                return FailureCause::Stopped("the consensus has stopped".to_owned());
+                return FailureCause::Stopped("Raft has stopped".to_owned());
             }
         }
     };

@@ -57,7 +57,7 @@ impl Directory {
     pub(super) fn channel(&self, id: u64, purpose: Purpose) -> Result<Channel, String> {
         let mut state = self.state();
         let State { endpoints, channels } = &mut *state;
-        let endpoint = endpoints.get(&id).ok_or_else(|| format!("node {id} is no member any more"))?;
+        let endpoint = endpoints.get(&id).ok_or_else(|| format!("node {id} is no longer a member"))?;
         if let Some((_, channel)) = channels.get(&(id, purpose)).filter(|(to, _)| to == endpoint) {
             return Ok(channel.clone());
         }
@@ -68,7 +68,7 @@ impl Directory {
 
     fn connect(&self, endpoint: &str) -> Result<Channel, String> {
         let endpoint = Endpoint::from_shared(format!("http://{endpoint}"))
-            .map_err(|error| format!("`{endpoint}` is no endpoint: {error}"))?
+            .map_err(|error| format!("`{endpoint}` is not a valid endpoint: {error}"))?
             .connect_timeout(self.patience)
             .http2_max_header_list_size(NODE_HEADERS)
             .tcp_nodelay(true)

@@ -29,9 +29,9 @@ pub(crate) async fn watch(writer: Writer, timings: Timings, tell: watch::Sender<
         match (changed, hangs) {
             (true, true) => tracing::warn!(
                 for_ms = stalled.as_millis(),
-                "the disk does not finish a write: the node takes no work, and does not lead, until it does"
+                "a disk write is stalled: the node accepts no writes and does not lead until it finishes"
             ),
-            (true, false) => tracing::warn!(after_ms = longest.as_millis(), "the disk writes again"),
+            (true, false) => tracing::warn!(after_ms = longest.as_millis(), "the stalled disk write has finished"),
             (false, _) => {}
         }
         longest = if hangs { stalled } else { Duration::ZERO };

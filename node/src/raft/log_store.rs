@@ -104,9 +104,9 @@ impl LogStore {
         if let Some(vote) = vote.filter(|vote| vote.leader_id.term > TERM_LIMIT) {
             let term = vote.leader_id.term;
             return Err(corrupt(format!(
-                "the vote on disk is of term {term}, and terms end at {TERM_LIMIT}: elections do not lead there, so it \
-                 was forged or damaged. The other nodes go on while they are a majority; keep a copy of the folder, and \
-                 do not start this node on an empty one"
+                "the vote on disk has term {term}, above the limit of {TERM_LIMIT}, so it is damaged or forged. The \
+                 other nodes continue while they have a quorum; keep a copy of the directory, and do not start this \
+                 node on an empty one"
             )));
         }
         let tail = Tail {

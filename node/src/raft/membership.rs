@@ -31,7 +31,7 @@ pub(crate) enum Change {
 
 /// A change is under way already.
 pub(crate) fn under_way() -> RequestError {
-    RequestError::Overloaded { what: "another change of the nodes is under way; ask again when it is done".to_owned() }
+    RequestError::Overloaded { what: "another membership change is in progress; retry when it has finished".to_owned() }
 }
 
 impl Consensus {
@@ -47,7 +47,7 @@ impl Consensus {
             )))) => Err(under_way()),
             // Another change came between the look at the members and this one.
             Ok(Err(RaftError::APIError(error @ ClientWriteError::ChangeMembershipError(_)))) => {
-                let message = format!("the nodes have changed meanwhile: {error}");
+                let message = format!("the membership changed concurrently: {error}");
                 Err(RequestError::Unfit { reason: "NODES_CHANGED", message })
             }
             Ok(Err(RaftError::APIError(error))) => Err(RequestError::OutcomeUnknown { message: error.to_string() }),

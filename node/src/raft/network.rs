@@ -171,8 +171,7 @@ impl Peer {
     }
 
     fn away(&self) -> Error {
-        let reason =
-            format!("node {} did not answer a moment ago, and it is not yet time for another try", self.target);
+        let reason = format!("node {} recently did not answer; backing off before the next attempt", self.target);
         RPCError::Unreachable(Unreachable::from_string(reason))
     }
 
@@ -232,7 +231,7 @@ impl Peer {
         let Some(vote) = answer.vote() else { return Ok(answer) };
         let standing = self.log.standing();
         if let Err(refusal) = self.hearsay.reaches(vote, &standing) {
-            tracing::warn!(node = self.target, %refusal, "the answer of a node is not believed");
+            tracing::warn!(node = self.target, %refusal, "rejected an invalid response from a node");
             return Err(RPCError::Unreachable(Unreachable::new(&refusal)));
         }
         if vote.leader_id.node_id == self.id && standing.vote.is_none_or(|own| *vote > own) {

@@ -142,7 +142,7 @@ impl Reach {
     fn failed(&self, reason: &str) {
         let news = self.state().failed(Instant::now(), draw());
         if let Some(News::Gone { node }) = news {
-            tracing::warn!(node, reason, "a node cannot be reached; from now on it is tried about once a second");
+            tracing::warn!(node, reason, "a node cannot be reached; retrying about once a second");
         }
     }
 }

@@ -179,7 +179,7 @@ impl RaftService {
         if *self.space.borrow() != Space::Enough {
             // The beginning of one may be what fills it.
             self.reception.forget();
-            return Err(Status::unavailable("there is no room for a snapshot on the disk of this node"));
+            return Err(Status::unavailable("this node has too little free disk space for a snapshot"));
         }
         Ok(())
     }
@@ -249,7 +249,7 @@ fn hear<T>(complaints: &Complaints, call: &'static str, judged: Result<T, Status
         && matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument)
         && complaints.is_due(call)
     {
-        tracing::warn!(reason = status.message(), "a {call} of another node is refused");
+        tracing::warn!(reason = status.message(), "rejected a {call} from another node");
     }
     judged
 }
@@ -265,7 +265,7 @@ fn while_there_is_room(
         let fits = request.entries.is_empty() || !matches!(*space.borrow(), Space::Critical { .. });
         if !fits {
             // The stream ends with its first refusal, so there is no other.
-            let _ = refusal.set(Status::unavailable("there is no room for entries on the disk of this node"));
+            let _ = refusal.set(Status::unavailable("this node has too little free disk space for entries"));
         }
         std::future::ready(fits)
     })

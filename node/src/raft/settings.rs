@@ -39,7 +39,7 @@ pub(super) struct SettingsError(String);
 
 impl fmt::Display for SettingsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the timings do not fit together: {}", self.0)
+        write!(f, "the timing settings are inconsistent: {}", self.0)
     }
 }
 
@@ -149,7 +149,7 @@ mod tests {
         let same = Timings { election_max: fits.election_min, ..fits };
         for timings in [rare, same] {
             let error = of(timings).expect_err("no cluster could hold a leader");
-            assert!(error.to_string().starts_with("the timings do not fit together"), "{error}");
+            assert!(error.to_string().starts_with("the timing settings are inconsistent"), "{error}");
         }
     }
 }

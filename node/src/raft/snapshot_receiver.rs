@@ -158,7 +158,7 @@ impl Reception {
     ) -> Result<Arrived, Status> {
         let turn = Arc::clone(&self.turn)
             .try_acquire_owned()
-            .map_err(|_| Status::resource_exhausted("another snapshot is being received; send this one again later"))?;
+            .map_err(|_| Status::resource_exhausted("another snapshot is being received; retry later"))?;
         let gathered = timeout(patience(self.patience, header.bytes), self.gather(header, first, chunks)).await;
         let file = gathered.map_err(|_| Status::deadline_exceeded("the snapshot did not arrive in time"))??;
         let (announced, spoken) = (header.clone(), self.spoken);
@@ -201,8 +201,8 @@ impl Reception {
         let before = self.partial().take();
         if offset > 0 {
             let before = before.filter(|before| before.checksum == header.checksum && offset <= before.bytes);
-            let before = before.ok_or_else(|| Status::aborted("the beginning of the snapshot is not here any more"))?;
-            tracing::info!(offset, bytes = header.bytes, "a snapshot goes on where it broke off");
+            let before = before.ok_or_else(|| Status::aborted("the earlier chunks of the snapshot were discarded"))?;
+            tracing::info!(offset, bytes = header.bytes, "resuming an interrupted snapshot transfer");
             return Ok(Partial { bytes: offset, ..before });
         }
         let folder = self.folder.clone();
@@ -251,9 +251,9 @@ fn lost(error: &JoinError) -> Status {
 }
 
 fn another() -> Status {
-    Status::failed_precondition("refused: the data of the snapshot are not those that were announced")
+    Status::failed_precondition("refused: the snapshot's data does not match its header")
 }
 
 fn unkept(error: &io::Error) -> Status {
-    Status::resource_exhausted(format!("the snapshot cannot be kept while it arrives: {error}"))
+    Status::resource_exhausted(format!("cannot store the incoming snapshot: {error}"))
 }

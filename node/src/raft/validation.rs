@@ -33,23 +33,23 @@ const ANNOUNCEMENT: Duration = Duration::from_millis(50);
 /// Why a message is refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
-    #[error("node {0} is no member of this cluster: check the peers of both nodes")]
+    #[error("node {0} is not a member of this cluster: check the peers of both nodes")]
     Stranger(u64),
-    #[error("it claims to come from this node itself: check that no other node has its number")]
+    #[error("it claims to come from this node itself: check that no other node has the same id")]
     Own,
-    #[error("term {term} is out of reach: the cluster was at term {known} when this node last heard")]
+    #[error("term {term} is implausibly high: the last term known to this node is {known}")]
     Term { term: u64, known: u64 },
-    #[error("index {0} is out of reach")]
+    #[error("index {0} is implausibly high")]
     Index(u64),
-    #[error("a leader's vote is not for a candidate, nor a candidate's for a leader")]
+    #[error("the vote has the wrong kind: a leader's where a candidate's is expected, or the reverse")]
     WrongVote,
-    #[error("the log that it speaks of has entries of later terms than its own")]
+    #[error("its log has entries of later terms than its own")]
     Future,
-    #[error("entry {found} comes where entry {expected} belongs")]
+    #[error("received entry {found}, expected entry {expected}")]
     Gap { expected: u64, found: u64 },
-    #[error("entry {0} is of an earlier term than the one before it")]
+    #[error("entry {0} has an earlier term than the entry before it")]
     Backwards(u64),
-    #[error("entry {0} is another one than what is committed here at that index")]
+    #[error("entry {0} conflicts with the committed entry at that index")]
     Contradiction(u64),
     #[error("entry {index} has {bytes} bytes, {ENTRY_LIMIT} are allowed")]
     Long { index: u64, bytes: usize },
@@ -57,11 +57,11 @@ pub(super) enum Refusal {
     Unreadable { index: u64, reason: DecodeError },
     #[error("the membership has a group without voters, or voters without an endpoint")]
     Membership,
-    #[error("no leader has announced here that it hands its leadership to node {0}")]
+    #[error("no leader has announced a leadership transfer to node {0}")]
     Unannounced(u64),
-    #[error("only the leader that this node follows may hand its leadership over, and only to a member")]
+    #[error("only this node's current leader may transfer leadership, and only to a member")]
     NotTheLeader,
-    #[error("the snapshot is of nothing, or of less than its membership")]
+    #[error("the snapshot is empty, or older than its membership")]
     EmptySnapshot,
     #[error("this node cannot read its own log: {0}")]
     Unknown(io::Error),

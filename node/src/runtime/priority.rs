@@ -25,7 +25,7 @@ fn step(by: i32) -> io::Result<()> {
 /// Puts this thread before others; where a process may not have that, it stays where it is.
 pub(crate) fn come_first() {
     if let Err(error) = step(FIRST) {
-        tracing::debug!(%error, "the threads of the consensus have no precedence");
+        tracing::debug!(%error, "cannot raise the priority of the Raft threads");
     }
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn begin_last(work: impl FnOnce() + Send + 'static) -> io::Result<()>
     }
     let work = move || {
         if let Err(error) = step(LAST) {
-            tracing::debug!(%error, "long work does not give way to other work");
+            tracing::debug!(%error, "cannot lower the priority of background work");
         }
         work();
     };

@@ -83,7 +83,7 @@ impl Drop for Threads {
                 .spawn(move || runtime.shutdown_timeout(END))
                 .map(thread::JoinHandle::join);
             if !matches!(ended, Ok(Ok(()))) {
-                tracing::warn!("the threads of the consensus could not be ended in time");
+                tracing::warn!("the Raft threads did not stop in time");
             }
         }
     }
@@ -116,7 +116,7 @@ pub(crate) async fn last<T: Send + 'static>(work: impl FnOnce() -> T + Send + 's
     if !has_many() {
         return Ok(work());
     }
-    priority::last(work).await.ok_or_else(|| io::Error::other("there is no thread for long work, or it panicked"))
+    priority::last(work).await.ok_or_else(|| io::Error::other("the background thread is unavailable, or panicked"))
 }
 
 /// Does what takes long, or waits for the system, beside the tasks of this runtime.

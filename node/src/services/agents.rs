@@ -88,7 +88,7 @@ impl agents_server::Agents for AgentsService {
             && status.code() == Code::InvalidArgument
             && self.complaints.is_due("agent")
         {
-            tracing::warn!(reason = status.message(), "an agent is refused");
+            tracing::warn!(reason = status.message(), "rejected an agent");
         }
         Ok(Response::new(admitted?))
     }
@@ -183,9 +183,9 @@ impl AgentsService {
         Err(RequestError::Invalid {
             reason: "OTHER_CLUSTER",
             message: format!(
-                "this agent belongs to cluster {theirs}, and this is {own}, which was begun apart from that or restored \
-                 from a snapshot of it\n\
-                 hint: if the other cluster is gone, end this agent and start it with an empty --data-dir"
+                "this agent belongs to cluster {theirs}, but this is cluster {own}, which was created separately or \
+                 restored from a snapshot\n\
+                 hint: if the other cluster no longer exists, stop this agent and start it with an empty --data-dir"
             ),
         })
     }
@@ -196,7 +196,7 @@ impl AgentsService {
         let state = self.replica.state();
         let missing = state.missing_on_disk(agent, store, &disk);
         if let Some((session, role)) = missing {
-            tracing::warn!(%agent, %session, role = role.0, "the disk of an agent is an older copy of itself");
+            tracing::warn!(%agent, %session, role = role.0, "an agent's disk is an outdated copy");
         }
         missing.is_some()
     }
@@ -235,8 +235,8 @@ impl AgentsService {
         Err(RequestError::Invalid {
             reason: "NAME_IN_USE",
             message: format!(
-                "another agent named `{agent}` holds a lease: this one waits for its end\n\
-                 hint: each needs a name of its own; one that takes the place of another starts with its --data-dir"
+                "another agent named `{agent}` holds a lease: this one waits for it to expire\n\
+                 hint: give each agent a unique name; to replace an agent, start with its --data-dir"
             ),
         })
     }
@@ -275,7 +275,7 @@ impl AgentsService {
                 }
             }
             if !self.holds_lease(agent, instance) {
-                let what = "the sessions of the run before are still being told that it is gone".to_owned();
+                let what = "the sessions of this agent's previous run are still being updated".to_owned();
                 return Err(RequestError::Overloaded { what });
             }
         }

@@ -30,8 +30,8 @@ const AUDIT: &str = "rekindle_audit";
 pub const AUDIT_LOG: &str = "rekindle_audit=info";
 /// Characters of what somebody else wrote.
 const MAX_LOGGED_CHARS: usize = 100;
-const HINT: &str = "hint: --token-file shows a token, which `rekindle cluster token create` makes; --secret-file shows the \
-                    secret of the cluster";
+const HINT: &str = "hint: pass a token with --token-file (`rekindle cluster token create` creates one), or the cluster secret with \
+     --secret-file";
 
 /// Something that a client may ask for.
 pub(crate) trait Asked {
@@ -98,8 +98,8 @@ asked! {
     Operate ResumeSessionRequest Some("resume a session"), |asked| About::Session(&asked.session);
     Operate RestartRoleRequest Some("restart a role"), |asked| About::Session(&asked.session);
     Operate MoveRoleRequest Some("move a role"), |asked| About::Session(&asked.session);
-    Operate SaveSessionRequest Some("have a session saved"), |asked| About::Session(&asked.session);
-    Operate SayRequest Some("say something for a role"), |asked| About::Session(&asked.session);
+    Operate SaveSessionRequest Some("checkpoint a session"), |asked| About::Session(&asked.session);
+    Operate SayRequest Some("send a signal"), |asked| About::Session(&asked.session);
     Read ListAppsRequest None, |_asked| named("apps");
     Read AppListRequest None, |_asked| named("sessions");
     Read AppGetRequest None, |asked| About::Session(&asked.id);
@@ -112,20 +112,20 @@ asked! {
     Operate AppStartRequest Some("start a session"), |asked| About::Session(&asked.id);
     Operate AppSignalRequest Some("signal a session"), |asked| About::Session(&asked.id);
     Operate AppControlRequest Some("control a session"), |asked| About::Session(&asked.id);
-    Admin LoseAgentRequest Some("give up an agent"), |asked| named(&asked.agent);
-    Admin CordonAgentRequest Some("change what an agent does"), |asked| named(&asked.agent);
-    Admin CreateTokenRequest Some("make a token"), |asked| named(&asked.name);
+    Admin LoseAgentRequest Some("declare an agent lost"), |asked| named(&asked.agent);
+    Admin CordonAgentRequest Some("cordon, uncordon or drain an agent"), |asked| named(&asked.agent);
+    Admin CreateTokenRequest Some("create a token"), |asked| named(&asked.name);
     Admin RevokeTokenRequest Some("revoke a token"), |asked| named(&asked.name);
     Admin ListTokensRequest None, |_asked| named("tokens");
     Admin AddNodeRequest Some("add a node"), |asked| named(&asked.endpoint);
     Admin JoinRequest Some("join as a node"), |asked| named(&asked.endpoint);
-    Admin PromoteNodeRequest Some("give a node its vote"), |asked| numbered(asked.node);
+    Admin PromoteNodeRequest Some("promote a node"), |asked| numbered(asked.node);
     Admin RemoveNodeRequest Some("remove a node"), |asked| numbered(asked.node);
     Admin ReplaceNodeRequest Some("replace a node"), |asked| numbered(asked.node);
-    Admin MoveNodeRequest Some("say where a node is"), |asked| numbered(asked.node);
-    Admin TransferLeaderRequest Some("let another node lead"), |asked| numbered(asked.node);
+    Admin MoveNodeRequest Some("change a node's address"), |asked| numbered(asked.node);
+    Admin TransferLeaderRequest Some("transfer leadership"), |asked| numbered(asked.node);
     Admin RaiseLevelRequest Some("raise the feature level"), |_asked| named("cluster");
-    Admin SaveClusterRequest Some("save the whole state"), |_asked| named("cluster");
+    Admin SaveClusterRequest Some("back up the cluster"), |_asked| named("cluster");
 }
 
 /// Lets clients in.
@@ -211,8 +211,7 @@ impl Admission {
 const UNKNOWN: &str = "a token that is not known, or was revoked";
 
 fn stranger(shown: &str) -> RequestError {
-    let message =
-        format!("this cluster answers only those who show a right to it, and the call carries {shown}\n{HINT}");
+    let message = format!("this cluster requires authentication, and the call carries {shown}\n{HINT}");
     RequestError::Unauthenticated { message }
 }
 
@@ -270,7 +269,7 @@ impl Caller {
         if access.right < T::RIGHT {
             let (has, takes) = (access.right.word(), T::RIGHT.word());
             let what = T::CHANGE.map_or_else(String::new, |change| format!(" to {change}"));
-            let message = format!("{self} has the right `{has}`, and{what} it takes `{takes}`\n{HINT}");
+            let message = format!("{self} has the permission `{has}`, but{what} it needs `{takes}`\n{HINT}");
             return Err(RequestError::Forbidden { message });
         }
         let about = match asked.about() {
@@ -318,7 +317,7 @@ impl std::fmt::Display for Caller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.who {
             Who::Anybody => f.write_str("anybody"),
-            Who::Own => f.write_str("the secret of the cluster"),
+            Who::Own => f.write_str("the cluster secret"),
             Who::Bearer(name, _) => write!(f, "token `{name}`"),
         }
     }

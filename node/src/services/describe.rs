@@ -36,8 +36,8 @@ pub(super) async fn ask_agents(hub: &Hub, id: &str, generation: Generation, even
 /// What one agent says of its roles; nothing if it does not answer.
 fn take(roles: &mut [v1::Role], agent: &AgentId, said: Option<Vec<v1::RoleNow>>) {
     let silent = format!(
-        "waits for its agent `{agent}`, which does not answer (if it does not come back, `rekindle agent lost {agent}` \
-         gives it up)"
+        "waits for its agent `{agent}`, which does not answer (if it does not come back, run `rekindle agent lost \
+         {agent}`)"
     );
     let answers = said.is_some();
     let mut said: BTreeMap<u32, v1::RoleNow> = said.into_iter().flatten().map(|role| (role.role, role)).collect();
@@ -87,9 +87,9 @@ fn cause(role: &v1::Role) -> Option<String> {
     }
     let idle = role.waiting.is_empty() && !role.done && now.idle_ms >= LONG_MS;
     if role.outside {
-        return idle.then(|| format!("nobody has said anything for `{name}` (`rekindle session signal`)"));
+        return idle.then(|| format!("no signal has been sent for `{name}` (`rekindle session signal`)"));
     }
-    idle.then(|| format!("the process of `{name}` could go on, and has done no event for {} s", now.idle_ms / 1_000))
+    idle.then(|| format!("the process of `{name}` is not blocked, but has had no event for {} s", now.idle_ms / 1_000))
 }
 
 #[cfg(test)]
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(told(Some(runs(100, ""))), "waits for a message");
         assert_eq!(
             told(Some(runs(12_000, ""))),
-            "waits for a message: the process of `B` could go on, and has done no event for 12 s"
+            "waits for a message: the process of `B` is not blocked, but has had no event for 12 s"
         );
         assert_eq!(
             told(Some(runs(100, "was stopped by a signal"))),
@@ -133,8 +133,8 @@ mod tests {
         assert_eq!(told(Some(waits(1, &[0]))), "waits for a message");
         assert_eq!(
             told(None),
-            "waits for its agent `east`, which does not answer (if it does not come back, `rekindle agent lost east` \
-             gives it up)"
+            "waits for its agent `east`, which does not answer (if it does not come back, run \
+             `rekindle agent lost east`)"
         );
     }
 }

@@ -51,9 +51,7 @@ pub(super) async fn read(
     service.consensus.leading()?;
     let v1::ReadLogsRequest { session, generation, agent, from } = request;
     if from.is_empty() || from.len() > MAX_PROCESSES_PER_REQUEST {
-        return Err(RequestError::invalid(format!(
-            "lines of 1 to {MAX_PROCESSES_PER_REQUEST} processes can be asked for at once"
-        )));
+        return Err(RequestError::invalid(format!("a request may name 1 to {MAX_PROCESSES_PER_REQUEST} processes")));
     }
     let asked = v1::AskLogs { number: 0, session, generation, from };
     Ok(ask(service, AgentId(agent), asked).await)

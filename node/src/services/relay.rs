@@ -150,9 +150,7 @@ async fn pass_on(Leader { channel: mut leader, endpoint }: Leader, mut request: 
         }
         Err(error) if was_never_sent(&error) => Status::from(RequestError::NotLeader { leader: None }).into_http(),
         // It may have arrived: whoever asked has to ask again with the same request id.
-        Err(error) => {
-            Status::unavailable(format!("the leader did not answer a call that was passed on: {error}")).into_http()
-        }
+        Err(error) => Status::unavailable(format!("the leader did not answer a forwarded call: {error}")).into_http(),
     }
 }
 

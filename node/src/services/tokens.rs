@@ -15,8 +15,8 @@ pub(super) async fn create(
 ) -> Answer<v1::CreateTokenReply> {
     let (caller, request) = service.admission.admit(request).await?;
     if caller.is_anybody() {
-        let message = "this cluster has no secret, so whoever reaches it may do everything, with a token or without\n\
-                       hint: start its nodes and agents with --secret-file; `rekindle cluster secret` makes one";
+        let message = "this cluster has no secret, so it does not authenticate requests and tokens have no effect\n\
+             hint: start its nodes and agents with --secret-file; `rekindle cluster secret FILE` creates one";
         return Err(RequestError::Unfit { reason: "NO_SECRET", message: message.to_owned() }.into());
     }
     let id = request::request_id(&request.request_id)?;

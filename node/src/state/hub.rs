@@ -180,7 +180,7 @@ impl Hub {
 
 /// What a stream whose lease is over ends with.
 pub(crate) fn dismissal(superseded_by: Option<&Agent>) -> v1::Dismissed {
-    let reason = if superseded_by.is_some() { "another run of this agent took over" } else { "the lease is over" };
+    let reason = if superseded_by.is_some() { "another run of this agent took over" } else { "the lease expired" };
     let successor = |agent: &Agent| v1::Successor { instance: agent.instance.0, address: agent.address.clone() };
     v1::Dismissed { reason: reason.to_owned(), superseded_by: superseded_by.map(successor), disk_is_older: false }
 }
@@ -212,7 +212,9 @@ impl Inlet {
                         News::Nothing => Vec::new(),
                         // An agent that attaches again hears which sessions stand, so that the others are over.
                         News::Forgotten => {
-                            vec![Err(Status::unavailable("a session is forgotten that was to end: attach again"))]
+                            vec![Err(Status::unavailable(
+                                "a session was deleted before it was stopped on this agent: attach again",
+                            ))]
                         }
                     }
                 }

@@ -131,30 +131,35 @@ impl Metrics {
         }
         let r = &mut registry;
         let seconds = || Unit::Seconds;
-        r.register_with_unit("commit", "From a command's submission here to its answer", seconds(), commit.clone());
+        r.register_with_unit(
+            "commit",
+            "Time from a command's submission on this node to its reply",
+            seconds(),
+            commit.clone(),
+        );
         r.register_with_unit("fsync", "Synced writes of the log and the state", seconds(), fsync.clone());
-        r.register_with_unit("apply", "Applying one entry", seconds(), apply.clone());
+        r.register_with_unit("apply", "Time to apply one entry", seconds(), apply.clone());
         r.register("leader_changes", "Changes of the leader that this node saw", leader_changes.clone());
         let help = "Recoveries, by phase: detect, decide, restore, and total; counted by the leader";
         r.register_with_unit("recovery", help, seconds(), recoveries.clone());
         r.register("roles_restarted", "Roles that recoveries restarted; counted by the leader", restarted.clone());
-        r.register("roles_spared", "Roles of the same sessions that ran on; counted by the leader", spared.clone());
-        r.register("events_undone", "Events that restarted roles do again; counted by the leader", redone.clone());
-        let help = "What waits: requests for their turn, entries for the disk, entries to be applied";
+        r.register("roles_spared", "Roles that recoveries left unaffected; counted by the leader", spared.clone());
+        r.register("events_undone", "Events that restarted roles repeat; counted by the leader", redone.clone());
+        let help = "Queue lengths: requests awaiting admission, entries to be written, entries to be applied";
         r.register("queue_length", help, levels.queues.clone());
-        r.register("term", "Term of the consensus", levels.term.clone());
+        r.register("term", "Raft term", levels.term.clone());
         r.register("leading", "1 on the node that leads", levels.leading.clone());
-        r.register("last_log_index", "End of the log here", levels.last_log.clone());
-        r.register("applied_index", "Last entry that is applied here", levels.applied.clone());
-        r.register("snapshot_index", "Last entry of the last snapshot here", levels.snapshot.clone());
+        r.register("last_log_index", "Last log index on this node", levels.last_log.clone());
+        r.register("applied_index", "Last applied index on this node", levels.applied.clone());
+        r.register("snapshot_index", "Last index in this node's latest snapshot", levels.snapshot.clone());
         r.register("voters", "Nodes that vote", levels.voters.clone());
         r.register("learners", "Nodes that have no vote yet", levels.learners.clone());
-        r.register("sessions", "Sessions that are remembered", levels.sessions.clone());
+        r.register("sessions", "Sessions in the replicated state", levels.sessions.clone());
         r.register("app_sessions", "Unfinished application sessions, by status", levels.app_sessions.clone());
         r.register("history_sessions", "Finished sessions on disk", levels.history_sessions.clone());
         r.register("history_bytes", "Size of the finished sessions on disk", levels.history_bytes.clone());
         r.register("takes_work", "0 while the disk is nearly full, or hangs", levels.takes_work.clone());
-        let help = "Since an agent renewed its lease; known to the leader";
+        let help = "Time since an agent renewed its lease; reported by the leader";
         r.register_with_unit("lease_age", help, seconds(), levels.lease_age.clone());
         let (leads, sessions) = (AtomicBool::new(false), SessionMetrics::default());
         sessions.register(r);

@@ -26,8 +26,9 @@ impl Damage {
         // The sender is here, so this ends in no other way.
         let error = first.wait_for(Option::is_some).await.ok().and_then(|first| first.clone()).unwrap_or_default();
         format!(
-            "what it has on disk cannot be read: {error}\nhint: the other nodes go on while they are a majority; keep a copy of the \
-             folder, and put a new node in its place with `rekindle cluster replace`"
+            "cannot read its data: {error}\n\
+             hint: the other nodes continue while they have a quorum; keep a copy of the directory, and replace the \
+             node with `rekindle cluster replace`"
         )
     }
 }

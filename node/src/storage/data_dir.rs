@@ -116,7 +116,7 @@ pub(crate) fn check_unused(folder: &Path) -> Result<(), StartError> {
 pub(crate) fn check_cluster(name: &str) -> Result<(), StartError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if name.is_empty() || name.len() > 64 || !name.bytes().all(plain) {
-        let reason = format!("`{name}` is no cluster name: 1 to 64 letters, digits, `.`, `_`, `-`");
+        let reason = format!("`{name}` is not a valid cluster name: use 1 to 64 letters, digits, `.`, `_`, `-`");
         return Err(StartError::Config(reason));
     }
     Ok(())

@@ -127,7 +127,7 @@ pub(crate) async fn watch(
                 reserved = reserved || take(reserve.as_ref(), volume, limits);
                 change(&tell, volume.free, limits);
             }
-            Ok(Err(error)) => tracing::debug!(%error, "how much room there is on the disk is not known"),
+            Ok(Err(error)) => tracing::debug!(%error, "cannot determine the free disk space"),
             Err(_) => return,
         }
         sleep(if is_ample { AMPLE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
@@ -140,7 +140,7 @@ fn take(reserve: Option<&Arc<Reserve>>, volume: Volume, limits: Limits) -> bool 
     if volume.free < limits.low.saturating_mul(2).saturating_add(limits.reserve) {
         return false;
     }
-    reserve.take().inspect_err(|error| tracing::debug!(%error, "no reserve on the disk")).is_ok()
+    reserve.take().inspect_err(|error| tracing::debug!(%error, "cannot reserve disk space")).is_ok()
 }
 
 fn change(tell: &watch::Sender<Space>, free: u64, limits: Limits) {
@@ -151,14 +151,18 @@ fn change(tell: &watch::Sender<Space>, free: u64, limits: Limits) {
         return;
     }
     match now {
-        Space::Enough => tracing::warn!(free, "there is room on the disk again: the node takes on work"),
+        Space::Enough => tracing::warn!(free, "the disk has free space again: the node accepts writes"),
         Space::Low { needed, .. } => {
-            tracing::warn!(free, needed, "the disk is nearly full: the node takes no new work until there is room");
+            tracing::warn!(
+                free,
+                needed,
+                "the disk is nearly full: the node accepts no new writes until space is freed"
+            );
         }
         Space::Critical { needed, .. } => tracing::warn!(
             free,
             needed,
-            "the disk is full: the node takes neither new work nor entries of the leader until there is room"
+            "the disk is full: the node accepts neither new writes nor the leader's entries until space is freed"
         ),
     }
 }

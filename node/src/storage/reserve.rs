@@ -38,7 +38,7 @@ impl Reserve {
         if length < PAGE
             && let Err(error) = self.file.write_all_at(&[0; PAGE], 0)
         {
-            tracing::debug!(%error, "there is no room for last words");
+            tracing::debug!(%error, "cannot reserve space for the exit reason");
         }
         let words = page[..length].split(|byte| *byte == 0).next().unwrap_or_default();
         if words.is_empty() {

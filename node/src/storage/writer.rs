@@ -220,7 +220,8 @@ pub(crate) fn or_end<T>(written: io::Result<T>) -> T {
         exit::end(
             ending,
             &format!(
-                "the node ends, since {what}: {error}; everything that it acknowledged is on disk, it can be started again"
+                "the node exits because {what}: {error}; everything that it acknowledged is on disk, and it can be \
+                 restarted"
             ),
         )
     })

@@ -159,7 +159,7 @@ async fn an_empty_folder_answers_no_call_of_the_consensus() {
     let mut node = RaftClient::new(channel(&cluster, 2).await);
     let refused = node.vote(v1::RaftMessage::default()).await.expect_err("it has no part");
     assert_eq!(refused.code(), tonic::Code::Unavailable);
-    assert!(refused.message().contains("folder of this node is empty"), "{}", refused.message());
+    assert!(refused.message().contains("directory of this node is empty"), "{}", refused.message());
 }
 
 #[tokio::test]

@@ -55,7 +55,7 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
     drop(agent);
     wait_until("both to be named", async || {
         let message = held(&client).await;
-        let both = ["node 3 speaks no level above 1", "`west` speaks no level above 1"];
+        let both = ["node 3 supports no level above 1", "`west` supports no level above 1"];
         both.iter().all(|name| message.contains(name)).then_some(())
     })
     .await;
@@ -63,7 +63,7 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
 
     speaks.store(Level::HIGHEST.0, Ordering::Relaxed);
     cluster.kill(3);
-    assert!(held(&client).await.contains("node 3 does not say"), "whoever is away may be of any release");
+    assert!(held(&client).await.contains("node 3 has not reported"), "whoever is away may be of any release");
     cluster.restart(3);
     let (_agent, _) = Agent::attach(&cluster, 3).await;
     wait_until("the level to be raised", async || client.raise_level().await.ok()).await;
@@ -73,7 +73,7 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     let refused = Agent::greet(leader.channel, v1::Hello { instance: 4, ..of_old }).await.err().expect("too old");
     assert_eq!(refused.code(), Code::InvalidArgument);
-    let too_old = format!("speaks feature level 1, and the cluster is at {}", Level::HIGHEST);
+    let too_old = format!("supports feature level 1, but the cluster is at {}", Level::HIGHEST);
     assert!(refused.message().contains(&format!("`west` {too_old}")), "{refused}");
     let joins = v1::JoinRequest { endpoint: "127.0.0.1:9".to_owned(), node: 0, highest_level: 0 };
     let refused = client.join(joins).await.expect_err("too old").to_string();

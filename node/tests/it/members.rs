@@ -222,7 +222,7 @@ async fn what_cannot_be_done_is_refused_with_the_reason() {
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let taken = cluster.endpoint(leader);
     let (code, message) = reason(client.add_node(&taken).await.expect_err("somebody is there"));
-    assert_eq!((code.as_str(), message), ("ADDRESS_TAKEN", format!("node {leader} is at {taken} already")));
+    assert_eq!((code.as_str(), message), ("ADDRESS_TAKEN", format!("node {leader} is already at {taken}")));
     assert_eq!(reason(client.add_node("nowhere").await.expect_err("no endpoint")).0, "INVALID");
     for unknown in
         [client.remove_node(9).await, client.promote_node(9).await, client.transfer_leader(Some(9)).await.map(drop)]
@@ -242,7 +242,7 @@ async fn what_cannot_be_done_is_refused_with_the_reason() {
     cluster.kill(others[0]);
     let (code, message) = reason(client.remove_node(others[1]).await.expect_err("it is needed"));
     assert_eq!(code, "MAJORITY");
-    assert!(message.contains(&format!("since these are not there: {}", others[0])), "{message}");
+    assert!(message.contains(&format!("because these nodes are unreachable: {}", others[0])), "{message}");
     client.remove_node(others[0]).await.expect("it is gone anyway");
     all_vote(&cluster, &[leader.min(others[1]), leader.max(others[1])]).await;
 }
@@ -262,7 +262,7 @@ async fn the_leader_can_be_removed_down_to_the_last_node() {
     let (code, message) = reason(client.remove_node(last).await.expect_err("the last one"));
     assert_eq!(
         (code.as_str(), message),
-        ("MAJORITY", format!("node {last} is the only one that votes: without it there is no cluster"))
+        ("MAJORITY", format!("node {last} is the only voter, so it cannot be removed"))
     );
     assert_eq!(client.list_protocols(false).await.expect("a list").len(), 1);
 }

@@ -120,17 +120,20 @@ async fn no_vote_is_given_to_a_stranger_or_for_a_forged_term() {
     for id in 1..=3 {
         let mut peer = peer(&cluster, id).await;
         let other = id % 3 + 1;
-        let far = "out of reach";
+        let far = "implausibly high";
         let forged = [
-            (vote(u64::MAX, 99, true), "node 99 is no member"),
-            (vote(term + 1, 99, false), "node 99 is no member"),
+            (vote(u64::MAX, 99, true), "node 99 is not a member"),
+            (vote(term + 1, 99, false), "node 99 is not a member"),
             (vote(u64::MAX, other, true), far),
             (vote(u64::MAX, other, false), far),
             (vote(u64::MAX / 2, other, true), far),
             (vote(term + (1 << 40), other, false), far),
             (vote(term + 1, id, true), "this node itself"),
             (vote(term + 1, other, true), "no leader has announced"),
-            (message::<(Vote, Option<LogId>, bool)>(&(((term + 1, other), true), None, false)), "a leader's vote"),
+            (
+                message::<(Vote, Option<LogId>, bool)>(&(((term + 1, other), true), None, false)),
+                "the vote has the wrong kind: a leader's where",
+            ),
             (
                 message::<(Vote, Option<LogId>, bool)>(&(
                     ((term + 1, other), false),
@@ -150,7 +153,10 @@ async fn no_vote_is_given_to_a_stranger_or_for_a_forged_term() {
         let transfer: (Vote, u64, Option<LogId>) = (((u64::MAX, 99), true), id, None);
         refused(&peer.transfer_leader(to(id, message(&transfer))).await.expect_err("a stranger"), "node 99");
         let transfer: (Vote, u64, Option<LogId>) = (((term + 1, other), true), id, None);
-        refused(&peer.transfer_leader(to(id, message(&transfer))).await.expect_err("no leader"), "only the leader");
+        refused(
+            &peer.transfer_leader(to(id, message(&transfer))).await.expect_err("no leader"),
+            "only this node's current leader",
+        );
     }
     goes_on(&mut cluster).await;
 }
@@ -243,16 +249,16 @@ async fn nothing_is_logged_that_could_not_be_applied_or_does_not_fit() {
     let unreadable = || Payload::Normal(b"zzzzzzzz".to_vec());
     let lonely = (vec![BTreeSet::new()], BTreeMap::new());
     let forged = [
-        (append(((term, 99), true), None, vec![]), "node 99 is no member"),
-        (append(((u64::MAX, leader), true), None, vec![]), "out of reach"),
+        (append(((term, 99), true), None, vec![]), "node 99 is not a member"),
+        (append(((u64::MAX, leader), true), None, vec![]), "implausibly high"),
         (append(((term, follower), true), None, vec![]), "this node itself"),
-        (append(((term, leader), false), None, vec![]), "a leader's vote"),
+        (append(((term, leader), false), None, vec![]), "the vote has the wrong kind: a leader's where"),
         (append(leads, Some((last, end)), entry(end + 1, unreadable())), "cannot be read"),
         (append(leads, Some((last, end)), entry(end + 1, Payload::Normal(vec![9, 9, 9]))), "format version 9"),
         (append(leads, Some((last, end)), entry(end + 5, Payload::Blank)), "belongs"),
         (append(leads, Some((last, end)), entry(end + 1, Payload::Membership(lonely))), "without voters"),
         (append(leads, Some(((term + 1, leader), end)), vec![]), "later terms"),
-        (append(leads, Some((last, u64::MAX - 1)), entry(u64::MAX, Payload::Blank)), "out of reach"),
+        (append(leads, Some((last, u64::MAX - 1)), entry(u64::MAX, Payload::Blank)), "implausibly high"),
         (
             append(
                 leads,
@@ -262,7 +268,7 @@ async fn nothing_is_logged_that_could_not_be_applied_or_does_not_fit() {
             "earlier term",
         ),
         // Another entry where one is committed.
-        (append(((term + 1, leader), true), None, vec![(((term + 1, leader), 0), Payload::Blank)]), "committed here"),
+        (append(((term + 1, leader), true), None, vec![(((term + 1, leader), 0), Payload::Blank)]), "committed entry"),
     ];
     for (forged, reason) in forged {
         let mut peer = peer(&cluster, follower).await;
@@ -302,15 +308,15 @@ async fn a_snapshot_is_judged_before_it_is_taken_in_and_checked_before_it_is_ins
     let data = vec![b'z'; 4 << 20];
     let whole = data.len() as u64;
     let forged = [
-        (header(((u64::MAX, 99), true), last, &[1, 2, 3], &data, whole), "node 99 is no member"),
-        (header(((u64::MAX, leader), true), last, &[1, 2, 3], &data, whole), "out of reach"),
+        (header(((u64::MAX, 99), true), last, &[1, 2, 3], &data, whole), "node 99 is not a member"),
+        (header(((u64::MAX, leader), true), last, &[1, 2, 3], &data, whole), "implausibly high"),
         (header(leads, ((term + 1, leader), 1_000), &[1, 2, 3], &data, whole), "later terms"),
-        (header(leads, ((term, leader), 0), &[1, 2, 3], &data, whole), "committed here"),
+        (header(leads, ((term, leader), 0), &[1, 2, 3], &data, whole), "committed entry"),
         (header(leads, last, &[], &data, whole), "without voters"),
         (header(leads, last, &[1, 2, 3], &data, 1 << 40), "are allowed"),
-        (header(leads, last, &[1, 2, 3], &data, whole - 1), "not those that were announced"),
-        (header(leads, last, &[1, 2, 3], &data, whole + 1), "not those that were announced"),
-        (header(leads, last, &[1, 2, 3], b"other", whole), "not those that were announced"),
+        (header(leads, last, &[1, 2, 3], &data, whole - 1), "not match its header"),
+        (header(leads, last, &[1, 2, 3], &data, whole + 1), "not match its header"),
+        (header(leads, last, &[1, 2, 3], b"other", whole), "not match its header"),
         (header(leads, last, &[1, 2, 3], &data, whole), "cannot be read"),
     ];
     for (header, reason) in forged {
@@ -363,7 +369,7 @@ async fn one_snapshot_is_received_at_a_time() {
     })
     .await;
     drop(chunks);
-    refused(&waiting.await.expect("no panic").expect_err("not whole"), "not those that were announced");
+    refused(&waiting.await.expect("no panic").expect_err("not whole"), "not match its header");
     goes_on(&mut cluster).await;
 }
 

@@ -17,7 +17,8 @@ pub enum ClientError {
     },
     /// Nothing was changed: no node that leads could be reached in time.
     #[error(
-        "no leader reachable within {within_ms} ms ({last}): check that a majority of the nodes runs, and the endpoints"
+        "no leader reachable within {within_ms} ms ({last}): check the endpoints, and that a majority of the nodes \
+         is running"
     )]
     NoLeader {
         /// How long was tried.
@@ -26,7 +27,10 @@ pub enum ClientError {
         last: String,
     },
     /// The request was sent and its answer lost; it may have been carried out.
-    #[error("the outcome of request {request} is not known ({last}): ask again with the same request id, or look")]
+    #[error(
+        "the outcome of request {request} is not known ({last}): retry with the same request id, or check the \
+         cluster's state"
+    )]
     OutcomeUnknown {
         /// Under which id it may be asked again.
         request: RequestId,
@@ -34,7 +38,7 @@ pub enum ClientError {
         last: String,
     },
     /// Not an address.
-    #[error("`{endpoint}` is no endpoint: write host:port")]
+    #[error("`{endpoint}` is not a valid endpoint: write host:port")]
     BadEndpoint {
         /// What was given.
         endpoint: String,

@@ -68,8 +68,9 @@ impl Subject for v1::WatchSessionsRequest {
         if changes.compacted {
             let after = self.after.unwrap_or_default();
             let message = format!(
-                "what happened after revision {after} is forgotten up to revision {revision}\n\
-                 hint: --after {revision} goes on with what is left; `rekindle session list` says how sessions stand now"
+                "the events after revision {after} were deleted up to revision {revision}\n\
+                 hint: --after {revision} resumes with the remaining events; `rekindle session list` shows the \
+                 current status"
             );
             return Err(ClientError::Refused { code: Code::OutOfRange, reason: COMPACTED.to_owned(), message });
         }

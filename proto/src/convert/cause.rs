@@ -21,17 +21,17 @@ pub fn sentence(cause: &FailureCause) -> String {
         }
         FailureCause::Stalled { timeout_ms } => format!("made no protocol step for {timeout_ms} ms"),
         FailureCause::SupervisorLost => "its agent is gone".to_owned(),
-        FailureCause::Unfinished => "an earlier recovery had not brought it back yet".to_owned(),
-        FailureCause::OutOfMemory => "killed because the machine, or its container, had no memory left".to_owned(),
+        FailureCause::Unfinished => "it had not yet resumed from an earlier recovery".to_owned(),
+        FailureCause::OutOfMemory => "killed because the machine, or its container, ran out of memory".to_owned(),
         FailureCause::Silent { timeout_ms, next } => {
-            format!("was silent for {timeout_ms} ms, and could have done {}", next.join(" or "))
+            format!("had no event for {timeout_ms} ms, although it could have done {}", next.join(" or "))
         }
-        FailureCause::Restarted => "started anew by an operator".to_owned(),
+        FailureCause::Restarted => "restarted by an operator".to_owned(),
         FailureCause::CheckpointLost { position, message } => {
-            format!("could not go on from its checkpoint at {position}: {message}")
+            format!("could not resume from its checkpoint at {position}: {message}")
         }
         FailureCause::CodeChanged { position } => {
-            format!("its code has changed, and cannot repeat what was done from {position} on: it begins at a border")
+            format!("its code has changed, and cannot replay the events from {position} on: it restarts at a border")
         }
         FailureCause::Late => "its agent did not answer in time".to_owned(),
         FailureCause::Moved => "moved to another agent".to_owned(),
@@ -41,27 +41,20 @@ pub fn sentence(cause: &FailureCause) -> String {
 /// What a role waits for, as a sentence without its subject.
 pub fn held(hold: &Hold, image: &Image) -> String {
     match hold {
-        Hold::Events => {
-            "waits for the stable line to rise: it has done as many events since as a recovery can look at".to_owned()
-        }
-        Hold::Messages => {
-            "waits for the stable line to rise: as many messages are kept for it as there is room for".to_owned()
-        }
+        Hold::Events => "waits for the stable line to rise: its event limit is reached".to_owned(),
+        Hold::Messages => "waits for the stable line to rise: its limit on retained messages is reached".to_owned(),
         Hold::Checkpoints => {
-            "waits for the cluster to have room for its checkpoints: sessions that end, or whose stable \
-                              line rises, make some"
+            "waits for checkpoint capacity in the cluster, which is freed when sessions end or their stable line \
+             rises"
                 .to_owned()
         }
-        Hold::Outside => {
-            "waits for the stable line to rise: as much is remembered of what it did outside as there is room for"
-                .to_owned()
-        }
+        Hold::Outside => "waits for the stable line to rise: its limit on step results is reached".to_owned(),
         Hold::CannotStart { message } => format!("waits for its host, which cannot start it: {message}"),
         Hold::Unreachable { agent, address } => {
             format!("waits for its agent to reach `{agent}` at {address}")
         }
         Hold::Unkillable { pid } => {
-            format!("waits for an earlier process ({pid}) to end: it was killed, and hangs in the kernel")
+            format!("waits for an earlier process ({pid}) to exit: it was killed, but is blocked in the kernel")
         }
         Hold::Others(awaits) => awaits.sentence(image),
     }
@@ -75,7 +68,7 @@ pub fn refused(refusals: &[(&AgentId, Refusal)]) -> String {
             let is = if *duty == Duty::Draining { "drained" } else { "cordoned" };
             Some(format!("; `{agent}` is {is} (`rekindle agent uncordon {agent}`)"))
         }
-        Refusal::Reserved => Some(format!("; `{agent}` is kept for other namespaces")),
+        Refusal::Reserved => Some(format!("; `{agent}` is reserved for other namespaces")),
         Refusal::Lacks(label) => Some(format!("; `{agent}` has no label `{label}`")),
         Refusal::NoDisk => Some(format!("; `{agent}` keeps no messages on disk (`--data-dir`)")),
         Refusal::Full(capacity) => Some(format!("; `{agent}` is full with {capacity} roles")),
@@ -94,12 +87,13 @@ pub fn warning(warning: &Warning) -> String {
         }
         Warning::NotStored { message } => format!("has a checkpoint that is not stored: {message}"),
         Warning::FarAhead { most } => format!(
-            "goes on, though a failure may take more than {most} saved states from it (`max_rollback`): others have not saved \
-             theirs for long"
+            "continues, although a failure may roll back more than {most} of its checkpoints (`max_rollback`): \
+             other roles have not checkpointed for a long time"
         ),
-        Warning::Unlimited { message } => format!("runs without a limit that it is to have: {message}"),
+        Warning::Unlimited { message } => format!("runs without a configured limit: {message}"),
         Warning::AnswersWithdrawn { count } => format!(
-            "was asked a different question after a recovery; {count} of its messages were withdrawn, so answer again with `session say`"
+            "was asked a different question after a recovery; {count} of its messages were withdrawn, so answer \
+             again with `session signal`"
         ),
     }
 }
@@ -107,13 +101,13 @@ pub fn warning(warning: &Warning) -> String {
 /// Why the stable line stands still, and what to do about it.
 pub fn standstill(because: &[String]) -> String {
     if because.is_empty() {
-        return "everything is kept, because the roles save their states where they cannot go on together: let them ask at \
-                borders"
+        return "everything is kept, because the roles checkpoint at positions from which they cannot resume together: \
+             checkpoint at borders"
             .to_owned();
     }
     format!(
-        "everything is kept, because {} can only begin anew: let workers save their state at borders, or say \
-         `fresh_at_borders` where they have none",
+        "everything is kept, because {} can only restart from the beginning: let workers save their state at \
+         borders, or set `fresh_at_borders` for those that have none",
         roles(because)
     )
 }

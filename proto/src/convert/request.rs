@@ -106,9 +106,7 @@ pub fn beginning(request: &v1::StartSessionRequest, image: &Image) -> Result<Beg
     let Some(saved) = &request.from else { return Ok(Beginning::default()) };
     if saved.protocol_id != request.protocol_id {
         let (other, this) = (printable::excerpt(&saved.protocol_id, NAME_CHARS), &request.protocol_id);
-        return Err(RequestError::invalid(format!(
-            "what is saved is a session of protocol `{other}`, not of `{this}`"
-        )));
+        return Err(RequestError::invalid(format!("the snapshot is a session of protocol `{other}`, not of `{this}`")));
     }
     Ok(Beginning { from: saved_roles(saved, image)?, steps: saved_steps(saved, image) })
 }
@@ -125,7 +123,8 @@ pub fn session_id(text: &str) -> Result<SessionId, RequestError> {
     if text.is_empty() || text.len() > SESSION_BYTES || text.starts_with('-') || !text.bytes().all(fits) {
         let shown = printable::excerpt(text, SESSION_BYTES);
         return Err(RequestError::invalid(format!(
-            "`{shown}` is no id of a session: 1 to {SESSION_BYTES} lower-case letters, digits or `-`, and no `-` in front"
+            "`{shown}` is not a valid session id: use 1 to {SESSION_BYTES} lower-case letters, digits or `-`, not \
+             starting with `-`"
         )));
     }
     Ok(SessionId(text.to_owned()))
@@ -136,7 +135,9 @@ pub fn session_id(text: &str) -> Result<SessionId, RequestError> {
 fn check_process(folder: &str, roles: &[RoleSpec]) -> Result<(), RequestError> {
     if !folder.starts_with('/') || folder.contains('\0') {
         let shown = printable::excerpt(folder, NAME_CHARS);
-        return Err(RequestError::invalid(format!("the folder of a session is an absolute path, `{shown}` is not")));
+        return Err(RequestError::invalid(format!(
+            "the directory of a session must be an absolute path, but is `{shown}`"
+        )));
     }
     for role in roles {
         if role.command.iter().any(|word| word.contains('\0')) {
@@ -152,7 +153,7 @@ fn check_process(folder: &str, roles: &[RoleSpec]) -> Result<(), RequestError> {
             .find(|(name, value)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0'));
         if let Some((name, _)) = bad {
             let shown = printable::excerpt(name, NAME_CHARS);
-            return Err(RequestError::invalid(format!("`{shown}` is no variable that a process can be given")));
+            return Err(RequestError::invalid(format!("`{shown}` is not a valid environment variable")));
         }
     }
     Ok(())
@@ -179,7 +180,9 @@ pub fn resume_session(request: &v1::ResumeSessionRequest, image: &Image) -> Resu
         ("", true) => ResumeFrom::Stable,
         ("", false) => ResumeFrom::Line,
         (name, false) => ResumeFrom::StableOf(image.role(name).ok_or_else(|| unknown_role(image, name))?),
-        (_, true) => return Err(RequestError::invalid("either one role goes back to the stable line, or all do")),
+        (_, true) => {
+            return Err(RequestError::invalid("either one role or all roles can roll back to the stable line"));
+        }
     };
     let (session, generation) = (SessionId(request.session.clone()), Generation(request.generation));
     Ok(Command::ResumeSession { session, generation, from })
@@ -198,14 +201,14 @@ pub fn save_session(request: &v1::SaveSessionRequest, image: &Image) -> Result<C
 
 /// What a role is to say. Nobody would ever say it for one that a program plays.
 pub fn say(request: &v1::SayRequest, image: &Image, spec: &SessionSpec) -> Result<Command, RequestError> {
-    let saying = request.saying.as_ref().ok_or_else(|| RequestError::invalid("nothing is said"))?;
+    let saying = request.saying.as_ref().ok_or_else(|| RequestError::invalid("the request has no signal"))?;
     let role = |name: &str| image.role(name).ok_or_else(|| unknown_role(image, name));
     let (session, generation) = (SessionId(request.session.clone()), Generation(request.generation));
     let payload = saying.payload.clone().into_bytes();
     let (to, saying_role) = (role(&saying.to)?, role(&request.role)?);
     if !spec.roles.get(saying_role.index()).is_some_and(RoleSpec::is_outside) {
         let name = image.role_name(saying_role);
-        let message = format!("role `{name}` says what its program does: its `command` is not {OUTSIDE:?}");
+        let message = format!("role `{name}` is not an external role: its `command` is not {OUTSIDE:?}");
         return Err(RequestError::Unfit { reason: "NOT_OUTSIDE", message });
     }
     let saying = Saying { to, label: saying.label.clone(), payload };
@@ -314,7 +317,7 @@ fn secret((name, secret): (&String, &v1::Secret)) -> Result<(String, Secret), Re
     let secret = match &secret.from {
         Some(From::File(file)) => Secret::File(file.clone()),
         Some(From::Variable(variable)) => Secret::Variable(variable.clone()),
-        None => return Err(RequestError::invalid(format!("the secret `{name}` comes from nowhere"))),
+        None => return Err(RequestError::invalid(format!("the secret `{name}` has no source"))),
     };
     Ok((name.clone(), secret))
 }

@@ -12,6 +12,7 @@ use rekindle_statemachine::spec::RoleSpec;
 
 use super::cause;
 use super::closed::{Closed, SessionPhase};
+use super::wording::reword;
 use crate::v1;
 use crate::v1::session_event::Kind;
 
@@ -48,7 +49,7 @@ pub fn agent_roles(state: &View, session: &Session, image: &Image, agent: &Agent
         role: image.role_name(id).to_owned(),
         incarnation: role.incarnation.0,
         waiting: waiting(state, session, image, id, role),
-        stays: session.spec.why_it_stays(id).unwrap_or_default(),
+        stays: session.spec.why_it_stays(id).as_deref().map(reword).unwrap_or_default(),
     };
     session.numbered_roles().filter(here).map(shown).collect()
 }
@@ -125,9 +126,10 @@ fn event_kind(session: Option<&Session>, image: &Image, kind: &SessionEventKind)
         SessionEventKind::RoleDone { role, position } => {
             Kind::RoleDone(v1::RoleDone { role: image.role_name(*role).to_owned(), position: *position })
         }
-        SessionEventKind::Ended { outcome, reason } => {
-            Kind::Ended(v1::SessionEnded { outcome: outcome.to_wire(), reason: reason.clone().unwrap_or_default() })
-        }
+        SessionEventKind::Ended { outcome, reason } => Kind::Ended(v1::SessionEnded {
+            outcome: outcome.to_wire(),
+            reason: reason.as_deref().map(reword).unwrap_or_default(),
+        }),
         SessionEventKind::Held { role, hold } => {
             let cannot_start = matches!(hold, Hold::CannotStart { .. });
             Kind::RoleHeld(v1::RoleHeld {
@@ -148,7 +150,7 @@ fn event_kind(session: Option<&Session>, image: &Image, kind: &SessionEventKind)
         SessionEventKind::EndedBadly { role, fault } => {
             Kind::EndedBadly(v1::EndedBadly { role: image.role_name(*role).to_owned(), how: cause::sentence(fault) })
         }
-        SessionEventKind::Paused { reason } => Kind::Paused(v1::SessionPaused { reason: reason.clone() }),
+        SessionEventKind::Paused { reason } => Kind::Paused(v1::SessionPaused { reason: reword(reason) }),
         SessionEventKind::Continued { from } => {
             let role = match from {
                 ResumeFrom::StableOf(role) => image.role_name(*role).to_owned(),
@@ -272,34 +274,36 @@ fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Ro
     if let Some(hold) = role.hold.as_ref().filter(|hold| !matches!(hold, Hold::Others(_))) {
         let elsewhere = role.unfit.iter().filter(|(agent, _)| role.agent.as_ref() != Some(agent));
         let elsewhere: Vec<String> =
-            elsewhere.map(|(agent, unfit)| format!("; on `{agent}` it {}", unfit.why)).collect();
+            elsewhere.map(|(agent, unfit)| format!("; on `{agent}` it {}", reword(&unfit.why))).collect();
         return cause::held(hold, image) + &elsewhere.concat();
     }
     if role.is_to_restart() {
-        return "is to be started anew, from where nothing is done twice".to_owned();
+        return "restarts at the next position where no work is repeated".to_owned();
     }
     if role.is_to_move() {
-        return "is to move to another agent, from where nothing is done twice".to_owned();
+        return "moves to another agent at the next position where no work is repeated".to_owned();
     }
     if !role.wants_an_agent() {
         return String::new();
     }
     if let Some(agent) = role.clings_to().next() {
-        return format!("waits for `{agent}` to end its process there, or for the end of its lease");
+        return format!("waits for `{agent}` to stop its previous process, or for that agent's lease to expire");
     }
     let pinned = session.spec.roles.get(id.index()).and_then(|spec| spec.agent.as_ref());
     match (session.missed_agent(id), pinned) {
-        (Some(agent), _) => format!("waits for the disk of `{agent}`; `rekindle agent lost {agent}` gives it up"),
-        (None, Some(agent)) => {
-            format!("waits for the agent `{agent}`, which is not there or takes no roles")
+        (Some(agent), _) => {
+            format!("waits for the disk of `{agent}`; if it is lost, run `rekindle agent lost {agent}`")
         }
-        (None, None) => "waits for an agent that takes it".to_owned() + &cause::refused(&state.refusals(session, id)),
+        (None, Some(agent)) => {
+            format!("waits for the agent `{agent}`, which is not connected or accepts no roles")
+        }
+        (None, None) => "waits for an agent that can run it".to_owned() + &cause::refused(&state.refusals(session, id)),
     }
 }
 
 fn phase(state: &View, session: &Session, image: &Image) -> (SessionPhase, String) {
     if let Some(pause) = &session.paused {
-        return (SessionPhase::Paused, pause.reason.clone());
+        return (SessionPhase::Paused, reword(&pause.reason));
     }
     match &session.phase {
         Phase::Running => (SessionPhase::Running, String::new()),
@@ -307,7 +311,7 @@ fn phase(state: &View, session: &Session, image: &Image) -> (SessionPhase, Strin
             let launching = session.open_recovery().is_none_or(|open| open.opening.number == RecoveryNumber(0));
             (if launching { SessionPhase::Starting } else { SessionPhase::Recovering }, missed(state, session, image))
         }
-        Phase::Ended { outcome, reason, .. } => ((*outcome).into(), reason.clone().unwrap_or_default()),
+        Phase::Ended { outcome, reason, .. } => ((*outcome).into(), reason.as_deref().map(reword).unwrap_or_default()),
     }
 }
 

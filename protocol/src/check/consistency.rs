@@ -88,7 +88,7 @@ impl Checker<'_> {
         self.findings.push(
             Diagnostic::new(Code::InconsistentChoice, self.global.node(node).span, message)
                 .label(label)
-                .hint(format!("let `{role}` hear first from `{first}` in every branch, or ask `--complete`")),
+                .hint(format!("let `{role}` receive first from `{first}` in every branch, or check with `--complete`")),
         );
     }
 }

@@ -109,13 +109,13 @@ impl<'a> Checker<'a> {
         if crashes.iter().all(|by| !by.is_empty()) {
             let message = format!("every branch handles the crash of `{}`", self.text(at));
             let finding = Diagnostic::new(Code::CrashBranch, self.global.node(node).span, message);
-            self.findings.push(finding.hint(format!("say in another branch what `{}` sends", self.text(at))));
+            self.findings.push(finding.hint(format!("add a branch with the message that `{}` sends", self.text(at))));
         }
         let mut once = BTreeSet::new();
         if let Some(twice) = crashes.iter().flatten().find(|by| !once.insert(**by)) {
             let message = format!("`{}` handles the crash of `{}` in two branches", self.text(*twice), self.text(at));
             let finding = Diagnostic::new(Code::CrashBranch, self.global.node(node).span, message);
-            self.findings.push(finding.hint("a crash says nothing but that it happened: one branch is enough"));
+            self.findings.push(finding.hint("a crash carries no information, so one branch is enough"));
         }
         let mut handled = around.clone();
         handled.extend(crashes.iter().flatten().map(|by| (at, *by)));
@@ -137,7 +137,8 @@ impl<'a> Checker<'a> {
             }));
         } else if self.is_named_crash(node) {
             let message = "`crash` handles no crash here".to_owned();
-            let hint = "put it first into a branch of a choice at the role that crashes, without payload, or behind such a message";
+            let hint = "put it first in a branch of a choice at the role that crashes, without payload, or after such a \
+                 message";
             self.findings.push(Diagnostic::new(Code::CrashBranch, span, message).hint(hint));
         } else if handled.contains(&(from, to)) {
             self.handled.insert(node);
@@ -195,7 +196,7 @@ impl<'a> Checker<'a> {
             let message = format!("`{dead}` may have crashed before this");
             let finding = Diagnostic::new(Code::CrashedActs, self.global.node(node).span, message)
                 .label(format!("comes after a branch that handles the crash of `{dead}`"));
-            self.findings.push(finding.hint(format!("let the others go on without `{dead}` in that branch")));
+            self.findings.push(finding.hint(format!("let the other roles continue without `{dead}` in that branch")));
         }
         reported.into_iter().map(|(node, _)| node).collect()
     }

@@ -232,7 +232,8 @@ impl Checker<'_> {
             Diagnostic::new(Code::NotEnabled, span, message)
                 .label(format!("`{text}` has received nothing in this branch"))
                 .hint(format!(
-                    "send `{text}` a message in this branch before this; if it does the same in every branch, ask `--complete`"
+                    "send `{text}` a message in this branch before this; if it does the same in every branch, check \
+                     with `--complete`"
                 )),
         );
     }
@@ -241,12 +242,13 @@ impl Checker<'_> {
         let Some(summary) = self.loops.get(&target) else { return };
         for role in summary.needs.keys().filter(|role| !enabled.contains(role)) {
             let text = self.global.role_name(*role);
-            let message = format!("`{text}` acts at the start of the loop before it can know that the loop goes on");
+            let message = format!("`{text}` acts at the start of the loop before it can know that the loop continues");
             self.findings.push(
                 Diagnostic::new(Code::NotEnabled, self.global.node(node).span, message)
-                    .label(format!("the loop goes on here, and `{text}` has received nothing in this branch"))
+                    .label(format!("the loop continues here, and `{text}` has received nothing in this branch"))
                     .hint(format!(
-                        "send `{text}` a message in this branch; if it does the same in every branch, ask `--complete`"
+                        "send `{text}` a message in this branch; if it does the same in every branch, check with \
+                         `--complete`"
                     )),
             );
         }

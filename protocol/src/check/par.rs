@@ -47,7 +47,7 @@ fn outermost(global: &Global, nodes: &[NodeId], findings: &mut Vec<Diagnostic>) 
                     let text = |role| global.role_name(role);
                     let named: Vec<String> =
                         shared.iter().map(|(from, to)| format!("`{}` to `{}`", text(*from), text(*to))).collect();
-                    let message = "not proved: messages of one part of this `par` may stand before those of another";
+                    let message = "not proved: messages of one part of this `par` may block those of another";
                     let finding = Diagnostic::new(Code::NotProved, global.node(node).span, message)
                         .label(format!("several parts send from {}, beside others", named.join(", from ")));
                     findings.push(finding.hint(
@@ -137,7 +137,7 @@ impl Checker<'_> {
                 }
                 NodeKind::Continue { target } if !inside.contains(target) => {
                     let finding = Diagnostic::new(Code::LeavesPar, span, "this continues a loop around the `par`")
-                        .label("the other parts of the `par` would still go on");
+                        .label("the other parts of the `par` would still be running");
                     self.findings.push(finding.hint("put the loop into the part, or continue it after the `par`"));
                 }
                 NodeKind::Continue { .. } | NodeKind::Disconnect { .. } | NodeKind::Wrap { .. } => {}
@@ -157,7 +157,7 @@ impl Checker<'_> {
                 let text = |role| self.global.role_name(role);
                 let label = label.map_or("", |label| self.program.names.text(label));
                 let message =
-                    format!("`{label}` from `{}` to `{}` stands in two parts of a `par`", text(from), text(to));
+                    format!("`{label}` from `{}` to `{}` appears in two parts of a `par`", text(from), text(to));
                 let finding = Diagnostic::new(Code::AmbiguousPar, span, message)
                     .label(format!("`{}` could not tell to which part it belongs", text(to)));
                 self.findings.push(finding.hint("give one of the messages another label"));

@@ -138,14 +138,14 @@ impl<'a> Reporter<'a> {
         let finding = Diagnostic::new(
             Code::StuckMessage,
             self.place(system, member, state),
-            format!("`{role}` may get `{text}` from `{sender}` where it cannot take it"),
+            format!("`{role}` may get `{text}` from `{sender}` in a state that does not accept it"),
         );
         let finding = finding.label(format!("`{role}` {}", self.next(system, member, state)));
         // Where parts of a `par` go on at once no branch is to blame.
         let hint = if system.machine(member).states[state as usize].choices.is_empty() {
             format!("begin the branches with different messages to `{role}`")
         } else {
-            "messages of one sender come in their order: let the parts have senders of their own, or come one after another"
+            "messages of one sender arrive in order: give the parts different senders, or run them one after another"
                 .to_owned()
         };
         self.push(finding.hint(hint));
@@ -172,7 +172,7 @@ impl<'a> Reporter<'a> {
         let finding = Diagnostic::new(
             Code::OrphanMessage,
             span,
-            format!("`{text}` may be left over: `{role}` is done before it comes"),
+            format!("`{text}` may be left over: `{role}` finishes before it arrives"),
         )
         .label(format!("`{sender}` may send this when `{role}` has taken another branch"));
         self.push(finding.hint(format!("begin the branches with different messages to `{role}`")));
@@ -204,7 +204,7 @@ impl<'a> Reporter<'a> {
             let message = format!("`{role}` may stop before it has received everything");
             let finding = Diagnostic::new(Code::UnfinishedRole, place, message)
                 .label(format!("`{role}` is done, and a message to it is left"))
-                .hint(format!("tell `{role}` in every branch how it goes on"));
+                .hint(format!("inform `{role}` in every branch"));
             self.push(finding);
         }
     }
@@ -230,13 +230,13 @@ impl<'a> Reporter<'a> {
                 span,
                 format!("`{text}` may never be received by `{receiver}`"),
             )
-            .label(format!("`{sender}` sends this, and `{receiver}` may never come to take it"));
+            .label(format!("`{sender}` sends this, and `{receiver}` may never reach its receive"));
             self.push(finding.hint(format!("let every loop that `{receiver}` is in come to an end")));
         }
     }
 
     pub(super) fn bounded(&mut self) {
-        let finding = self.wording().not_proved("more configurations than are looked at");
+        let finding = self.wording().not_proved("more configurations than the checker explores");
         self.push(finding);
     }
 }

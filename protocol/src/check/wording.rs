@@ -80,16 +80,16 @@ impl<'a> Wording<'a> {
     /// A role that is not done where nothing can happen any more.
     pub(super) fn unfinished(self, role: Role, place: Span, next: &str) -> Diagnostic {
         let role = self.role(role);
-        Diagnostic::new(Code::UnfinishedRole, place, format!("`{role}` may never come to its end"))
-            .label(format!("`{role}` {next}, and nothing can happen any more"))
-            .hint(format!("tell `{role}` in every branch how it goes on"))
+        Diagnostic::new(Code::UnfinishedRole, place, format!("`{role}` may never finish"))
+            .label(format!("`{role}` {next}, and no further event is possible"))
+            .hint(format!("inform `{role}` in every branch"))
     }
 
     /// A role that is not done while others go on for ever, with fair choices or in the worst case.
     pub(super) fn starving(self, role: Role, place: Span, next: &str, fair: bool) -> Diagnostic {
         let role = self.role(role);
         Diagnostic::new(Code::RoleProgress, place, format!("`{role}` may never get a turn again"))
-            .label(format!("`{role}` {next}, and the others may go round for ever without it"))
+            .label(format!("`{role}` {next}, and the others may loop forever without it"))
             .hint(if fair {
                 format!("let `{role}` take part in every loop that is never left")
             } else {
@@ -103,6 +103,6 @@ impl<'a> Wording<'a> {
     pub(super) fn not_proved(self, what: &str) -> Diagnostic {
         let name = self.program.names.text(self.global.name);
         Diagnostic::new(Code::NotProved, self.global.span, format!("not proved: `{name}` has {what}"))
-            .hint("split the protocol into several, or say some of its choices one after another")
+            .hint("split the protocol into several, or put some of its choices in sequence")
     }
 }

@@ -207,7 +207,7 @@ impl Inliner<'_> {
         if self.global.nodes.len() >= MAX_NODES {
             let message = format!("the protocol has more than {MAX_NODES} interactions once inlined");
             let finding = Diagnostic::new(Code::TooLarge, span, message).label("while inlining this");
-            return Err(finding.hint("each call adds all its interactions: call less often, or go round a loop"));
+            return Err(finding.hint("each call adds all its interactions: call less often, or use a loop"));
         }
         self.spend(1, span)?;
         let id = NodeId::try_from(self.global.nodes.len()).unwrap_or(NodeId::MAX);
@@ -327,16 +327,17 @@ impl Inliner<'_> {
         let warning = |span: Span, message: String| {
             Diagnostic::new(Code::EmptyBranch, span, message)
                 .severity(Severity::Warning)
-                .hint(format!("let `{role}` send a message in it to whoever must know"))
+                .hint(format!("let `{role}` send a message in it to each role that must know"))
         };
         if branches.iter().all(Vec::is_empty) {
-            let message = "nothing happens in any branch of this choice: it is left out".to_owned();
+            let message = "nothing happens in any branch of this choice: it is ignored".to_owned();
             self.global.warnings.push(warning(span, message));
             return;
         }
         for (open, _) in opens.iter().zip(branches).filter(|(_, branch)| branch.is_empty()) {
-            let message = format!("this branch is empty and is left out: `{role}` always takes another one");
-            let warning = warning(*open, message).label("nothing is sent here, so nobody could tell that it was taken");
+            let message = format!("this branch is empty and is ignored: `{role}` always takes another one");
+            let warning =
+                warning(*open, message).label("nothing is sent here, so no role could tell that it was taken");
             self.global.warnings.push(warning);
         }
     }

@@ -35,7 +35,7 @@ fn annotations(annotations: &[Span], findings: &mut Vec<Diagnostic>) {
         count => format!("this annotation and {} more have no effect", count - 1),
     };
     let note = Diagnostic::new(Code::AnnotationIgnored, *first, message).severity(Severity::Note);
-    findings.push(note.hint("what it asks for is up to the workers"));
+    findings.push(note.hint("the workers must enforce it themselves"));
 }
 
 /// A module that is imported is found by its name, so it must have that of its file.
@@ -174,7 +174,7 @@ impl<'a> Checker<'a> {
             let text = self.text(receiver.name);
             if receiver.name == from.name {
                 let finding = self.report(Code::SelfMessage, receiver.span, format!("`{text}` sends to itself"));
-                finding.set_hint("a role keeps what it knows; leave the message out or name another role".to_owned());
+                finding.set_hint("a role keeps its own state; remove the message or name another role".to_owned());
             } else if !named.insert(receiver.name) {
                 let message = format!("`{text}` is named twice among the receivers");
                 self.report(Code::DeclaredTwice, receiver.span, message)
@@ -290,7 +290,7 @@ impl<'a> Checker<'a> {
     fn continuation(&mut self, variable: Ident) {
         if !self.loops.contains(&variable.name) {
             let text = self.text(variable.name);
-            let message = format!("no loop `{text}` around this");
+            let message = format!("no enclosing loop `{text}`");
             self.report(Code::UnknownRecursion, variable.span, message)
                 .set_hint(format!("put it inside `rec {text} {{ … }}`"));
         }

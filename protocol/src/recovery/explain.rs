@@ -23,15 +23,15 @@ pub fn explain(role: RoleId, line: &RoleLine, image: &Image) -> String {
 /// The reason alone, as a clause: what follows the colon of [`explain`].
 pub fn because(role: RoleId, line: &RoleLine, image: &Image) -> String {
     match &line.cause {
-        Cause::NotConcerned => "whatever this failure undoes, it cannot reach this role".to_owned(),
-        Cause::NothingUndone => "nothing that it received is undone, nothing that it sent is lost".to_owned(),
+        Cause::NotConcerned => "the failure cannot affect this role".to_owned(),
+        Cause::NothingUndone => "no message that it received is rolled back, and none that it sent is lost".to_owned(),
         Cause::Failed { kind, mode } => {
             format!("it failed ({}), {}", kind_text(*kind), resume_text(*mode, line))
         }
         Cause::Orphan { from, index, label, sender_at } => {
             let from = image.role_name(*from);
             let message = message_text(*index, label);
-            format!("it received {message} from {from}, and {from} goes back to {sender_at}, before it sent that")
+            format!("it received {message} from {from}, and {from} rolls back to {sender_at}, before it sent that")
         }
         Cause::Lost { to, index, label, receiver_failed, consumed, earlier, retention } => {
             let message = message_text(*index, label);
@@ -41,15 +41,15 @@ pub fn because(role: RoleId, line: &RoleLine, image: &Image) -> String {
                     format!("was in {to}'s mailbox, lost with {to}")
                 }
                 (Retention::Volatile, false, false) => {
-                    format!("was in {to}'s mailbox, emptied when {to} went back")
+                    format!("was in {to}'s mailbox, emptied when {to} rolled back")
                 }
                 (Retention::Volatile, true, _) => {
                     format!("must be received again by {to} and is not kept")
                 }
                 (Retention::Retained, ..) if *earlier => {
-                    format!("was kept by {to}'s supervisor, lost with it in an earlier failure")
+                    format!("was kept by {to}'s agent, lost with it in an earlier failure")
                 }
-                (Retention::Retained, ..) => format!("was kept by {to}'s supervisor, lost with it"),
+                (Retention::Retained, ..) => format!("was kept by {to}'s agent, lost with it"),
                 (Retention::Durable, ..) => format!("was on the disks of {me} and {to}, both lost"),
             };
             format!("its {message} to {to} {lost}")
@@ -75,9 +75,9 @@ fn resume_text(mode: Mode, line: &RoleLine) -> String {
         Mode::Restart => "and can only start over".to_owned(),
         Mode::Checkpoint if start => "and has no checkpoint but the start".to_owned(),
         Mode::Checkpoint => "and this is its latest checkpoint".to_owned(),
-        Mode::Stateless => "and can act again in the state where it stood".to_owned(),
+        Mode::Stateless => "and can resume in its current state".to_owned(),
         Mode::Replay if line.position == Some(line.base) => {
-            "and can run on from here with nothing to replay".to_owned()
+            "and can resume from here with nothing to replay".to_owned()
         }
         Mode::Replay => format!("and replays what it did since {}", line.base),
     }

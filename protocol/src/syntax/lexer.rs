@@ -186,7 +186,7 @@ impl Lexer<'_> {
         }
         let shown = String::from_utf8_lossy(&self.bytes[start..self.at]).into_owned();
         let shown: String = shown.chars().take(20).collect();
-        let message = format!("`{}` cannot stand here", shown.escape_debug());
+        let message = format!("`{}` is not allowed here", shown.escape_debug());
         let hint = match shown.chars().next() {
             Some('\u{2018}'..='\u{201f}') => "this is a typographic (curly) quote; write `\"`",
             Some('\u{ff01}'..='\u{ff5e}') => "this is a full-width character; retype it in ASCII",

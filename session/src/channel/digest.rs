@@ -83,7 +83,7 @@ impl Digests {
         let outline = at.checked_sub(first).and_then(|at| self.outlines.get(at));
         Repeated::Differs(match (outline, value) {
             (Some(outline), Some(value)) => outline.difference(&value),
-            _ => "where is not known any more".to_owned(),
+            _ => "the difference can no longer be located".to_owned(),
         })
     }
 
@@ -241,7 +241,7 @@ mod tests {
         }
         assert_eq!(digests.outlines.len(), OUTLINES);
         let old = digests.compare(1, &raw(r#"{"n":-1}"#));
-        assert_eq!(old, Repeated::Differs("where is not known any more".to_owned()));
+        assert_eq!(old, Repeated::Differs("the difference can no longer be located".to_owned()));
         let newest = digests.known.len() as u64;
         let place = Repeated::Differs("it differs at `.n`".to_owned());
         assert_eq!(digests.compare(newest, &raw(r#"{"n":-1}"#)), place);

@@ -273,7 +273,7 @@ mod tests {
         assert_eq!(checkpoints.known(), 6);
         assert_eq!(checkpoints.answered(8, false), None);
         assert_eq!(checkpoints.ask(|_| true).map(|(after, next)| (after, next.position)), Some((6, 10)));
-        assert_eq!(checkpoints.answered(12, true), None, "an answer to nothing");
+        assert_eq!(checkpoints.answered(12, true), None, "received a response without a request");
         assert_eq!((checkpoints.known(), checkpoints.pending()), (6, 1));
     }
 

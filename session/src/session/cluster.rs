@@ -144,7 +144,7 @@ impl Session {
                 (_, Some(mut scope)) if scope.role.reached => reports::acknowledge(&mut scope),
                 // It acknowledges when it has reached its position.
                 (_, Some(_)) => {}
-                (_, None) => self.effects.fault(id, "is to be left alone, and is not here"),
+                (_, None) => self.effects.fault(id, "should continue unaffected, but does not run on this agent"),
             }
         }
         let mut restarts = restore.roles.iter().filter_map(|role| role.restart.as_ref());
@@ -216,7 +216,7 @@ impl Session {
         let restart = Restart { config: &self.config, id, incarnation, order, orders, draining };
         let role = restart.role(&mut self.roles, &mut self.disk.kept, &mut self.links, now);
         let Some((launch, role)) = role.and_then(|role| Some((restart.launch(&role)?, role))) else {
-            return self.effects.fault(id, "an order that does not fit its protocol is ignored");
+            return self.effects.fault(id, "ignored a directive that does not match its protocol");
         };
         if is_new_here {
             self.disk.adopt(id, &role);
@@ -233,7 +233,8 @@ impl Session {
             let lost = |peer: &RoleId| orders.get(peer.index()).map_or(0, |sender| sender.lost.get(id));
             let Some((peer, _)) = role.inboxes.iter().find(|(peer, inbox)| inbox.held() < lost(peer)) else { continue };
             let peer = self.config.image.role_name(*peer);
-            let text = format!("lacks messages that {peer} has lost with its disk: is the data folder an older copy?");
+            let text =
+                format!("lacks messages that {peer} has lost with its disk: is the data directory an outdated copy?");
             self.effects.warn(id, text);
             let mut scope = Scope { id, role, config: &self.config, effects: &mut self.effects };
             self.processes.end(&mut scope);
@@ -340,7 +341,10 @@ impl Session {
     /// The messages of a role that moves here cannot be fetched. They count as lost with their agent.
     pub fn bereft(&mut self, lacking: Lacking) {
         let Lacking { role, incarnation, history, former } = lacking;
-        self.effects.warn(role, format!("comes from agent `{}`, and its messages cannot be had there", former.agent));
+        self.effects.warn(
+            role,
+            format!("was moved from agent `{}`, and its messages cannot be fetched from there", former.agent),
+        );
         let (kind, cause, last_words) = (FailureKind::Supervisor, FailureCause::SupervisorLost, String::new());
         self.effects.report(role, incarnation, Wanted::Never, |session, generation, role, incarnation| {
             AgentReport::ReportFailure {

@@ -70,21 +70,21 @@ pub(super) fn role(config: &Config, id: RoleId, role: &Role, interruption: Optio
 fn waits_for(config: &Config, id: RoleId, role: &Role) -> String {
     let waits = match (&role.stage, role.wait) {
         (Stage::Starting, _) => "is being started",
-        (Stage::Alive, _) if role.departure == Departure::Asked => "is about to go on in another process",
+        (Stage::Alive, _) if role.departure == Departure::Asked => "is about to continue in another process",
         (Stage::Alive, _) if role.held && config.recovery.0 == 0 => "waits for the others to start",
         (Stage::Alive, _) if role.held => "waits for a recovery",
-        (Stage::Alive, None) if role.is_through() => "has done its last event, and its process has not ended",
+        (Stage::Alive, None) if role.is_through() => "has finished its last event, but its process has not exited",
         (Stage::Alive | Stage::Exited(_), Some(Wait::Message | Wait::Room)) => {
             return awaits(config, id, role).map_or_else(
-                || "waits for a message that it has had before to come again".to_owned(),
+                || "waits for a message to be redelivered".to_owned(),
                 |awaits| awaits.sentence(&config.image),
             );
         }
         (Stage::Alive, None) | (Stage::Over | Stage::Exited(_) | Stage::Dying(_), _) => return String::new(),
         (Stage::Alive, Some(Wait::Disk)) => "waits for messages to be written to disk",
         (Stage::Alive, Some(Wait::Stored)) => "waits for its checkpoints to be stored",
-        (Stage::Alive, Some(Wait::Others)) => "waits for others to save their states (`max_rollback`)",
-        (Stage::Alive, Some(Wait::Reader)) => "does not read what it is sent",
+        (Stage::Alive, Some(Wait::Others)) => "waits for other roles to checkpoint (`max_rollback`)",
+        (Stage::Alive, Some(Wait::Reader)) => "is not reading its input",
         (Stage::Alive, Some(Wait::Stable | Wait::Kept | Wait::Outside)) => match awaits(config, id, role) {
             Some(awaits) => return awaits.sentence(&config.image),
             None => "waits for the stable line to rise",
@@ -92,7 +92,7 @@ fn waits_for(config: &Config, id: RoleId, role: &Role) -> String {
         (Stage::Alive, Some(Wait::Relief)) => "is close to a limit, and waits for the cluster to request checkpoints",
         (Stage::Alive, Some(Wait::Outputs)) => "waits for the cluster to commit its outputs",
         (Stage::Alive, Some(Wait::Cluster)) if config.is_external(id) => "waits for the cluster to record a question",
-        (Stage::Alive, Some(Wait::Cluster)) => "waits for the cluster to take note of a step",
+        (Stage::Alive, Some(Wait::Cluster)) => "waits for the cluster to record a step",
     };
     waits.to_owned()
 }

@@ -197,7 +197,7 @@ impl Processes {
                 .unwrap_or_default()
         };
         for (id, key) in late.map(|(id, finishing)| (*id, key(finishing))).collect::<Vec<_>>() {
-            effects.warn(id, format!("is killed in step {key:?}, for which a recovery has waited in vain"));
+            effects.warn(id, format!("was killed in step {key:?}, because a recovery timed out waiting for it"));
             self.finished(effects, id);
         }
     }

@@ -95,7 +95,8 @@ impl Session {
         for (&id, role) in &mut self.roles {
             if is_due(role.lingers_at(), now) {
                 role.warned.lingers = true;
-                self.effects.warn(id, "has done its last event and does not end: the session waits for its process");
+                self.effects
+                    .warn(id, "has finished its last event but has not exited: the session waits for its process");
             }
             let timeout = self.config.stall_timeout(id);
             let Some(timeout) = timeout.filter(|_| is_due(role.stalls_at(timeout), now)) else { continue };

@@ -35,7 +35,7 @@ pub enum Rejection {
     #[error("no session `{0}`")]
     UnknownSession(SessionId),
     /// A session of that id exists, with another content.
-    #[error("session `{0}` exists already, with another protocol or deployment")]
+    #[error("session `{0}` already exists, with another protocol or deployment")]
     SessionExists(SessionId),
     /// No such protocol.
     #[error("no protocol `{0}`")]
@@ -52,7 +52,7 @@ pub enum Rejection {
     #[error("agent `{0}` holds no lease")]
     UnknownAgent(AgentId),
     /// From a process that has been replaced.
-    #[error("incarnation {named} of the role is over, {current} is current")]
+    #[error("incarnation {named} of the role is stale, {current} is current")]
     StaleIncarnation {
         /// The current one.
         current: Incarnation,
@@ -81,7 +81,8 @@ pub enum Rejection {
     },
     /// A session of that name has ended and is remembered.
     #[error(
-        "session `{session}` {outcome}{}, and its name is taken while it is remembered: delete it, or take another name",
+        "session `{session}` {outcome}{}, and its name is taken until it is deleted: delete it, or choose another \
+         name",
         .reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default()
     )]
     NameTaken {
@@ -93,7 +94,7 @@ pub enum Rejection {
         reason: Option<String>,
     },
     /// About another session of the same name.
-    #[error("session `{session}` of generation {named} is over, the one of that name has generation {current}")]
+    #[error("generation {named} of session `{session}` is stale, generation {current} is current")]
     StaleGeneration {
         /// The name.
         session: SessionId,
@@ -103,7 +104,7 @@ pub enum Rejection {
         named: Generation,
     },
     /// About an order that another one has replaced.
-    #[error("order {named} is not the last one, {current} is")]
+    #[error("directive {named} is stale, {current} is current")]
     StaleOrder {
         /// The last one.
         current: u64,
@@ -131,19 +132,19 @@ pub enum Rejection {
     #[error("session `{0}` is not paused")]
     NotPaused(SessionId),
     /// No other agent can take the role.
-    #[error("no other local supervisor can run role `{role}`")]
+    #[error("no other agent can run role `{role}`")]
     NowhereElse {
         /// Its name.
         role: String,
     },
     /// The session is busy with a recovery.
-    #[error("session `{0}` is being recovered: ask again once it runs")]
+    #[error("session `{0}` is being recovered: retry once it is running")]
     Recovering(SessionId),
     /// A token of that name exists.
-    #[error("there is a token `{0}` already: revoke it first, or take another name")]
+    #[error("token `{0}` already exists: revoke it first, or choose another name")]
     TokenExists(TokenName),
     /// Something that comes before it is missing: it may be on its way.
-    #[error("output {named} comes where {next} is the next")]
+    #[error("received output {named}, expected output {next}")]
     Early {
         /// The one that is the next.
         next: u64,

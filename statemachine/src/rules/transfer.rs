@@ -16,7 +16,7 @@ use crate::ids::{AgentId, EntryTime};
 use crate::limits;
 use crate::recovery::FailedRole;
 use crate::rules::context::RuleContext;
-use crate::rules::{placement, crash_loop};
+use crate::rules::{crash_loop, placement};
 use crate::session::{Home, Role, Session};
 
 /// The destination has acknowledged a role. Returns whether that commits a transfer.

@@ -79,7 +79,7 @@ impl Logs {
     /// With what an earlier agent left there.
     pub(super) fn open(medium: Medium, room: Room) -> Self {
         let found = medium.found().unwrap_or_else(|error| {
-            tracing::warn!(%error, "what workers said under an earlier agent cannot be read");
+            tracing::warn!(%error, "cannot read the worker logs of an earlier agent");
             Vec::new()
         });
         let mut logs =
@@ -233,7 +233,7 @@ impl Logs {
         // A line may begin before the end of a part and end after it.
         let longest = 2 * (self.room.part() + CHUNK);
         self.medium.read(&name(process, log, part.first), longest).unwrap_or_else(|error| {
-            tracing::warn!(%error, session = %process.session.0, "a part of what a worker said cannot be read");
+            tracing::warn!(%error, session = %process.session.0, "cannot read a segment of a worker log");
             Vec::new()
         })
     }
@@ -268,7 +268,7 @@ impl Logs {
         log.torn = written.is_err();
         if let Err(error) = written {
             if !std::mem::replace(&mut self.failing, true) {
-                tracing::warn!(%error, "what workers say is not kept for now");
+                tracing::warn!(%error, "worker logs are temporarily not stored");
             }
             return;
         }
@@ -336,7 +336,7 @@ impl Logs {
         let Some(part) = log.parts.pop_front() else { return false };
         self.cost -= part.bytes + PART_COST;
         if let Err(error) = self.medium.remove(&name(process, log, part.first)) {
-            tracing::warn!(%error, session = %process.session.0, "a part of what a worker said stays on the disk");
+            tracing::warn!(%error, session = %process.session.0, "cannot delete a segment of a worker log");
         }
         if log.parts.is_empty() && log.over {
             self.processes.remove(process);

@@ -29,7 +29,7 @@ impl Actor {
     fn shown(&self, role: RoleNow) -> v1::RoleNow {
         let pid = self.workers.get(&role.role).and_then(Worker::pid).unwrap_or_default();
         let is_stuck = self.writing.is_some() && self.host.store.as_ref().is_some_and(Store::waits_for_room);
-        let waits_for = if is_stuck { "waits for room on the disk of its host".to_owned() } else { role.waits_for };
+        let waits_for = if is_stuck { "waits for free disk space on its host".to_owned() } else { role.waits_for };
         v1::RoleNow {
             role: role.role.0.into(),
             incarnation: role.incarnation.0,
@@ -57,7 +57,7 @@ fn halted(pid: u32, idle: Duration, mute: bool) -> &'static str {
     match process.map(|process| process.state) {
         Some('T' | 't') => "was stopped by a signal",
         // Every process is in this state for moments.
-        Some('D') if idle > HANG_THRESHOLD => "hangs in the kernel",
+        Some('D') if idle > HANG_THRESHOLD => "is blocked in the kernel",
         _ if mute && idle > HANG_THRESHOLD => {
             "has written nothing since it started (does it flush its standard output?)"
         }

@@ -83,7 +83,7 @@ async fn play(
     let (client, id, has_web) = (embedded::client(site, global)?, start.id.clone(), web.is_some());
     start.app = embedded::deploy(site, global, revision).await?.app;
     if !client.start_app_session(start).await? {
-        say(&format!("session {} exists already, and keeps its first input", shown(&id)));
+        say(&format!("session {} already exists, and keeps its first input", shown(&id)));
         resume(&client, &id).await?;
     }
     if let Some(web) = web {

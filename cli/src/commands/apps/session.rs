@@ -78,7 +78,7 @@ pub(in crate::commands) fn start(
         let client = client(global)?;
         let created = client.start_app_session(request).await?;
         if !created {
-            say(&format!("session {} exists already, and keeps its first input", shown(&id)));
+            say(&format!("session {} already exists, and keeps its first input", shown(&id)));
         }
         if watches || args.wait {
             return attend(&client, &id, watches, output).await;

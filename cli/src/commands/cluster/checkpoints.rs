@@ -142,7 +142,7 @@ pub(super) fn verify<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Incl
 }
 
 fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
-    const CUT: &str = "it is cut: its checkpoints are incomplete";
+    const CUT: &str = "it is truncated: its checkpoints are incomplete";
     let mut file = rekindle_files::open(path, Links::Followed)?;
     let mut included = Vec::new();
     if file.metadata()?.len() == contents.state_end {
@@ -165,7 +165,7 @@ fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
     let mut checksum = Vec::new();
     file.inner.take(blake3::OUT_LEN as u64 + 1).read_to_end(&mut checksum)?;
     if file.hasher.finalize() != *checksum {
-        bail!("it is damaged: its checkpoints are not the bytes that were written");
+        bail!("it is damaged: the checksum of its checkpoints does not match");
     }
     Ok(included)
 }

@@ -55,7 +55,7 @@ pub(super) fn list(stale: bool, global: &Global, output: &Output) -> Result<Exit
         members: status.nodes.into_iter().map(Member::try_from).collect::<Result<_, _>>()?,
     };
     output.value(&members, |members| {
-        let mut rows = vec![["NODE", "ENDPOINT", "ROLE", "VOTES", "HAS LOG UP TO"].map(str::to_owned).to_vec()];
+        let mut rows = vec![["NODE", "ENDPOINT", "ROLE", "VOTES", "LAST LOG INDEX"].map(str::to_owned).to_vec()];
         rows.extend(members.members.iter().map(|member| {
             let votes = if member.votes { "yes" } else { "not yet" };
             let matched = member.matched_index.map_or_else(|| "?".to_owned(), |index| index.to_string());
@@ -103,7 +103,7 @@ pub(super) fn replace(
                 .endpoint
         };
         let new = client.replace_node(node, &endpoint).await?;
-        say(&format!("node {node} is no member any more"));
+        say(&format!("node {node} is no longer a member"));
         await_newcomer(&client, new, &endpoint, newcomer, global, output).await
     })
 }
@@ -122,13 +122,13 @@ async fn await_newcomer(
     let members = client.get_status(v1::GetStatusRequest::default()).await?.nodes;
     let through: Vec<String> = members.into_iter().map(|member| member.endpoint).filter(|it| it != endpoint).collect();
     let command = node_command::joining(node, endpoint, &through, global);
-    say(&format!("there is a place for node {node}; start it on its host, with an empty data directory:\n  {command}"));
+    say(&format!("node {node} is registered; start it on its host, with an empty data directory:\n  {command}"));
     let votes = !newcomer.no_wait;
     if votes {
         follow(client, None, endpoint).await?;
     }
     output.value(&Changed { node, votes }, |changed| {
-        if changed.votes { format!("node {node} votes") } else { format!("node {node} can be started") }
+        if changed.votes { format!("node {node} is a voter") } else { format!("node {node} can be started") }
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -143,7 +143,7 @@ pub(crate) async fn follow(client: &Client, node: Option<u64>, endpoint: &str) -
         let news = match client.get_status(v1::GetStatusRequest::default()).await {
             Ok(status) => match progress(&status, node, endpoint)? {
                 Progress::Votes => return Ok(!said.is_empty()),
-                Progress::Gone => anyhow::bail!("the node at {endpoint} was removed before it had a vote"),
+                Progress::Gone => anyhow::bail!("the node at {endpoint} was removed before it became a voter"),
                 Progress::On(news) => news,
             },
             // It goes on once there is a leader again.
@@ -177,20 +177,20 @@ fn progress(status: &v1::Status, node: Option<u64>, endpoint: &str) -> Result<Pr
         Some(matched) if matched * 10 < end * 9 => {
             format!("node {id} has {} % of the log", matched * 10 / end * 10)
         }
-        Some(_) => format!("node {id} has the log, and votes once it has kept up for a while"),
+        Some(_) => format!("node {id} has the log, and becomes a voter once it has kept up for a while"),
     }))
 }
 
 pub(super) fn promote(node: u64, global: &Global, output: &Output) -> Result<ExitCode> {
     block_on(async { Ok(client(global)?.promote_node(node).await?) })?;
-    output.value(&Changed { node, votes: true }, |_| format!("node {node} votes"))?;
+    output.value(&Changed { node, votes: true }, |_| format!("node {node} is a voter"))?;
     Ok(ExitCode::SUCCESS)
 }
 
 pub(super) fn remove(node: u64, global: &Global, output: &Output) -> Result<ExitCode> {
     block_on(async { Ok(client(global)?.remove_node(node).await?) })?;
     output.value(&Changed { node, votes: false }, |_| {
-        format!("node {node} is no member any more; if it runs, it ends by itself")
+        format!("node {node} is no longer a member; if it is running, it exits by itself")
     })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -66,7 +66,7 @@ fn report(file: &Path, contents: &Contents, missing: usize, output: &Output) -> 
     let checkpoints = contents.blobs.len() - missing;
     output.value(&Saved { file, contents, checkpoints, missing_checkpoints: missing }, |_| {
         let Contents { cluster, index, sessions, protocols, release, .. } = contents;
-        let state = if missing == 0 { "is whole".to_owned() } else { format!("lacks {missing} large checkpoints, and is otherwise intact") };
+        let state = if missing == 0 { "is intact".to_owned() } else { format!("lacks {missing} large checkpoints, and is otherwise intact") };
         format!(
             "{} {state}: cluster `{cluster}` up to entry {index}, with {sessions} unfinished sessions, {protocols} protocols and \
              {checkpoints} large checkpoints, written by version {release}",
@@ -127,8 +127,9 @@ async fn download(client: &Client, draft: &mut Draft, file: &Path, global: &Glob
     let mut pieces = client.save_cluster().await?;
     loop {
         let next = timeout(global.timeout, pieces.message()).await;
-        let next = next.context("the cluster sends no more\nhint: a large state takes a longer --timeout")?;
-        let next = next.map_err(|status| anyhow!("the cluster sends no more: {}", status.message()));
+        let next =
+            next.context("the download of the snapshot timed out\nhint: a large state needs a longer --timeout")?;
+        let next = next.map_err(|status| anyhow!("the download of the snapshot failed: {}", status.message()));
         let Some(piece) = next? else { break };
         draft.write_all(&piece.data).with_context(|| unwritten(file))?;
     }
@@ -183,10 +184,10 @@ pub(super) fn how_it_begins(restored: &Restored, folder: &Path, endpoint: &str, 
     let command = super::node_command::founding(*node, endpoint, cluster, folder, global);
     let folder = shell_word(folder);
     format!(
-        "{folder} is that of node {node}, which begins a new cluster `{cluster}` with {} sessions that go on. Start it:\n  \
-         {command}\n\
-         then further nodes, for which `rekindle cluster add` prints the commands,\n\
-         and agents, with empty folders too. No node and no agent of the old cluster may run any more\n",
+        "{folder} is the data directory of node {node}, the first node of a new cluster `{cluster}` with {} \
+         unfinished sessions. Start it:\n  {command}\n\
+         then add further nodes, for which `rekindle cluster add` prints the commands,\n\
+         and agents, also with empty data directories. All nodes and agents of the old cluster must be stopped\n",
         from.sessions
     )
 }

@@ -74,7 +74,7 @@ fn create(
     }
     let made = Made { token: name, token_file: file, right: right.word(), sessions };
     output.value(&made, |made| {
-        format!("{} holds token `{}`: it is shown with --token-file", made.token_file.display(), made.token)
+        format!("{} holds token `{}`: pass it with --token-file", made.token_file.display(), made.token)
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -124,6 +124,6 @@ struct Revoked<'a> {
 fn revoke(name: &str, global: &Global, output: &Output) -> Result<ExitCode> {
     let request = v1::RevokeTokenRequest { name: name.to_owned(), ..Default::default() };
     block_on(async { Ok(client(global)?.revoke_token(request).await?) })?;
-    output.value(&Revoked { token: name, revoked: true }, |_| format!("token `{name}` is worth nothing any more"))?;
+    output.value(&Revoked { token: name, revoked: true }, |_| format!("token `{name}` is revoked"))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -65,8 +65,8 @@ fn is_deployment(args: &ProtocolCodegen) -> bool {
 
 fn from_deployment(args: &ProtocolCodegen) -> Result<Source> {
     if args.protocol.is_some() || !args.include.is_empty() || args.mode.is_some() {
-        let flags = "--protocol, --include and --mode go with a Scribble module";
-        return Err(exit::usage(format!("{flags}; a deployment file has them itself")));
+        let flags = "--protocol, --include and --mode apply only to a Scribble module";
+        return Err(exit::usage(format!("{flags}; a deployment file sets them itself")));
     }
     let file = DeploymentFile::read(&args.file)?;
     let (program, image) = file.protocol(args.file.parent().unwrap_or(Path::new("")), &args.sizes.by_family())?;

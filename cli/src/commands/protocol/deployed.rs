@@ -24,7 +24,7 @@ pub(super) fn read(args: &ProtocolTable) -> Result<(Image, Deployment)> {
 fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
     if args.protocol.is_some() || !args.include.is_empty() {
         return Err(exit::usage(
-            "--protocol and --include go with a Scribble module; a deployment file has them itself",
+            "--protocol and --include apply only to a Scribble module; a deployment file sets them itself",
         ));
     }
     let file = DeploymentFile::read(&args.file)?;

@@ -42,6 +42,6 @@ fn text_of(plan: &Plan) -> String {
         ));
     }
     let stable: Vec<String> = plan.stable.iter().map(|(role, position)| format!("{role} {position}")).collect();
-    text.push_str(&format!("nobody ever goes back further than to {}\n", stable.join(", ")));
+    text.push_str(&format!("no role ever rolls back further than {}\n", stable.join(", ")));
     text
 }

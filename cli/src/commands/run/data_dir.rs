@@ -38,12 +38,12 @@ impl DataFolder {
         let Some(folder) = given else {
             remove_leftovers(&std::env::temp_dir());
             let folder = tempfile::Builder::new().prefix(TEMPORARY).tempdir();
-            let folder = folder.context("cannot make a temporary folder; the variable TMPDIR says where")?;
+            let folder = folder.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
             rekindle_files::create_new(&folder.path().join(MARK))?;
             return Ok(DataFolder::Temporary(folder));
         };
         rekindle_files::own_folder(&folder, &["addresses", "agent", "node-1"], Links::Followed)
-            .with_context(|| format!("cannot use the folder {}", folder.display()))?;
+            .with_context(|| format!("cannot use the directory {}", folder.display()))?;
         // It may be what a killed run has left. Whoever names it wants to keep it.
         drop(fs::remove_file(folder.join(MARK)));
         // Workers have another current folder.
@@ -70,10 +70,11 @@ impl DataFolder {
                 for (flag, value) in variables.chain(blobs).chain(from) {
                     command.push_str(&format!(" --{flag} {}", shell_word(&value)));
                 }
-                format!("to go on, run: {}", summary.go_on_with.insert(command))
+                format!("to resume, run: {}", summary.go_on_with.insert(command))
             }
             DataFolder::Temporary(_) => {
-                "it cannot go on, its data was in a temporary folder; keep it with --data-dir".to_owned()
+                "it cannot be resumed, because its data was in a temporary directory; use --data-dir to keep it"
+                    .to_owned()
             }
         };
         say(&format!("hint: {hint}"));

@@ -83,7 +83,7 @@ impl<'a> Follower<'a> {
             && let Some(output) = self.pending.pop_front()
         {
             let gap = output.gap().map(|gap| format!("{GAP}… {gap}\n")).unwrap_or_default();
-            let text = format!("{gap}{GAP}{} gives out {}\n", shown(&output.role), shown(output.data.get()));
+            let text = format!("{gap}{GAP}{} emits {}\n", shown(&output.role), shown(output.data.get()));
             bytes += text.len();
             lines.insist(text.into_bytes());
         }

@@ -93,7 +93,7 @@ pub(super) async fn checkpoint(
             output.value(&Saved { session, stable }, |saved| {
                 let places = saved.stable.iter().map(|(role, position)| format!("{} at {position}", shown(role)));
                 format!(
-                    "whatever fails, session {session} goes on from here: {}",
+                    "after any failure, session {session} resumes from here or later: {}",
                     places.collect::<Vec<_>>().join(", ")
                 )
             })?;
@@ -108,14 +108,14 @@ pub(super) async fn checkpoint(
         if Instant::now() >= end {
             let late: Vec<&str> = now.behind(&asked).map(|role| role.name.as_str()).collect();
             let who = if late.is_empty() {
-                "none of them goes on".to_owned()
+                "no role is making progress".to_owned()
             } else {
-                format!("behind are {}", late.join(", "))
+                format!("waiting for {}", late.join(", "))
             };
             bail!(
-                "session {session} has not come to a border at which all its roles saved their state: {}\n\
-                 hint: it is asked for and may still come; `session show` says what each role waits for, and `protocol check` \
-                 of the deployment which of them can only start over",
+                "session {session} has not reached a border at which all its roles have a checkpoint: {}\n\
+                 hint: the request stays in effect; `session show` shows what each role waits for, and `protocol \
+                 check` of the deployment lists the roles that cannot checkpoint",
                 shown(&who)
             );
         }

@@ -33,7 +33,7 @@ pub(super) fn logs(asked: SessionLogs, global: &Global, output: &Output) -> Resu
         }
         let unheard: Vec<_> = reader.unheard().collect();
         if !any && !unheard.is_empty() {
-            bail!("{}\nhint: `rekindle agent list` shows which agents live", unheard.join("; "));
+            bail!("{}\nhint: `rekindle agent list` shows which agents are connected", unheard.join("; "));
         }
         let warning = output.paint_error(Tone::Change, "warning:");
         for what in &unheard {

@@ -55,8 +55,8 @@ async fn ended(client: &Client, session: &str) -> Result<ExitCode> {
     let phase = SessionPhase::from_wire(summary.phase)?;
     ensure!(
         !matches!(phase, SessionPhase::Failed | SessionPhase::Cancelled),
-        "session {session} has ended before it was complete, and gives out no more\n\
-         hint: `rekindle session show {session}` says why"
+        "session {session} ended without completing, and emits no more outputs\n\
+         hint: `rekindle session show {session}` shows why"
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -24,7 +24,8 @@ pub(super) fn query(session: &str, role: &str, global: &Global, output: &Output)
         let request = v1::QueryRoleRequest { session: session.to_owned(), role: role.to_owned() };
         let Some(v1::Published { incarnation, ms_ago, data }) = client(global)?.query_role(request).await? else {
             bail!(
-                "{} has published nothing\nhint: its worker does so with a line `publish` (docs/reference/worker-api.md)",
+                "{} has published nothing\n\
+                 hint: a worker publishes a value with a `publish` line (docs/reference/worker-api.md)",
                 shown(role)
             );
         };

@@ -39,7 +39,9 @@ pub(super) fn move_role(
         client(global)?.move_role(request).await?;
         let where_to = to.map_or_else(|| "another agent".to_owned(), |to| format!("agent {to}"));
         output.value(&Moves { session, role, to, moves: true }, |_| {
-            format!("role {role} of session {session} goes to {where_to} from where nothing is done twice")
+            format!(
+                "role {role} of session {session} moves to {where_to} at the next position where no work is repeated"
+            )
         })?;
         Ok(ExitCode::SUCCESS)
     })

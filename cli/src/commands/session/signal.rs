@@ -38,7 +38,7 @@ pub(super) fn say(
 ) -> Result<ExitCode> {
     let Words { role, to, label, payload } = words;
     serde_json::from_str::<&RawValue>(payload).map_err(|error| {
-        exit::usage(format!("the payload is no JSON: {error}\nhint: a text needs quotes: '\"yes\"'"))
+        exit::usage(format!("the payload is not JSON: {error}\nhint: a string needs quotes: '\"yes\"'"))
     })?;
     block_on(async {
         let client = client(global)?;
@@ -54,12 +54,12 @@ pub(super) fn say(
             })?;
             if known.ended_at_ms > 0 {
                 let phase = SessionPhase::from_wire(summary.phase)?.word();
-                bail!("session {session} is over, nobody says anything there any more: it is {phase}");
+                bail!("session {session} has ended and accepts no signals: it is {phase}");
             }
             if !found.outside {
                 let outside = format!("{OUTSIDE:?}");
                 bail!(
-                    "{} says what its program does: only a role whose `command` is {outside} is told what to say",
+                    "{} is not an external role: only a role whose `command` is {outside} accepts signals",
                     shown(role)
                 );
             }
@@ -82,8 +82,8 @@ pub(super) fn say(
                     );
                 }
                 bail!(
-                    "{} has something else to say there: it was given {given} messages so far, and this one is meant to come after \
-                     {after}",
+                    "{} already has a different signal at that position: it has {given} signals so far, and this \
+                     one was to come after {after}",
                     shown(role)
                 );
             }
@@ -93,7 +93,7 @@ pub(super) fn say(
             }
             if !comes_back || found.done || Instant::now() >= end {
                 bail!(
-                    "{} cannot say `{}` now\nhint: what may come next is {}; --to says to whom, for later",
+                    "{} cannot send `{}` now\nhint: the protocol allows {}; with --to, the signal is queued for later",
                     shown(role),
                     shown(label),
                     if next.is_empty() { "not known".to_owned() } else { next.join(" or ") }
@@ -106,7 +106,7 @@ pub(super) fn say(
         let request =
             v1::SayRequest { session: session_id, generation, role: role_name, saying, after, ..Default::default() };
         client.say(request).await?;
-        output.value(words, |_| format!("{} is to say `{}`", shown(role), shown(label)))?;
+        output.value(words, |_| format!("{} will send `{}`", shown(role), shown(label)))?;
         Ok(ExitCode::SUCCESS)
     })
 }

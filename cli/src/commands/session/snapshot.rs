@@ -52,8 +52,9 @@ async fn write(client: &Client, session: &str, file: &Path, blobs: Option<&str>)
     // Recorded steps are worth keeping even at the start: a new session does not run them again.
     if saved.roles.iter().all(|role| role.position == 0 && role.steps.is_empty()) {
         bail!(
-            "session {session} has no border yet at which all its roles saved their state: it would begin at its start\n\
-             hint: `rekindle session checkpoint {session}` has them save it"
+            "session {session} has no border yet at which all its roles have a checkpoint: the snapshot would be \
+             its initial state\n\
+             hint: `rekindle session checkpoint {session}` requests checkpoints"
         );
     }
     for _ in 0..TRIES {
@@ -68,7 +69,7 @@ async fn write(client: &Client, session: &str, file: &Path, blobs: Option<&str>)
         saved = later;
     }
     bail!(
-        "session {session} saves new states faster than they are copied\n\
-         hint: with a greater `checkpoint_every` they stay for longer"
+        "session {session} saves new checkpoints faster than they can be copied\n\
+         hint: a larger `checkpoint_every` keeps each for longer"
     )
 }

@@ -117,7 +117,7 @@ pub(super) fn lines(session: &v1::Session, size: Size, colour: bool) -> Vec<Stri
 }
 
 fn headline(session: &v1::Session, summary: &v1::SessionSummary, width: usize, colour: bool) -> String {
-    let phase = SessionPhase::from_wire(summary.phase).map_or("of a newer cluster", Closed::word);
+    let phase = SessionPhase::from_wire(summary.phase).map_or("unknown phase", Closed::word);
     let done = session.roles.iter().filter(|role| role.done).count();
     let begun = SystemTime::UNIX_EPOCH + Duration::from_millis(summary.started_at_ms);
     let age = begun.elapsed().map(|age| format!(" for {}", lasting(age))).unwrap_or_default();

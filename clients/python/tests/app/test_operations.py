@@ -80,7 +80,7 @@ def test_a_cluster_is_rebuilt_from_one_node_while_a_session_runs(tmp_path):
         survivor = old.leader() % 3 + 1
         lost, endpoint = {1, 2, 3} - {survivor}, old.endpoints[survivor - 1]
         rebuild = ("cluster", "rebuild", "--from", f"n{survivor}", "--data-dir", "new", "--at", endpoint)
-        assert "stop that one first" in old.rejects(*rebuild, "--accept-data-loss")
+        assert "stop that node first" in old.rejects(*rebuild, "--accept-data-loss")
         index = old.status()["last_log_index"]
         until(lambda: old.metrics(survivor)["rekindle_applied_index"] >= index)
         old.kill(survivor)

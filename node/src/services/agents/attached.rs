@@ -156,9 +156,9 @@ impl Attached {
                 self.service.hub.read(logs);
                 true
             }
-            Some(FromAgent::Hello(_)) => self.refuse(RequestError::invalid("`hello` comes once")),
+            Some(FromAgent::Hello(_)) => self.refuse(RequestError::invalid("`hello` may be sent only once")),
             Some(FromAgent::Command(_)) | None => {
-                self.refuse(RequestError::invalid("a message of an agent has no kind that this release knows"))
+                self.refuse(RequestError::invalid("an agent sent a message of a kind that this release does not know"))
             }
         }
     }
@@ -197,7 +197,7 @@ impl Attached {
             return Err(RequestError::invalid("a report names no generation"));
         }
         if matches!(report, AgentReport::LetGo { agent, .. } if *agent != self.agent) {
-            return Err(RequestError::invalid("an agent lets go of its own roles only"));
+            return Err(RequestError::invalid("an agent may release only its own roles"));
         }
         Ok(Report { request_id: said.request_id, id, command, bytes: said.command.len() })
     }
@@ -248,7 +248,7 @@ impl Attached {
 
     /// Ends the stream with the reason; the agent goes on elsewhere.
     fn refuse(&self, error: RequestError) -> bool {
-        tracing::info!(agent = %self.agent, %error, "the stream of an agent ends");
+        tracing::info!(agent = %self.agent, %error, "an agent's stream closed");
         self.outlet.refuse(error);
         false
     }

@@ -18,8 +18,8 @@ impl Times {
     pub(super) fn parse(schedule: &Schedule) -> Result<Self, String> {
         let Schedule { name, cron, timezone, .. } = schedule;
         let cron =
-            cron.parse().map_err(|error| format!("schedule `{name}`: `{cron}` is no cron expression: {error}"))?;
-        let unknown = |_| format!("schedule `{name}`: `{timezone}` is no IANA time zone, such as `Europe/Berlin`");
+            cron.parse().map_err(|error| format!("schedule `{name}`: `{cron}` is not a cron expression: {error}"))?;
+        let unknown = |_| format!("schedule `{name}`: `{timezone}` is not an IANA time zone, such as `Europe/Berlin`");
         Ok(Times { cron, zone: timezone.parse().map_err(unknown)? })
     }
 
@@ -87,9 +87,9 @@ mod tests {
 
     #[test]
     fn bad_schedules_are_named() {
-        assert!(times("often", "UTC").is_err_and(|error| error.contains("`often` is no cron expression")));
+        assert!(times("often", "UTC").is_err_and(|error| error.contains("`often` is not a cron expression")));
         assert!(times("0 0 30 2 *", "UTC").is_err_and(|error| error.contains("matches no date")));
         assert!(times("0 0 29 2 *", "UTC").is_ok());
-        assert!(times("* * * * *", "Mars").is_err_and(|error| error.contains("`Mars` is no IANA time zone")));
+        assert!(times("* * * * *", "Mars").is_err_and(|error| error.contains("`Mars` is not an IANA time zone")));
     }
 }

@@ -39,7 +39,7 @@ pub fn heat_map(analysis: &Analysis, image: &Image) -> String {
     let width = (bars + BAR + FIGURE + MARGIN).max(legend.1 + MARGIN);
     let rows = rows(crashes);
     let height = rows.last().map_or(TOP, |(y, _)| y + ROW) + MARGIN * 2;
-    let title = escaped(&format!("{}: who is restarted by a crash", image.name));
+    let title = escaped(&format!("{}: roles restarted by a crash", image.name));
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" viewBox=\"0 0 {width} {height}\" \
          role=\"img\" aria-label=\"{title}\">\n<style>\n{STYLE}</style>\n\

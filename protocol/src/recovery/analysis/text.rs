@@ -16,14 +16,13 @@ pub fn analysis_text(analysis: &NamedAnalysis) -> String {
     let NamedAnalysis { protocol, unit, longest_run, cost, roles, advice } = analysis;
     let (redone, all) = (work(cost.redone, unit), work(cost.restarting_all, unit));
     let (restarted, count) = (cost.restarted, roles.len());
-    let mut text = format!(
-        "{protocol}: a crash restarts {restarted:.1} of {count} roles on average, and {redone} are done again\n"
-    );
+    let mut text =
+        format!("{protocol}: a crash restarts {restarted:.1} of {count} roles on average, and {redone} are repeated\n");
     let _ = match cost.share {
         Some(share) if share < NO_GAIN => {
-            writeln!(text, "restarting all would do {all} again: this is {} of it\n", percent(share))
+            writeln!(text, "restarting all would repeat {all}: this is {} of it\n", percent(share))
         }
-        _ => writeln!(text, "no gain over restarting all, which would do {all} again\n"),
+        _ => writeln!(text, "no gain over restarting all, which would repeat {all}\n"),
     };
     text.push_str(&columns(&rows(analysis)));
     text.push('\n');
@@ -33,10 +32,11 @@ pub fn analysis_text(analysis: &NamedAnalysis) -> String {
     ));
     if has_row_per_state(analysis) {
         text.push_str(
-            "a role is at its next interactions, as `protocol graph` numbers them; `in 70 %` is of its crashes there\n",
+            "a role's state is shown as its next interactions, as `protocol graph` numbers them; `in 70 %` is the \
+             share of its crashes in that state\n",
         );
     }
-    let _ = writeln!(text, "found by letting every role crash all over simulated runs of up to {longest_run} events");
+    let _ = writeln!(text, "estimated by crashing every role throughout simulated runs of up to {longest_run} events");
     text
 }
 
@@ -48,7 +48,7 @@ fn advice_text(advice: &NamedAdvice, unit: &str) -> String {
         None => String::new(),
     };
     let (now, then) = (work(advice.redone, unit), work(advice.redone_then, unit));
-    format!("what would help most: `{}`{role}: {then} done again instead of {now}\n", advice.key)
+    format!("what would help most: `{}`{role}: {then} repeated instead of {now}\n", advice.key)
 }
 
 /// A row for each place where a role can crash, or for each role if those are too many.
@@ -63,7 +63,7 @@ fn rows(analysis: &NamedAnalysis) -> Vec<Vec<String>> {
         };
         vec![crash, work(cost.redone, unit), share, who(restarts, all)]
     };
-    let headings = ["CRASH OF", "DONE AGAIN", "OF RESTARTING ALL", "WHO RESTARTS, AT WORST FROM WHERE"];
+    let headings = ["CRASH OF", "EXTRA WORK", "OF RESTARTING ALL", "RESTARTED ROLES, WORST CASE"];
     let mut rows = vec![headings.map(str::to_owned).to_vec()];
     if has_row_per_state(analysis) {
         for role in roles {

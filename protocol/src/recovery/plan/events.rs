@@ -34,9 +34,9 @@ pub(super) fn read_history(
             return Err(refuse("its machine has no such state".to_owned()));
         };
         let (direction, peer, label) = parts(text)
-            .ok_or_else(|| refuse(format!("`{text}` is no event; events read `peer!label` or `peer?label`")))?;
+            .ok_or_else(|| refuse(format!("`{text}` is not an event; events read `peer!label` or `peer?label`")))?;
         let Some(peer) = image.role(peer) else {
-            return Err(refuse(format!("`{text}` names `{peer}`, which is no role of protocol `{}`", image.name)));
+            return Err(refuse(format!("`{text}` names `{peer}`, which is not a role of protocol `{}`", image.name)));
         };
         let Some((number, edge)) = edge(state, direction, peer, label) else {
             return Err(refuse(format!("`{text}` cannot happen here; {}", expected(image, state))));

@@ -83,7 +83,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for ByRole<T> {
         let mut entries = BTreeMap::new();
         while let Some((name, value)) = access.next_entry::<String, T>()? {
             if entries.contains_key(&name) {
-                return Err(A::Error::custom(format!("role `{name}` stands here twice")));
+                return Err(A::Error::custom(format!("role `{name}` appears twice")));
             }
             entries.insert(name, value);
         }

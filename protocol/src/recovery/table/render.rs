@@ -85,7 +85,7 @@ pub fn table_text(named: &NamedTable, image: &Image) -> String {
     if image.machines.iter().any(Machine::has_loop) {
         let borders = named.borders.iter().filter(|(_, states)| !states.is_empty());
         let borders: Vec<String> = borders.map(|(role, states)| format!("{role}:{}", states.join("/"))).collect();
-        let _ = writeln!(text, "borders, where all can go on together   →   {}", borders.join(", "));
+        let _ = writeln!(text, "borders, where all roles can resume together   →   {}", borders.join(", "));
     }
     for role in &named.too_large {
         let _ =

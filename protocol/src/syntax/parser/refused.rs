@@ -53,13 +53,13 @@ const GROUP: Feature = feature("`group`", "declare a family: `role W[N]`");
 const TRANSIENT: Feature = feature("`transient`", "leave it out: what is sent is received");
 const INITIATES: Feature = feature(
     "`initiates … handle`",
-    "call an `aux global protocol` with `do`, and say what may fail as a branch of a choice",
+    "call an `aux global protocol` with `do`, and write each failure as a branch of a choice",
 );
 const CALL: Feature =
     feature("`call … returning`", "write two messages: `get(T) from A to B;` and `got(U) from B to A;`");
 const CALLS: Feature = feature("`calls`", "call an `aux global protocol` with `do`");
-const INTERRUPTIBLE: Feature = feature("`interruptible`", "say the interrupt as a branch of a choice");
-const EXCEPTIONS: Feature = feature("exceptions", "say what may fail as a branch of a choice");
+const INTERRUPTIBLE: Feature = feature("`interruptible`", "write the interrupt as a branch of a choice");
+const EXCEPTIONS: Feature = feature("exceptions", "write each failure as a branch of a choice");
 const UNORDERED: Feature = feature("`unordered`", "write `par { … } and { … }`");
 const REPEAT: Feature = feature("`repeat`", "write `rec X { … continue X; }`");
 const RUN: Feature = feature("`run` and `spawn`", "call an `aux global protocol` with `do`");
@@ -69,7 +69,7 @@ const CONDITIONAL: Feature = feature("conditions", "let a role choose: `choice a
 const ASSERT: Feature = feature("`assert`", "leave the condition out, and check it in the worker");
 const COLLECTIVE: Feature =
     feature("collective operations", "use a family: `m() from A to W[*];` or `m() from W[*] to A;`");
-const BLOCK: Feature = feature("a block behind a message", "begin it with `choice at A`, `rec X` or `par`");
+const BLOCK: Feature = feature("a block after a message", "begin it with `choice at A`, `rec X` or `par`");
 const PARALLEL: Feature = feature("`parallel`", "write `par { … } and { … }`");
 const LOOPS: Feature = feature("`while`, `for` and `loop`", "write `rec X { choice at A { … continue X; } or { … } }`");
 const PACKAGE: Feature = feature("`package`", "write `module a.b.FileName;`");

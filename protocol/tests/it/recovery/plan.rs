@@ -163,7 +163,7 @@ fn what_is_expected_is_said_in_words_of_json() {
 #[test]
 fn a_role_given_twice_is_refused() {
     let twice = with(r#""B": ["A?l1""#, r#""A": ["A?l1""#);
-    assert!(twice.starts_with("run: role `A` stands here twice at line"), "{twice}");
+    assert!(twice.starts_with("run: role `A` appears twice at line"), "{twice}");
     let failed = with(r#""kind": "worker" }"#, r#""kind": "worker" }, { "role": "B", "kind": "host" }"#);
     assert_eq!(failed, "failed[1]: role `B` has failed already in this list");
 }
@@ -174,7 +174,10 @@ fn unknown_roles_are_refused_where_they_stand() {
     assert_eq!(with(r#""B": { "recovery""#, r#""X": { "recovery""#), format!("roles: {roles}"));
     assert_eq!(with(r#""B": ["A?l1""#, r#""X": ["A?l1""#), format!("histories: {roles}"));
     assert_eq!(with(r#""role": "B""#, r#""role": "X""#), format!("failed[0]: {roles}"));
-    assert_eq!(with("B?l2", "X?l2"), "histories.A, event 2: `X?l2` names `X`, which is no role of protocol `Booking`");
+    assert_eq!(
+        with("B?l2", "X?l2"),
+        "histories.A, event 2: `X?l2` names `X`, which is not a role of protocol `Booking`"
+    );
 }
 
 #[test]
@@ -187,7 +190,10 @@ fn a_checkpoint_past_the_end_is_refused() {
 
 #[test]
 fn events_must_follow_the_machine() {
-    assert_eq!(with("B?l2", "l2"), "histories.A, event 2: `l2` is no event; events read `peer!label` or `peer?label`");
+    assert_eq!(
+        with("B?l2", "l2"),
+        "histories.A, event 2: `l2` is not an event; events read `peer!label` or `peer?label`"
+    );
     assert_eq!(with("B?l2", "B!l2"), "histories.A, event 2: `B!l2` cannot happen here; expected `B?l2` (state 2)");
     assert_eq!(with("B?l2", "B?l9"), "histories.A, event 2: `B?l9` cannot happen here; expected `B?l2` (state 2)");
     assert_eq!(

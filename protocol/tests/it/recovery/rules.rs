@@ -91,7 +91,10 @@ fn nobody_moves_when_nobody_fails() {
     let scene = ring(Volatile, [1, 2, 0]);
     assert_eq!(scene.positions(), [1, 2, 0]);
     assert_eq!(scene.restarted(), [false, false, false]);
-    assert_eq!(scene.sentence(0), "A untouched: nothing that it received is undone, nothing that it sent is lost");
+    assert_eq!(
+        scene.sentence(0),
+        "A untouched: no message that it received is rolled back, and none that it sent is lost"
+    );
 }
 
 #[test]
@@ -160,7 +163,7 @@ fn who_received_what_is_not_sent_any_more_goes_back() {
     assert_eq!(scene.positions(), [1, 1]);
     assert_eq!(
         scene.sentence(1),
-        "B back to 1 (state 2): it received message 2 (`l2`) from A, and A goes back to 1, before it sent that"
+        "B back to 1 (state 2): it received message 2 (`l2`) from A, and A rolls back to 1, before it sent that"
     );
 }
 
@@ -224,7 +227,7 @@ fn retained_messages_outlive_the_worker_and_not_its_supervisor() {
     assert_eq!(scene(Host).positions(), [0, 0]);
     assert_eq!(
         scene(Host).sentence(0),
-        "A back to 0 (state 1): its message 1 (`l1`) to B was kept by B's supervisor, lost with it"
+        "A back to 0 (state 1): its message 1 (`l1`) to B was kept by B's agent, lost with it"
     );
 }
 
@@ -277,7 +280,7 @@ fn roles_outside_the_row_are_neither_asked_nor_moved() {
     assert_eq!(line.roles[0].cause, Cause::NotConcerned);
     assert_eq!(line.roles[1].position, Some(1));
     assert_eq!(line.roles[1].received, counts(&[1, 0]));
-    assert_eq!(scene.sentence(0), "A untouched: whatever this failure undoes, it cannot reach this role");
+    assert_eq!(scene.sentence(0), "A untouched: the failure cannot affect this role");
 }
 
 #[test]
@@ -299,7 +302,7 @@ fn what_a_supervisor_took_stays_lost() {
     assert_eq!(second.positions(), [0, 0]);
     assert_eq!(
         second.sentence(0),
-        "A back to 0 (state 1): its message 1 (`l1`) to B was kept by B's supervisor, lost with it in an earlier failure"
+        "A back to 0 (state 1): its message 1 (`l1`) to B was kept by B's agent, lost with it in an earlier failure"
     );
     assert!(second.line().roles[1].lost.is_empty(), "what is sent again is kept again");
 }

@@ -237,7 +237,7 @@ fn warn_of_size(scope: &mut Scope, bytes: u64, limit: u64) {
 }
 
 fn no_room(scope: &mut Scope, rejection: &Rejection) {
-    warn_not_stored(scope, format!("{rejection}; it is as soon as there is room"));
+    warn_not_stored(scope, format!("{rejection}; it will be stored when there is capacity"));
     if scope.role.wait == Some(Wait::Stored) {
         hold_for_room(scope);
     }

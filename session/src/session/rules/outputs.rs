@@ -20,7 +20,7 @@ use crate::worker_api::WorkerLine;
 pub(super) fn emit(scope: &mut Scope, data: Box<RawValue>) -> Result<(), Halt> {
     let bytes = data.get().len();
     if bytes > OUTPUT_BYTES {
-        return Err(scope.violation(&format!("an output of {bytes} bytes; at most {OUTPUT_BYTES} are taken")));
+        return Err(scope.violation(&format!("an output of {bytes} bytes; the limit is {OUTPUT_BYTES}")));
     }
     let role = &mut *scope.role;
     if role.outputs.repeats(role.done(), bytes) {
@@ -59,7 +59,7 @@ pub(super) fn are_awaited(scope: &Scope) -> bool {
 pub(super) fn publish(scope: &mut Scope, data: Box<RawValue>, now: Instant) -> Result<(), Halt> {
     let (bytes, most) = (data.get().len(), scope.config.setup.limits.published_bytes);
     if bytes > most {
-        return Err(scope.violation(&format!("{bytes} bytes to be published; at most {most} are taken")));
+        return Err(scope.violation(&format!("{bytes} bytes to be published; the limit is {most}")));
     }
     scope.role.published = Some(Published { incarnation: scope.role.incarnation, at: now, data });
     Ok(())

@@ -22,7 +22,7 @@ pub(super) fn send(scope: &mut Scope, to: &str, label: &str, payload: &RawValue,
     }
     let compared = scope.role.digests.get(&action.peer).map(|digests| digests.compare(index, payload));
     if let Some(Repeated::Differs(place)) = compared {
-        return Err(difference(scope, &edge, &format!("{to}!{label} with another payload than before: {place}")));
+        return Err(difference(scope, &edge, &format!("{to}!{label} with a different payload than before: {place}")));
     }
     advance(scope, &edge, now);
     Ok(())
@@ -40,7 +40,7 @@ pub(super) fn receive(scope: &mut Scope, from: Option<String>, now: Instant) -> 
         if inbox.is_some_and(|inbox| inbox.held() < index) {
             return Err(Halt::Later(Wait::Message, WorkerLine::Receive { from }));
         }
-        let message = format!("cannot run again: message {index} from {name} is not kept here");
+        let message = format!("cannot be replayed: message {index} from {name} is not retained on this agent");
         return Err(Halt::Fail(FailureCause::CannotRun { message }));
     };
     hand_over(scope, sender, &message);

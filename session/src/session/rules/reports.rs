@@ -59,7 +59,7 @@ pub(in crate::session) fn disk_lost(scope: &mut Scope) {
 
 /// The cluster has rejected a report about the current process. No later report can repair that, so the session pauses.
 pub(in crate::session) fn refused(scope: &mut Scope, rejection: &Rejection, now: Instant) {
-    let message = format!("the cluster refuses what is reported of it: {rejection}");
+    let message = format!("the cluster rejected a report about it: {rejection}");
     failure(scope, FailureKind::Worker, FailureCause::CannotRun { message }, Some(now), Wanted::Never);
 }
 

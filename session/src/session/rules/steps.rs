@@ -19,9 +19,7 @@ use crate::worker_api::{StepState, SupervisorLine, WorkerLine};
 pub(super) fn begin(scope: &mut Scope, key: &str, idempotent: bool, thread: Option<u64>) -> Result<(), Halt> {
     if key.len() > STEP_KEY_BYTES {
         let length = key.len();
-        return Err(
-            scope.violation(&format!("a step whose key has {length} bytes; at most {STEP_KEY_BYTES} are taken"))
-        );
+        return Err(scope.violation(&format!("a step whose key has {length} bytes; the limit is {STEP_KEY_BYTES}")));
     }
     let (position, number) = (scope.role.done(), scope.role.steps.questions + 1);
     let command = |session, generation, role, incarnation| AgentReport::BeginStep {
@@ -63,8 +61,8 @@ pub(super) fn end(scope: &mut Scope, key: String, data: Box<RawValue>) -> Result
     }
     if length > STEP_RESULT_BYTES {
         return Err(scope.violation(&format!(
-            "the result of a step with {length} bytes; at most {STEP_RESULT_BYTES} are remembered: keep larger ones \
-             elsewhere, and give their names"
+            "the result of a step with {length} bytes; the limit is {STEP_RESULT_BYTES}: store larger results \
+             elsewhere, and return a reference"
         )));
     }
     if let Err(wait) = consult(scope, end_step(position, &key, &data)) {

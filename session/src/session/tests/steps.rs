@@ -38,7 +38,7 @@ fn what_follows_a_result_waits_until_the_cluster_has_it() {
     let told_the_cluster = |effect: &Effect| matches!(effect, Effect::Report(report) if matches!(report.command, AgentReport::EndStep { .. }));
     assert!(told && effects.iter().any(told_the_cluster), "{effects:?}");
     assert_eq!(session.describe(now)[0].position, 0, "nobody hears of it yet");
-    assert_eq!(session.describe(now)[0].waits_for, "waits for the cluster to take note of a step");
+    assert_eq!(session.describe(now)[0].waits_for, "waits for the cluster to record a step");
     session.stepped(A, ONE, Reply::Done, now);
     assert_eq!(messages(&mut session), [r#"{"type":"remembered","key":"k"}"#]);
     assert_eq!(session.describe(now)[0].position, 1);
@@ -120,9 +120,10 @@ fn where_no_more_steps_can_be_remembered_the_worker_waits_for_the_stable_line() 
 fn a_result_of_nothing_and_one_that_is_too_large_are_violations() {
     let now = Instant::now();
     let large = format!(r#"{{"type":"result","key":"k","data":"{}"}}"#, "x".repeat(STEP_RESULT_BYTES));
-    for (begun, line, said) in
-        [(false, RESULT, "that it has not begun"), (true, &large, "keep larger ones elsewhere, and give their names")]
-    {
+    for (begun, line, said) in [
+        (false, RESULT, "that it has not begun"),
+        (true, &large, ": store larger results elsewhere, and return a reference"),
+    ] {
         let (_, mut session) = fan_in_here(Mode::Restart, now);
         if begun {
             write(&mut session, A, &[STEP], now);
@@ -190,7 +191,7 @@ fn who_goes_back_for_another_first_says_what_came_of_its_step() {
     let mut session = sent_back_in(STEP, Some(Step::New), now);
     write(&mut session, A, &[r#"{"type":"alive"}"#], now);
     assert!(done_about_it(&mut session).is_empty());
-    assert_eq!(session.describe(now)[0].waits_for, "finishes a step before it goes back");
+    assert_eq!(session.describe(now)[0].waits_for, "finishes a step before it rolls back");
     write(&mut session, A, &[RESULT, SEND], now);
     assert_eq!(done_about_it(&mut session), ["stop", "start", "result"]);
     assert_eq!(session.describe(now)[0].position, 0);

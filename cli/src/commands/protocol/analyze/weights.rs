@@ -35,13 +35,14 @@ fn event_us(text: &str, image: &Image) -> Result<Vec<u64>> {
     let last = serde_json::Deserializer::from_str(text).into_iter().try_fold(None, |_, next| next.map(Some));
     let Summary { done } = last.context("it is not the JSON of a session")?.context("it is empty")?;
     if let Some(role) = done.keys().find(|role| image.role(role).is_none()) {
-        bail!("protocol `{}` has no role `{}`: it is the run of another one", image.name, shown(role));
+        bail!("protocol `{}` has no role `{}`: the run belongs to another protocol", image.name, shown(role));
     }
     let of = |role: &String| {
         let Some(Done { events, after_ms }) = done.get(role) else {
             bail!(
-                "nothing says when role `{role}` was done\nhint: take all that `rekindle run -o json` or `rekindle session \
-                 watch -o json` prints of a session that completes"
+                "the run does not record when role `{role}` finished\n\
+                 hint: use the complete output of `rekindle run -o json` or `rekindle session watch -o json` for a \
+                 session that completed"
             );
         };
         let took_us = after_ms.saturating_mul(1_000);
@@ -73,7 +74,7 @@ mod tests {
     fn a_run_that_did_not_end_and_one_of_others_are_refused() {
         let error = |run: &str| format!("{:#}", event_us(run, &pair()).expect_err("no run of it"));
         let unfinished = error(r#"{"done":{"A":{"events":2,"after_ms":20}}}"#);
-        assert!(unfinished.contains("when role `B` was done"), "{unfinished}");
+        assert!(unfinished.contains("when role `B` finished"), "{unfinished}");
         let other = error(r#"{"done":{"X":{"events":2,"after_ms":20}}}"#);
         assert!(other.contains("no role `X`"), "{other}");
         assert!(error("text").contains("not the JSON of a session"));
