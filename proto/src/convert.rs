@@ -10,4 +10,3 @@ pub mod request;
 pub mod saved;
 pub mod token;
 pub mod view;
-pub(crate) mod wording;

@@ -14,6 +14,7 @@ pub mod convert;
 pub mod payload;
 pub mod status;
 pub mod values;
+mod wording;
 
 /// Messages and services of `proto/rekindle/v1`.
 #[allow(missing_docs, unreachable_pub, clippy::pedantic)]

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::access::TokenDigest;
 use crate::command::Rejection;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, RecoveryNumber, SessionId, StoreId};
-use crate::limits;
 use crate::traits::{NAMESPACE, Traits};
+use crate::{labels, limits};
 
 /// An agent that holds a lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,27 +52,7 @@ fn check_traits(traits: &Traits) -> Result<(), Rejection> {
 }
 
 fn check_namespace(namespace: &str) -> Result<(), Rejection> {
-    let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    if namespace.is_empty() || namespace.len() >= limits::SESSION_BYTES || !namespace.bytes().all(fits) {
-        return Err(Rejection::invalid(
-            "a namespace is what the names of sessions have before their first `-`: lower-case letters or digits, `ci` for `ci-17`",
-        ));
-    }
-    Ok(())
-}
-
-/// Whether a label is well-formed: a name, or a name and a value.
-pub fn check_label(label: &str) -> Result<(), Rejection> {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/".contains(&byte);
-    let is_word = |word: &str| !word.is_empty() && word.bytes().all(fits);
-    let (name, value) = label.split_once('=').map_or((label, None), |(name, value)| (name, Some(value)));
-    if label.len() > limits::LABEL_BYTES || !is_word(name) || !value.is_none_or(is_word) {
-        let limit = limits::LABEL_BYTES;
-        return Err(Rejection::Invalid(format!(
-            "a label is `NAME` or `NAME=VALUE` of letters, digits, `.`, `_`, `-` or `/`, up to {limit} bytes"
-        )));
-    }
-    Ok(())
+    labels::check(label).map_err(Rejection::Invalid)
 }
 
 impl Agent {

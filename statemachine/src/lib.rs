@@ -27,6 +27,7 @@ pub mod events;
 pub mod features;
 pub mod ids;
 mod index;
+mod labels;
 pub mod limits;
 pub mod machine;
 mod outputs;

@@ -12,9 +12,9 @@ use rekindle_statemachine::spec::RoleSpec;
 
 use super::cause;
 use super::closed::{Closed, SessionPhase};
-use super::wording::reword;
 use crate::v1;
 use crate::v1::session_event::Kind;
+use crate::wording::reword;
 
 /// A protocol in a list.
 pub fn protocol(id: &ProtocolId, image: &Image) -> v1::Protocol {

@@ -10,7 +10,7 @@ use super::command::Refusal;
 use super::limits;
 use super::revision::RevisionSpec;
 use super::roles::{Hosting, RoleSettings};
-use crate::agents::check_label;
+use crate::labels;
 use crate::printable::excerpt;
 
 /// Amounts by name.
@@ -37,7 +37,7 @@ fn check_amount(name: &str, count: u32) -> Result<(), String> {
 
 pub(super) fn check(role: &RoleSettings) -> Result<(), Refusal> {
     role.resources.iter().try_for_each(|(name, count)| check_amount(name, *count)).map_err(Refusal::Invalid)?;
-    if let Some(error) = role.labels.iter().find_map(|label| check_label(label).err()) {
+    if let Some(error) = role.labels.iter().find_map(|label| labels::check(label).err()) {
         return Err(Refusal::Invalid(format!("role `{}` has an invalid label: {error}", role.name)));
     }
     if !role.resources.is_empty() && (role.hosting != Hosting::Process || role.standby > 0) {

@@ -13,8 +13,8 @@ use super::command::{AppEffect, AppReply, Refusal};
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
 use super::{ApplyContext, limits, replication, resources};
-use crate::agents::check_label;
 use crate::ids::{EntryTime, Generation};
+use crate::labels;
 use crate::printable::excerpt;
 use crate::shared::Shared;
 
@@ -165,7 +165,7 @@ impl RevisionSpec {
         roles::check(&self.roles, &self.network)?;
         self.roles.iter().try_for_each(resources::check)?;
         replication::check(&self.roles)?;
-        if self.spread.as_ref().is_some_and(|label| label.contains('=') || check_label(label).is_err()) {
+        if self.spread.as_ref().is_some_and(|label| label.contains('=') || labels::check(label).is_err()) {
             return invalid("`spread` must be \"host\" or the name of a label, such as \"zone\"");
         }
         if self.settings(&self.result_role).is_none() {
