@@ -160,7 +160,7 @@ fn logs_are_kept_until_the_session_is_forgotten() {
     job.agent.kill();
     let silent = job.logs(&[]);
     let why = talk(&silent);
-    assert!(silent.status.code() == Some(1) && why.contains("agent `east` does not answer"), "{why}");
+    assert!(silent.status.code() == Some(1) && why.contains("agent `east` does not respond"), "{why}");
 
     job.agent = start_agent(&job.site);
     wait_for("the next agent", || job.logs(&[]).status.success());

@@ -127,7 +127,7 @@ mod tests {
         );
         assert_eq!(
             told_of(v1::Role { outside: true, ..role("B") }, Some(runs(12_000, ""))),
-            "waits for a message: nobody has said anything for `B` (`rekindle session signal`)"
+            "waits for a message: no signal has been sent for `B` (`rekindle session signal`)"
         );
         // It is no cause of its own that it waits itself.
         assert_eq!(told(Some(waits(1, &[0]))), "waits for a message");

@@ -32,7 +32,7 @@ fn the_answer_has_its_keys_in_order_on_one_line() {
     let expected = concat!(
         r#"{"line":{"A":1,"B":0},"restarted":["A","B"],"untouched":[],"#,
         r#""in_transit":[{"from":"A","to":"B","index":1,"label":"l1"}],"#,
-        r#""reasons":[{"role":"A","to":1,"because":"it received message 1 (`l2`) from B, and B goes back to 0, before it sent that"},"#,
+        r#""reasons":[{"role":"A","to":1,"because":"it received message 1 (`l2`) from B, and B rolls back to 0, before it sent that"},"#,
         r#"{"role":"B","to":0,"because":"it failed (worker), and can only start over"}],"stable":{"A":0,"B":0}}"#,
     );
     assert_eq!(answer(GOOD), expected);
@@ -44,8 +44,8 @@ fn retention_and_roles_have_defaults() {
     let expected = concat!(
         r#"{"line":{"A":1,"B":0},"restarted":[],"untouched":["A","B"],"#,
         r#""in_transit":[{"from":"A","to":"B","index":1,"label":"l1"}],"#,
-        r#""reasons":[{"role":"A","to":1,"because":"nothing that it received is undone, nothing that it sent is lost"},"#,
-        r#"{"role":"B","to":0,"because":"nothing that it received is undone, nothing that it sent is lost"}],"#,
+        r#""reasons":[{"role":"A","to":1,"because":"no message that it received is rolled back, and none that it sent is lost"},"#,
+        r#"{"role":"B","to":0,"because":"no message that it received is rolled back, and none that it sent is lost"}],"#,
         r#""stable":{"A":0,"B":0}}"#,
     );
     assert_eq!(answer(bare), expected);

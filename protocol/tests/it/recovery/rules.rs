@@ -194,7 +194,7 @@ fn a_mailbox_is_lost_too_when_its_role_is_moved_back() {
     assert_eq!(scene.positions(), [0, 0, 0]);
     assert_eq!(
         scene.sentence(2),
-        "C back to 0 (state 2): its message 1 (`l2`) to B was in B's mailbox, emptied when B went back"
+        "C back to 0 (state 2): its message 1 (`l2`) to B was in B's mailbox, emptied when B rolled back"
     );
 }
 
