@@ -27,7 +27,11 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let spec = RevisionSpec { spread: Some("host".to_owned()), ..spec_of(PROTOCOL, &[], &[]) };
+        let mut spec = RevisionSpec { spread: Some("host".to_owned()), ..spec_of(PROTOCOL, &[], &[]) };
+        // A role with its own command takes no spare process, so each of its starts is a spawn.
+        for role in &mut spec.roles {
+            role.command = vec!["worker".to_owned()];
+        }
         let seats: Vec<_> = spread::seats(&spec, &spec.network).map(|(seat, _)| seat).collect();
         let mut cluster = Cluster::with(spec.clone());
         let (home, other) = (cluster.register("home", 1), cluster.register("other", 1));

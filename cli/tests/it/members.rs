@@ -120,7 +120,7 @@ fn a_node_joins_leads_and_outlives_the_first_one() {
     let join = ["--join", first.as_str(), "--listen", second.as_str()];
     let mut new = start(folder.path(), "new", &join);
     wait_for("the second node to vote", || voters(first) == [1, 2]);
-    wait_for("it to say so", || log("new").contains("node 2 votes"));
+    wait_for("it to say so", || log("new").contains("node 2 is a voter"));
 
     let unknown = cluster(first, &["remove", "7"]);
     let said = String::from_utf8_lossy(&unknown.stderr).into_owned();
