@@ -52,6 +52,17 @@ fn check_traits(traits: &Traits) -> Result<(), Rejection> {
 }
 
 fn check_namespace(namespace: &str) -> Result<(), Rejection> {
+    let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    if namespace.is_empty() || namespace.len() >= limits::SESSION_BYTES || !namespace.bytes().all(fits) {
+        return Err(Rejection::invalid(
+            "a namespace is what the names of sessions have before their first `-`: lower-case letters or digits, `ci` for `ci-17`",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether a label is well-formed: a name, or a name and a value.
+pub fn check_label(label: &str) -> Result<(), Rejection> {
     labels::check(label).map_err(Rejection::Invalid)
 }
 
