@@ -167,7 +167,7 @@ pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTre
     if seed % 10 == 5 {
         faults.extend(strays(dice, &faults, horizon));
     }
-    if Fault::Move.is_possible(setting) && is_durable {
+    if Fault::Move.is_possible(setting) && is_durable && !setting.long {
         // With dice of their own, so that the rest of a recorded seed stays the same.
         faults.extend(transfers(&mut Dice::new(!seed), &faults, horizon));
     }

@@ -122,8 +122,8 @@ async fn a_token_is_good_for_what_it_was_made_for() {
     }
     let reader = client(&cluster, &token(&cluster, "reader", v1::Right::Read, "").await);
     assert_eq!(reader.list_sessions(false).await.expect("a list").len(), 2);
-    refused(reader.start_session(session("a-2", &protocol)).await, Code::PermissionDenied, "takes `operate`");
-    refused(reader.list_tokens().await, Code::PermissionDenied, "takes `admin`");
+    refused(reader.start_session(session("a-2", &protocol)).await, Code::PermissionDenied, "needs `operate`");
+    refused(reader.list_tokens().await, Code::PermissionDenied, "needs `admin`");
 
     let team = client(&cluster, &token(&cluster, "team", v1::Right::Operate, "a-").await);
     let seen = team.list_sessions(true).await.expect("a list");
@@ -133,7 +133,7 @@ async fn a_token_is_good_for_what_it_was_made_for() {
     refused(team.get_session("b-1", false).await, Code::PermissionDenied, "begin with `a-`");
     let status = team.get_status(v1::GetStatusRequest::default()).await.expect("a status");
     assert_eq!((status.right(), status.sessions.as_str()), (v1::Right::Operate, "a-"), "it is told what it may do");
-    refused(team.remove_node(7).await, Code::PermissionDenied, "takes `admin`");
+    refused(team.remove_node(7).await, Code::PermissionDenied, "needs `admin`");
     // One by one on a stream, too.
     let cancel = |name: &str| v1::CommandRequest {
         request_id: rekindle_proto::client::new_request_id().0.to_vec(),

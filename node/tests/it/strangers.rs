@@ -255,7 +255,7 @@ async fn nothing_is_logged_that_could_not_be_applied_or_does_not_fit() {
         (append(((term, leader), false), None, vec![]), "the vote has the wrong kind: a leader's where"),
         (append(leads, Some((last, end)), entry(end + 1, unreadable())), "cannot be read"),
         (append(leads, Some((last, end)), entry(end + 1, Payload::Normal(vec![9, 9, 9]))), "format version 9"),
-        (append(leads, Some((last, end)), entry(end + 5, Payload::Blank)), "belongs"),
+        (append(leads, Some((last, end)), entry(end + 5, Payload::Blank)), "expected entry"),
         (append(leads, Some((last, end)), entry(end + 1, Payload::Membership(lonely))), "without voters"),
         (append(leads, Some(((term + 1, leader), end)), vec![]), "later terms"),
         (append(leads, Some((last, u64::MAX - 1)), entry(u64::MAX, Payload::Blank)), "implausibly high"),
