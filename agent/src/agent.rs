@@ -232,25 +232,7 @@ impl Agent {
             keeper: keeper.clone(),
             blobs,
         };
-        let (linked, failed, here) = (stop.clone(), Arc::clone(&failure), sessions.clone());
-        tasks.spawn(async move {
-            let mut link = Link::new(setup);
-            match linked.run_until_cancelled(link.run()).await {
-                Some(error) => {
-                    failed.get_or_init(|| error);
-                    here.clear().await;
-                }
-                // Somebody ends this agent.
-                None => {
-                    here.dismiss("the agent is shutting down").await;
-                    // An embedded agent does not drain: it stops together with its cluster.
-                    if here.said().ending {
-                        link.release().await;
-                    }
-                }
-            }
-            linked.cancel();
-        });
+        tasks.spawn(run_link(setup, sessions.clone(), stop.clone(), Arc::clone(&failure)));
         tasks.close();
         workers.close();
         Ok(RunningAgent {
@@ -269,6 +251,22 @@ impl Agent {
             _stop_on_drop: [stop.drop_guard(), connections.drop_guard()],
         })
     }
+}
+
+/// Keeps the link to the leader until it fails or the agent stops, then ends the sessions.
+async fn run_link(setup: LinkSetup, sessions: Sessions, stop: CancellationToken, failure: Arc<OnceLock<AgentError>>) {
+    let mut link = Link::new(setup);
+    if let Some(error) = stop.run_until_cancelled(link.run()).await {
+        failure.get_or_init(|| error);
+        sessions.clear().await;
+    } else {
+        sessions.dismiss("the agent is shutting down").await;
+        // An embedded agent does not drain: it stops together with its cluster.
+        if sessions.said().ending {
+            link.release().await;
+        }
+    }
+    stop.cancel();
 }
 
 /// How long what is on disk of sessions may take to be closed, after every task has ended.

@@ -477,7 +477,7 @@ impl Engine {
         let declared = declared_name(network.role_name(role));
         let (pool, settings) = hosted.spec.roles.iter().enumerate().find(|(_, it)| it.name == declared)?;
         let members = network.family(declared).map_or(1, |family| family.members.len().clamp(1, FAMILY_PROCESSES));
-        let (isolation, size) = match (settings.hosting, placement.isolation) {
+        let (isolation, pool_size) = match (settings.hosting, placement.isolation) {
             (Hosting::Shared { .. }, Some(suspects)) => (Some(suspects), 1),
             (Hosting::Shared { processes }, None) => (None, processes.map_or(members, usize::from)),
             (Hosting::Process | Hosting::External, _) => {
@@ -487,7 +487,7 @@ impl Engine {
         // A remote process serves one session, and ends with its last instance.
         let isolation = isolation.or(site.map(|(_, number)| number));
         let group = Group { revision: hosted.revision, role: pool, replica: seat.unwrap_or(0), isolation, site };
-        let process = self.pools.place((id, session), group, size, now);
+        let process = self.pools.place((id, session), group, pool_size, now);
         placed.process = process;
         self.change_pools(now);
         Some(process)

@@ -202,7 +202,7 @@ impl Relay {
     ) -> Option<String> {
         let feeding = async {
             feed(process, inputs, released).await;
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         let cause = tokio::select! {
             cause = self.forward() => cause,

@@ -47,7 +47,7 @@ impl Room {
         let short = free < if was { needed } else { left };
         match (was, short) {
             (false, true) => {
-                tracing::warn!(free, needed, "the disk is nearly full: durable sessions wait for free space")
+                tracing::warn!(free, needed, "the disk is nearly full: durable sessions wait for free space");
             }
             (true, false) => tracing::warn!(free, "the disk has free space again"),
             (false, false) | (true, true) => {}

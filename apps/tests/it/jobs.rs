@@ -474,7 +474,7 @@ fn a_quorum_never_sees_a_late_vote_and_an_on_demand_role_runs_only_if_needed() {
 }
 
 fn cast(run: &mut Run, voter: &str, round: u64) -> Result<(), String> {
-    let (role, label, payload) = (voter.to_owned(), "vote".to_owned(), Payload::json(&round.to_string()));
+    let (role, label, payload) = (voter.to_owned(), "vote".to_owned(), Payload::json(round.to_string()));
     let request = SignalRequest { id: id(SESSION), role, label, payload, question: None };
     run.cluster.apply(AppCommand::Signal(Box::new(request))).map(drop).map_err(|refusal| refusal.to_string())
 }

@@ -85,7 +85,7 @@ impl Cast {
         rekindle_client::preflight::check_scripts(&own)?;
         let external = own.roles().filter(|(_, role)| role.is_outside());
         let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
-        if external.iter().any(|name| *name == args.role) {
+        if external.contains(&args.role) {
             bail!("role `{}` is external, so it has no worker to test\nhint: name another role with --role", args.role);
         }
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();

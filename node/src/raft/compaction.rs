@@ -5,7 +5,7 @@
 //! With the default settings, a node checks every 100 entries whether a snapshot is due. One is considered after 20,000 entries or
 //! 1.28 MB, and taken once those entries are four times the size of the last snapshot, or sooner if disk space is short. It is taken at
 //! the latest when they took a second to apply. The node keeps 10,000 entries for lagging followers, but purges large ones after ten
-//! seconds. RocksDB releases the space at most every ten seconds.
+//! seconds. `RocksDB` releases the space at most every ten seconds.
 
 use std::time::Duration;
 

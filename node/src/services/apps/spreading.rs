@@ -97,7 +97,9 @@ fn attempt<'a>(
 ) -> Vec<Seating<'a>> {
     let mut levels = [Census::new(&targets, label), Census::new(&targets, OVER_HOSTS)];
     for (seat, role, target) in placed.iter().filter_map(|(seat, role, target)| Some((*seat, *role, (*target)?))) {
-        levels.iter_mut().for_each(|level| level.add(target, seat, role));
+        for level in &mut levels {
+            level.add(target, seat, role);
+        }
     }
     // The most constrained seats choose first.
     let amount = |role: &RoleSettings| role.resources.values().map(|count| u64::from(*count)).sum::<u64>();
@@ -117,7 +119,9 @@ fn attempt<'a>(
             full = Some(&role.name);
             continue;
         };
-        levels.iter_mut().for_each(|level| level.add(at, seat, role));
+        for level in &mut levels {
+            level.add(at, seat, role);
+        }
         if let Some(free) = &mut targets[at].free {
             subtract(free, &role.resources);
         }
