@@ -61,7 +61,9 @@ pub(super) fn search(network: &Network, orders: Orders) -> Result<usize, String>
         };
         let mut alone = roles.iter().filter(|role| role.is_settled && orders == Orders::Representative);
         if !alone.any(&mut expand) {
-            roles.iter().for_each(|role| _ = expand(role));
+            for role in &roles {
+                expand(role);
+            }
         }
         next += 1;
     }
