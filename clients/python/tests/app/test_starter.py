@@ -36,7 +36,7 @@ def test_a_new_project_runs_without_the_package_and_passes_its_tests(tmp_path, t
 def test_init_overwrites_nothing(tmp_path):
     (tmp_path / ".gitignore").write_text("mine")
     (tmp_path / "test_app.py").write_text("mine")
-    assert "test_app.py exists already" in cli("init", tmp_path, status=1).stderr
+    assert "test_app.py already exists" in cli("init", tmp_path, status=1).stderr
     assert sorted(file.name for file in tmp_path.iterdir()) == [".gitignore", "test_app.py"]
     (tmp_path / "test_app.py").unlink()
     cli("init", tmp_path)
