@@ -103,7 +103,7 @@ async fn on_site<T>(
     interrupts: &mut Interrupts,
     work: impl AsyncFnOnce(&Client) -> Result<T>,
 ) -> Steps<T> {
-    // Nobody needs to be told of each crash.
+    // Individual crashes are not reported.
     let (told, _) = mpsc::unbounded_channel();
     let site = LocalSite::start(config, told).await?;
     let outcome = match site.client().map(|client| client.with_timeout(timeout)) {

@@ -89,7 +89,7 @@ fn durable(b: &str) -> String {
     format!("retention = \"durable\"\nmax_restarts = 100\n{}", deployment(b))
 }
 
-/// The first agent and its disk are gone for good, and the second crashes: the replay needs the messages that moved.
+/// The first agent and its disk are lost permanently, and the second crashes: the replay needs the messages that moved.
 #[test]
 fn a_durable_role_takes_its_messages_to_the_next_disk() {
     let site = Site::start(&durable("replay"), RECEIVES);

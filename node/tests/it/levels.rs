@@ -63,7 +63,7 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
 
     speaks.store(Level::HIGHEST.0, Ordering::Relaxed);
     cluster.kill(3);
-    assert!(held(&client).await.contains("node 3 has not reported"), "whoever is away may be of any release");
+    assert!(held(&client).await.contains("node 3 has not reported"), "an absent node may run any release");
     cluster.restart(3);
     let (_agent, _) = Agent::attach(&cluster, 3).await;
     wait_until("the level to be raised", async || client.raise_level().await.ok()).await;
