@@ -187,6 +187,9 @@ pub(super) async fn listen(
         let load = crate::runtime::load();
         let may = silence.look(heard.count()) && !silence.is_explained_by(load) && !*hangs.borrow() && !stands_back;
         raft.runtime_config().elect(may);
+        // The library's tick only starts elections, and would wake an idle node five times per election timeout.
+        let leads = matches!(*leadership.borrow(), Leadership::Leading { .. });
+        raft.runtime_config().tick(may && !leads);
         heard.in_contact.store(contact.poll(silence.looks, heard.committed()), Ordering::Relaxed);
         // By chance, so that not all stand at once.
         let is_free = may && look * silence.looks >= timings.election_max && NodeRuntime::thread_rng().random();

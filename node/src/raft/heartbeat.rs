@@ -2,7 +2,8 @@
 //!
 //! openraft has one setting for both, so an answer that takes longer than the pause between two heartbeats was given
 //! up: with a round trip of more than that no leader could confirm that it leads, though every heartbeat arrived. Here
-//! the library is told how long to wait ([`Timings::answer_timeout`](crate::config::Timings::answer_timeout)) and asked for heartbeats more often than that.
+//! the library is told how long to wait ([`Timings::answer_timeout`](crate::config::Timings::answer_timeout)) and sends
+//! heartbeats only when it is asked to.
 
 use std::time::Duration;
 

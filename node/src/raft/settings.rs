@@ -56,11 +56,11 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         // Only for the library's log: calls name their cluster in their metadata.
         cluster_name: config.cluster.clone(),
 
-        // Who leads. All three loops run by themselves: no test and no operator drives them by hand.
+        // `election_timer::listen` switches these two on while this node may start an election.
         enable_tick: true,
-        enable_heartbeat: true,
         enable_elect: true,
-        // The library takes it for the time that an answer may take, too. `beat` asks for heartbeats more often.
+        // `heartbeat::beat` sends the heartbeats, so the interval only bounds the wait for an answer.
+        enable_heartbeat: false,
         heartbeat_interval: millis(timings.answer_timeout()),
         // A follower that has just acknowledged entries is sent a heartbeat too: it costs little beside them, and a
         // heartbeat that is left out comes late by another interval.
