@@ -16,7 +16,6 @@ pub(crate) const BUFFER_BYTES: usize = 64 << 10;
 #[derive(Debug, Deserialize)]
 pub(crate) struct Start {
     pub(crate) session: String,
-    pub(crate) generation: u64,
     pub(crate) role: String,
     pub(crate) incarnation: u64,
     pub(crate) seed: String,

@@ -174,5 +174,5 @@ class Progress:
         from hashlib import blake2b
 
         start = self._start
-        text = f"{start['seed']}\0{start['session']}\0{start['generation']}\0{start['role']}\0{purpose}"
+        text = f"{start['seed']}\0{start['role']}\0{purpose}"
         return blake2b(text.encode(), digest_size=16).digest()

@@ -119,10 +119,10 @@ impl Progress {
 
 /// Random bits that depend only on the session, the role and `purpose`.
 pub(crate) fn derive(start: &Start, purpose: &str) -> u128 {
-    let Start { seed, session, generation, role, .. } = start;
+    let Start { seed, role, .. } = start;
     let mut hasher = blake3::Hasher::new();
     let mut bytes = [0; 16];
-    hasher.update(format!("{seed}\0{session}\0{generation}\0{role}\0{purpose}").as_bytes());
+    hasher.update(format!("{seed}\0{role}\0{purpose}").as_bytes());
     hasher.finalize_xof().fill(&mut bytes);
     u128::from_be_bytes(bytes)
 }

@@ -106,7 +106,7 @@ export class Progress {
   }
 
   #digest(purpose: string): Buffer {
-    const { seed, session, generation, role } = this.start;
-    return createHash("sha256").update([seed, session, generation, role, purpose].join("\0")).digest();
+    const { seed, role } = this.start;
+    return createHash("sha256").update([seed, role, purpose].join("\0")).digest();
   }
 }
