@@ -24,6 +24,7 @@ pub mod cache;
 mod channel;
 mod error;
 mod inbox;
+pub mod json_lines;
 mod link;
 mod local_event;
 pub mod log;

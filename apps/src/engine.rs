@@ -271,7 +271,10 @@ impl Engine {
         let is_aborted = placed.abort_deadline.is_some();
         match header {
             FromWorker::Aborted if is_aborted => self.lose(instance, None, now),
-            FromWorker::Failed { error, traceback } if placed.seat.is_none() => {
+            FromWorker::Failed { error, crashed: true, .. } if placed.seat.is_none() => {
+                self.lose(instance, Some(Failure::Process { cause: error, charged: true }), now);
+            }
+            FromWorker::Failed { error, traceback, .. } if placed.seat.is_none() => {
                 self.lose(instance, Some(Failure::Exception { error, traceback: traceback.unwrap_or_default() }), now);
             }
             _ if is_aborted && !Mutant::AbortedInstanceHeard.is_in() => {}

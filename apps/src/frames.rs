@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub const VERSION: u32 = 2;
 /// What an instance starts with.
-pub(crate) const CREDIT_BYTES: u64 = 8 << 20;
+pub const CREDIT_BYTES: u64 = 8 << 20;
 /// What a frame costs beyond its body.
 const FRAME_CREDIT: u64 = 64;
 /// Instance id and the two lengths.
@@ -200,6 +200,9 @@ pub enum FromWorker {
     Failed {
         error: String,
         traceback: Option<String>,
+        /// The instance had a process of its own, which has ended. `error` completes the sentence "the worker …".
+        #[serde(default, skip_serializing_if = "is_default")]
+        crashed: bool,
     },
     Cancelled,
     Aborted,
@@ -252,7 +255,7 @@ impl Restart {
     }
 }
 
-pub(crate) fn credit_cost(header: &FromWorker, body: &Bytes) -> u64 {
+pub fn credit_cost(header: &FromWorker, body: &Bytes) -> u64 {
     let costs = matches!(header, FromWorker::Send { .. } | FromWorker::Output { .. } | FromWorker::Stream { .. });
     if costs { body.len() as u64 + FRAME_CREDIT } else { 0 }
 }

@@ -319,7 +319,7 @@ impl Voter {
             }
         }
         match &header {
-            FromWorker::Failed { error, traceback } => {
+            FromWorker::Failed { error, traceback, .. } => {
                 let (error, traceback) = (error.clone(), traceback.clone().unwrap_or_default());
                 return self.end(Some(Failure::Exception { error, traceback }));
             }

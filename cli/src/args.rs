@@ -182,6 +182,12 @@ pub(crate) enum Command {
         /// The behaviour of the worker
         part: String,
     },
+    /// The shared worker that runs JSON-lines workers as the roles of an app
+    #[command(hide = true)]
+    JsonLines {
+        /// How the workers are started
+        spec: String,
+    },
     /// The helper process that starts an agent's workers
     #[command(hide = true)]
     Keeper,

@@ -76,6 +76,10 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::App(app) => commands::apps::manage(&app, &global, output),
         Command::Test(test) => commands::test::run(&test, &global, output),
         Command::Outside { part } => rekindle_client::external_role::worker::run(&part),
+        Command::JsonLines { spec } => rekindle_client::runtime::block_on_one_thread(async {
+            let serve = async { rekindle_agent::json_lines::serve(serde_json::from_str(&spec)?).await };
+            serve.await.context("only an agent starts `rekindle json-lines`").and(Ok(ExitCode::SUCCESS))
+        }),
         Command::StandIn(stand_in) => commands::test::stand_in(&stand_in),
         Command::Node(node) => commands::node::run(node, &settings, &global, output),
         Command::Agent(agent) => commands::agent::run(agent, &settings, &global, output),

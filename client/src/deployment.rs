@@ -2,6 +2,7 @@
 //!
 //! Every key is listed in `docs/reference/deployment.md`; a test compares the two.
 
+pub mod as_app;
 mod families;
 mod values;
 
@@ -28,6 +29,7 @@ use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use toml::de::DeTable;
 
+pub use self::values::CheckpointEvery;
 use self::values::{bytes_text, duration_text, optional_duration_text, span_text};
 use crate::external_role;
 
@@ -43,6 +45,9 @@ const SHORTEST_LINE: u64 = 1 << 10;
 pub struct DeploymentFile {
     /// Path of the protocol, relative to the file.
     pub protocol: PathBuf,
+    /// Runs it as an app of this name.
+    #[serde(default)]
+    pub(crate) app: Option<String>,
     /// Which global protocol of the module.
     #[serde(default)]
     pub name: Option<String>,
@@ -65,9 +70,8 @@ pub struct DeploymentFile {
     pub backoff: BackoffTable,
     #[serde(default = "default_lost_after", with = "duration_text")]
     pub(crate) lost_after: Duration,
-    /// Roles save their state at borders whose number is a multiple of this.
-    #[serde(default = "default_checkpoint_every")]
-    pub checkpoint_every: NonZeroU64,
+    #[serde(default)]
+    pub checkpoint_every: CheckpointEvery,
     /// Most saved states that a failure may take from a role.
     #[serde(default)]
     pub(crate) max_rollback: Option<NonZeroU32>,
@@ -267,10 +271,6 @@ fn default_max_restarts() -> u32 {
     20
 }
 
-fn default_checkpoint_every() -> NonZeroU64 {
-    NonZeroU64::MIN
-}
-
 fn default_max_line() -> u64 {
     Sizes::default().line_bytes
 }
@@ -422,7 +422,7 @@ impl DeploymentFile {
 
     /// The spec of a session of `image`: roles in the order of the protocol, all of them and no others.
     pub fn spec(&self, image: &Image, folder: &Path) -> Result<SessionSpec> {
-        self.check_roles(image)?;
+        self.check_roles(&image.name, &image.roles)?;
         for (name, role) in &self.roles {
             role.command.check(folder).with_context(|| format!("[roles.{name}]"))?;
         }
@@ -445,7 +445,7 @@ impl DeploymentFile {
                 }),
             },
             folder: folder.to_str().context("the path of the deployment file is not UTF-8")?.to_owned(),
-            checkpoint_every: self.checkpoint_every.get(),
+            checkpoint_every: self.checkpoint_every.borders(),
             lost_after_ms: milliseconds(self.lost_after),
             sizes: self.sizes()?,
             rules: Rules::Current,
@@ -484,7 +484,7 @@ impl DeploymentFile {
 
     /// The mode of each role, and whether it is fresh at borders, in the order of the protocol.
     pub fn policy(&self, image: &Image) -> Result<Vec<(Mode, bool)>> {
-        self.check_roles(image)?;
+        self.check_roles(&image.name, &image.roles)?;
         let roles = image.roles.iter().filter_map(|name| self.table(name));
         let policy = |role: &RoleTable| {
             if external_role::is_meant(&role.command.0) {
@@ -496,24 +496,17 @@ impl DeploymentFile {
         Ok(roles.map(policy).collect())
     }
 
-    fn check_roles(&self, image: &Image) -> Result<()> {
-        let declared = || image.roles.iter().map(|role| declared_name(role));
+    fn check_roles(&self, protocol: &str, roles: &[String]) -> Result<()> {
+        let declared = || roles.iter().map(|role| declared_name(role));
         if let Some(name) = self.roles.keys().find(|name| declared().all(|role| role != *name)) {
-            if image.role(name).is_some() {
+            if roles.contains(name) {
                 let family = declared_name(name);
                 bail!("[roles.\"{name}\"]: members of a family share one table\nhint: write [roles.{family}]");
             }
-            bail!(
-                "[roles.{name}]: protocol `{}` has no role `{name}`\nhint: its roles are {}",
-                image.name,
-                folded(&image.roles)
-            );
+            bail!("[roles.{name}]: protocol `{protocol}` has no role `{name}`\nhint: its roles are {}", folded(roles));
         }
         if let Some(name) = declared().find(|name| !self.roles.contains_key(*name)) {
-            bail!(
-                "role `{name}` of protocol `{}` has no worker\nhint: add [roles.{name}] with a `command`",
-                image.name
-            );
+            bail!("role `{name}` of protocol `{protocol}` has no worker\nhint: add [roles.{name}] with a `command`");
         }
         Ok(())
     }

@@ -23,6 +23,11 @@ pub fn block_on_beside_workers<T>(future: impl Future<Output = Result<T>>) -> Re
     run_in(Builder::new_multi_thread().worker_threads(threads), future)
 }
 
+/// The same for a helper process that only passes bytes on.
+pub fn block_on_one_thread<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
+    run_in(&mut Builder::new_current_thread(), future)
+}
+
 fn run_in<T>(runtime: &mut Builder, future: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = runtime.enable_all().build().context("cannot start the runtime")?;
     let result = runtime.block_on(future);

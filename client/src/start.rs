@@ -72,12 +72,17 @@ pub fn random_session() -> String {
 
 impl DeploymentFile {
     /// Reads the protocol that the file names. `sizes` override the `count` of families.
-    pub fn protocol(&self, folder: &Path, sizes: &BTreeMap<String, u16>) -> Result<(Program, Image)> {
+    pub fn program(&self, folder: &Path, sizes: &BTreeMap<String, u16>) -> Result<Program> {
         let main = folder.join(&self.protocol);
         let include: Vec<_> = self.include.iter().map(|path| folder.join(path)).collect();
         let program = protocols::read(&main, &include)?.map_err(protocols::invalid)?;
         let sizes = self.family_sizes(&program.families(self.name.as_deref()), sizes);
-        let program = program.with_sizes(sizes);
+        Ok(program.with_sizes(sizes))
+    }
+
+    /// Reads and compiles it.
+    pub fn protocol(&self, folder: &Path, sizes: &BTreeMap<String, u16>) -> Result<(Program, Image)> {
+        let program = self.program(folder, sizes)?;
         let image = program.compile(self.name.as_deref()).map_err(protocols::invalid)?;
         Ok((program, image))
     }

@@ -33,6 +33,7 @@ use self::actor::Actor;
 use self::code::CodeStore;
 use self::delegated::Grants;
 pub(crate) use self::delegated::WorkerService;
+pub(crate) use self::process::{TAIL_LINES, describe_end, with_tail};
 pub(crate) use self::resources::Inventory;
 use self::store::Store;
 use crate::blobs::Blobs;

@@ -31,7 +31,7 @@ const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// A worker that closes its socket is usually exiting, and its exit status says more than that.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Lines of standard error that are part of the cause of a worker's death.
-const TAIL_LINES: usize = 8;
+pub(crate) const TAIL_LINES: usize = 8;
 
 pub(super) enum Event {
     /// With its id on this host.
@@ -132,7 +132,7 @@ impl Attendant {
             };
             let patience = if complaint.is_some() { Duration::ZERO } else { EXIT_TIMEOUT };
             if let Ok(end) = timeout(patience, &mut ended).await {
-                return complaint.unwrap_or_else(|| describe(end.ok().map(|(end, _)| end)));
+                return complaint.unwrap_or_else(|| describe_end(end.ok().map(|(end, _)| end)));
             }
             keeper.kill(number);
             drop(ended.await);
@@ -152,8 +152,7 @@ impl Attendant {
                 ((), ()) = &mut logs => exchange.await,
             }
         };
-        let tail = Vec::from(tail).join("\n");
-        Ok(if tail.is_empty() { cause } else { format!("{cause}; its standard error ends with:\n{tail}") })
+        Ok(with_tail(cause, tail))
     }
 
     fn program(&self, Launch { command, directory, mut environment }: Launch) -> Program {
@@ -220,7 +219,13 @@ fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {
     Ok((UnixStream::from_std(ours)?, theirs.into()))
 }
 
-fn describe(end: Option<End>) -> String {
+/// Adds the last lines of standard error to the cause of a worker's death.
+pub(crate) fn with_tail(cause: String, tail: VecDeque<String>) -> String {
+    let tail = Vec::from(tail).join("\n");
+    if tail.is_empty() { cause } else { format!("{cause}; its standard error ends with:\n{tail}") }
+}
+
+pub(crate) fn describe_end(end: Option<End>) -> String {
     match end {
         Some(End::Status(status)) => format!("exited with status {status}"),
         Some(End::Signal(signal)) => {

@@ -13,7 +13,7 @@ use super::{branches, dependencies};
 use crate::frames::{Restart, RestartKind};
 
 const NOT_REPEATED: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
-                            `retry=`, or make it idempotent and without a compensation";
+                            `retry=` or more attempts, or make it idempotent and without a compensation";
 
 #[derive(Debug)]
 pub(crate) enum Failure {

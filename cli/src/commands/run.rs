@@ -18,6 +18,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use rekindle_agent::CrashAt;
 use rekindle_client::apps::app_file::is_app_file;
+use rekindle_client::deployment::as_app;
 use rekindle_client::exit;
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
@@ -49,7 +50,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a deployment to its end.
 pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCode> {
-    if is_app_file(&args.file) {
+    if is_app_file(&args.file) || as_app::is_app(&args.file, &args.sizes.by_family()) {
         return super::apps::run::run(&args, global, output);
     }
     if args.input.is_some() {

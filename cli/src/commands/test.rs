@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use rekindle_client::apps::describe::Language;
+use rekindle_client::deployment::as_app;
 use rekindle_client::exit;
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::Output;
@@ -21,6 +22,11 @@ pub(crate) fn run(args: &Test, global: &Global, output: &Output) -> Result<ExitC
         Some(Language::Node | Language::Executable) => {
             return Err(exit::usage(
                 "`test` takes a Python app or a deployment file\nhint: `rekindle run` runs this app",
+            ));
+        }
+        None if as_app::is_app(&args.file, &args.sizes.by_family()) => {
+            return Err(exit::usage(
+                "this deployment file runs as an app, and of apps `test` takes only Python ones\nhint: `rekindle run` runs it",
             ));
         }
         None => {}

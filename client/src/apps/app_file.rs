@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 
 use super::bundle::{self, Entry};
 use super::describe::{Description, Language, Manifest, describe};
+use crate::deployment::as_app;
 use crate::protocols;
 use crate::terminal::output::shown;
 use crate::terminal::stderr_log::say;
@@ -81,7 +82,14 @@ impl AppFile {
     pub fn add_environment(&mut self, variables: &[(String, String)]) -> Result<()> {
         let mut environment: BTreeMap<String, String> = self.get("environment").unwrap_or_default();
         environment.extend(variables.iter().cloned());
-        self.set("environment", &environment)
+        self.set("environment", &environment)?;
+        let Some(mut roles) = self.get::<BTreeMap<String, serde_json::Value>>("roles") else { return Ok(()) };
+        for command in roles.values_mut().filter_map(|role| role.get_mut("command")) {
+            let mut words: Vec<String> = serde_json::from_value(command.take())?;
+            as_app::override_variables(&mut words, variables)?;
+            *command = words.into();
+        }
+        self.set("roles", &roles)
     }
 
     /// The protocol's files and the executables, which may be outside the directory.

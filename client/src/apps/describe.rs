@@ -17,6 +17,8 @@ use serde_json::{Map, Value};
 use tokio::process::Command;
 
 use super::python::Python;
+use crate::deployment::as_app;
+use crate::job_directory;
 
 /// How an app file is run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,10 +102,10 @@ async fn describe_alone(file: &Path) -> Result<Description> {
     let name = file.display();
     ensure!(file.is_file(), "the app file {name} does not exist");
     let Some(language) = Language::of(file) else {
-        bail!(
-            "{name} is not an app file: it must be executable, or its name must end in .py, .ts or .js\n\
-             hint: `rekindle session start` takes a deployment file"
-        );
+        if rekindle_files::has_extension(file, "toml") {
+            return describe_deployment(file);
+        }
+        bail!("{name} is not an app file: it must be executable, or its name must end in .py, .ts, .js or .toml");
     };
     // An executable sees its own path without links, and its manifest is relative to that.
     let path = if language == Language::Executable { file.canonicalize()? } else { std::path::absolute(file)? };
@@ -130,6 +132,12 @@ async fn describe_alone(file: &Path) -> Result<Description> {
         Language::Python | Language::Node => app.entries.push(file_name),
     }
     Ok(app)
+}
+
+fn describe_deployment(file: &Path) -> Result<Description> {
+    let manifest = Manifest(serde_json::from_str(&as_app::manifest(file)?.to_string())?);
+    let directory = job_directory::of(file)?;
+    Ok(Description { directory, manifest, entries: Vec::new(), files: BTreeMap::new(), executables: Vec::new() })
 }
 
 async fn describe_python(file: &Path, out: &Path) -> Result<()> {

@@ -1,10 +1,11 @@
 //! Values of a deployment file that can be written in several ways.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use rekindle_statemachine::spec::MAX_STANDBY;
 use serde::de::Error;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 use toml::Value;
 use toml::de::{DeTable, DeValue};
 
@@ -53,6 +54,42 @@ fn text<'de, D: Deserializer<'de>>(deserializer: D, example: &str) -> Result<Str
         Value::String(text) => Ok(text),
         number @ (Value::Integer(_) | Value::Float(_)) => Ok(number.to_string()),
         other => Err(Error::custom(format!("expected a string such as \"{example}\", found: {}", other.type_str()))),
+    }
+}
+
+/// When roles save their state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub enum CheckpointEvery {
+    /// At borders whose number is a multiple of this.
+    Borders(NonZeroU64),
+    /// At the first border after this time. Only apps have that.
+    Interval(#[serde(with = "duration_text")] Duration),
+}
+
+impl CheckpointEvery {
+    /// The least number of borders between two checkpoints.
+    pub fn borders(self) -> u64 {
+        if let CheckpointEvery::Borders(count) = self { count.get() } else { 1 }
+    }
+}
+
+impl Default for CheckpointEvery {
+    fn default() -> Self {
+        CheckpointEvery::Borders(NonZeroU64::MIN)
+    }
+}
+
+impl<'de> Deserialize<'de> for CheckpointEvery {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let every = match Value::deserialize(deserializer)? {
+            Value::Integer(count) => u64::try_from(count).ok().and_then(NonZeroU64::new).map(CheckpointEvery::Borders),
+            text @ Value::String(_) => duration_text::deserialize(text).ok().map(CheckpointEvery::Interval),
+            _ => None,
+        };
+        every.ok_or_else(|| {
+            Error::custom("expected a whole number above 0, without quotes, or a duration such as \"10s\"")
+        })
     }
 }
 

@@ -240,7 +240,7 @@ impl Instance {
                 FromWorker::Done { content_type: content_type(), compensations: false, error: None },
                 result.to_string().into(),
             ),
-            Err(error) => (FromWorker::Failed { error, traceback: None }, Bytes::new()),
+            Err(error) => (FromWorker::Failed { error, traceback: None, crashed: false }, Bytes::new()),
         });
     }
 
@@ -255,7 +255,7 @@ impl Instance {
 
     pub(super) fn raise(&mut self) {
         if self.body.take().is_some() {
-            let failed = FromWorker::Failed { error: "injected".to_owned(), traceback: None };
+            let failed = FromWorker::Failed { error: "injected".to_owned(), traceback: None, crashed: false };
             self.io.borrow_mut().out = [(failed, Bytes::new())].into();
         }
     }

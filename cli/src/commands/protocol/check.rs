@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use rekindle_client::deployment::as_app;
 use rekindle_client::preflight;
 use rekindle_client::start::{Warning, prepare_sized};
 use rekindle_client::terminal::output::{Output, Tone};
@@ -113,10 +114,15 @@ fn check_deployment(file: &Path, args: &ProtocolCheck, output: &Output) -> Resul
         error: Option<String>,
         warnings: Vec<Warning>,
     }
-    let checked = prepare_sized(file, &[], &args.sizes.by_family()).and_then(|prepared| {
-        prepared.check()?;
-        Ok([prepared.warnings(), preflight::check(&prepared)?].concat())
-    });
+    let sizes = args.sizes.by_family();
+    let checked = if as_app::is_app(file, &sizes) {
+        as_app::manifest(file).map(|_| Vec::new())
+    } else {
+        prepare_sized(file, &[], &sizes).and_then(|prepared| {
+            prepared.check()?;
+            Ok([prepared.warnings(), preflight::check(&prepared)?].concat())
+        })
+    };
     let (error, warnings) = match checked {
         Ok(warnings) => (None, warnings),
         Err(error) => (Some(exit::bounded(&format!("{error:#}"))), Vec::new()),

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::deployment::DeploymentFile;
+use rekindle_client::deployment::{DeploymentFile, as_app};
 use rekindle_client::exit;
 use rekindle_client::protocols;
 use rekindle_protocol::image::Image;
@@ -29,10 +29,16 @@ fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
     }
     let file = DeploymentFile::read(&args.file)?;
     let folder = args.file.parent().unwrap_or(Path::new(""));
+    if as_app::is_app(&args.file, &args.sizes.by_family()) {
+        let image = file.program(folder, &args.sizes.by_family())?.compile_for_analysis(file.name.as_deref());
+        let image = image.map_err(protocols::invalid)?;
+        let roles = vec![RoleDeployment { mode: Mode::Replay, fresh_at_borders: false }; image.roles.len()];
+        return Ok((image, Deployment { retention: Retention::Retained, roles, checkpoint_every: 1, event_us: None }));
+    }
     let (_, image) = file.protocol(folder, &args.sizes.by_family())?;
     let roles = file.policy(&image).with_context(|| format!("in {}", args.file.display()))?;
     let roles = roles.into_iter().map(|(mode, fresh_at_borders)| RoleDeployment { mode, fresh_at_borders }).collect();
-    let checkpoint_every = file.checkpoint_every.get();
+    let checkpoint_every = file.checkpoint_every.borders();
     Ok((image, Deployment { retention: file.retention, roles, checkpoint_every, event_us: None }))
 }
 

@@ -1,0 +1,369 @@
+//! Translates between worker protocol 2 and the JSON lines of one process. It has no I/O.
+//!
+//! The translation is deterministic: the same lines and answers give the same requests. Only checkpoints depend on time.
+
+mod steps;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use rekindle_apps::frames::{CREDIT_BYTES, FamilyInfo, FromWorker, Take, ToWorker, credit_cost};
+use rekindle_protocol::recovery::policy::Mode;
+use rekindle_session::worker_api::{ACCEPTS, Offered, Start, SupervisorLine, WorkerLimits, WorkerLine};
+use rekindle_statemachine::apps::payload::JSON;
+use rekindle_statemachine::ids::{Incarnation, SessionId};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use self::steps::Steps;
+
+/// How a role's worker is started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Spec {
+    pub command: Vec<String>,
+    pub environment: BTreeMap<String, String>,
+    /// The protocol's roles and families.
+    pub roles: Vec<String>,
+    pub fresh_at_borders: bool,
+    pub line_bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Output {
+    /// Start the process with these additional variables.
+    Spawn(BTreeMap<String, String>),
+    Line(Vec<u8>),
+    Frame(FromWorker, Bytes),
+    /// Kill the process, and then send this last frame.
+    End(FromWorker),
+}
+
+/// What a checkpoint holds.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Saved {
+    events: u64,
+    sent: u64,
+    borders: u64,
+    /// These two make the keys of steps unique.
+    steps: u64,
+    taken: u64,
+    state: Option<Box<RawValue>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Wait {
+    #[default]
+    Start,
+    Nothing,
+    Answer,
+    /// The instance has saved its last checkpoint in this process.
+    Abort,
+    Ended,
+}
+
+/// Frames and lines on their way out.
+#[derive(Debug, Default)]
+struct Outbox {
+    outputs: Vec<Output>,
+    spent: u64,
+    request: u64,
+}
+
+impl Outbox {
+    fn frame(&mut self, header: FromWorker, value: Option<&RawValue>) {
+        let body = value.map(|value| Bytes::copy_from_slice(value.get().as_bytes())).unwrap_or_default();
+        self.spent += credit_cost(&header, &body);
+        self.outputs.push(Output::Frame(header, body));
+    }
+
+    fn line(&mut self, line: &SupervisorLine<'_>) {
+        self.outputs.push(Output::Line(line.to_bytes()));
+    }
+
+    fn next_request(&mut self) -> u64 {
+        self.request += 1;
+        self.request
+    }
+}
+
+/// One instance. Errors complete the sentence "the worker …".
+#[derive(Debug)]
+pub(super) struct Adapter {
+    spec: Spec,
+    saved: Saved,
+    steps: Steps,
+    wait: Wait,
+    lines: VecDeque<WorkerLine>,
+    out: Outbox,
+    frames_seen: u64,
+    /// Set if a checkpoint is due: whether the instance stops there.
+    due: Option<bool>,
+    /// Set when the process has written its last line.
+    exit: Option<Result<(), String>>,
+}
+
+impl Adapter {
+    pub(super) fn new(spec: Spec) -> Self {
+        Adapter {
+            spec,
+            saved: Saved::default(),
+            steps: Steps::default(),
+            wait: Wait::Start,
+            lines: VecDeque::new(),
+            out: Outbox::default(),
+            frames_seen: 0,
+            due: None,
+            exit: None,
+        }
+    }
+
+    /// While this is false, the caller leaves further lines in the pipe.
+    pub(super) fn wants_lines(&self) -> bool {
+        self.lines.is_empty()
+    }
+
+    pub(super) fn on_lines(&mut self, lines: impl IntoIterator<Item = WorkerLine>) -> Vec<Output> {
+        self.lines.extend(lines);
+        self.advance(Ok(()))
+    }
+
+    /// A line of standard error.
+    pub(super) fn on_log(&mut self, text: String) -> Vec<Output> {
+        self.log(text);
+        self.advance(Ok(()))
+    }
+
+    /// The process has ended, and all its lines have been passed in.
+    pub(super) fn on_exit(&mut self, status: Result<(), String>) -> Vec<Output> {
+        self.exit = Some(status);
+        self.advance(Ok(()))
+    }
+
+    pub(super) fn on_frame(&mut self, header: ToWorker, body: &[u8]) -> Vec<Output> {
+        self.frames_seen += 1;
+        let accepted = self.accept(header, body);
+        self.advance(accepted)
+    }
+
+    fn accept(&mut self, header: ToWorker, body: &[u8]) -> Result<(), String> {
+        match header {
+            ToWorker::Restore { .. } => {
+                self.saved = serde_json::from_slice(body).map_err(|_| "has a checkpoint of another kind of worker")?;
+            }
+            ToWorker::Start { session, generation, role, incarnation, content_type, families, .. } => {
+                let input = json(&content_type, body, "an input")?;
+                self.out.outputs.push(Output::Spawn(variables(
+                    (&session, generation),
+                    (&role, incarnation),
+                    &families,
+                )));
+                self.start((session, role, incarnation), &families, &input);
+            }
+            ToWorker::Message { from, label, content_type, taken, .. } => {
+                let payload = json(&content_type, body, "a message")?;
+                self.out.line(&SupervisorLine::Message { from: &from, label: &label, payload: &payload });
+                (self.saved.events, self.saved.taken, self.wait) = (self.saved.events + 1, taken, Wait::Nothing);
+            }
+            ToWorker::Run { unknown, .. } => {
+                self.steps.run(unknown, &mut self.out);
+                self.wait = Wait::Nothing;
+            }
+            ToWorker::Result { outcome, content_type, .. } => {
+                self.steps.conclude(outcome, &json(&content_type, body, "a step result")?, &mut self.out)?;
+                self.wait = Wait::Nothing;
+            }
+            ToWorker::Due { stop } => self.due = Some(stop),
+            ToWorker::Credit { bytes } => self.out.spent = self.out.spent.saturating_sub(bytes),
+            ToWorker::Cancel { .. } => {
+                self.out.frame(FromWorker::Cancelled, None);
+                self.end(DONE);
+            }
+            ToWorker::Abort => self.end(FromWorker::Aborted),
+            ToWorker::Fired { .. } | ToWorker::Child { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, (session, role, incarnation): (String, String, u64), families: &Families, input: &RawValue) {
+        #[derive(Serialize)]
+        struct WithInput<'a> {
+            #[serde(flatten)]
+            line: SupervisorLine<'a>,
+            input: &'a RawValue,
+        }
+        let members = |name: &String| match families.get(name) {
+            Some(family) => (1..=family.size).map(|index| format!("{name}[{index}]")).collect(),
+            None => vec![name.clone()],
+        };
+        let start = Start {
+            session: SessionId(session),
+            role,
+            incarnation: Incarnation(incarnation),
+            position: self.saved.events,
+            base: self.saved.events,
+            sent: self.saved.sent,
+            state: String::new(),
+            next: Vec::new(),
+            roles: self.spec.roles.iter().flat_map(members).collect(),
+            mode: Mode::Replay,
+            accepts: ACCEPTS,
+            limits: WorkerLimits { line: self.spec.line_bytes, checkpoint: self.spec.line_bytes, checkpoint_file: 0 },
+            wanted_by_ms: None,
+            checkpoint: self.saved.state.take(),
+            checkpoint_path: None,
+        };
+        let mut line =
+            serde_json::to_vec(&WithInput { line: SupervisorLine::Start(&start), input }).unwrap_or_default();
+        line.push(b'\n');
+        self.out.outputs.push(Output::Line(line));
+        self.wait = Wait::Nothing;
+    }
+
+    /// Handles lines until one has to wait.
+    fn advance(&mut self, mut outcome: Result<(), String>) -> Vec<Output> {
+        while outcome.is_ok()
+            && self.wait == Wait::Nothing
+            && self.out.spent < CREDIT_BYTES
+            && let Some(line) = self.lines.pop_front()
+        {
+            outcome = self.handle(line);
+        }
+        let is_through = self.wait == Wait::Nothing && self.lines.is_empty();
+        // The result of a step is durable before its worker's failure counts.
+        let died_waiting = self.wait == Wait::Answer && !self.steps.is_recording();
+        match (outcome, self.exit.clone()) {
+            _ if self.wait == Wait::Ended => {}
+            (Err(error), _) => self.fail(error),
+            (_, Some(Err(error))) if is_through || died_waiting => self.fail(error),
+            (_, Some(Ok(()))) if died_waiting => self.fail("exited while it waited for an answer".to_owned()),
+            (_, Some(Ok(()))) if is_through => match self.steps.leave(&mut self.out) {
+                Ok(true) => self.wait = Wait::Answer,
+                Ok(false) => self.end(DONE),
+                Err(error) => self.fail(error),
+            },
+            _ if self.wait == Wait::Answer || self.out.spent >= CREDIT_BYTES => {
+                self.out.frame(FromWorker::Idle { seen: self.frames_seen }, None);
+            }
+            _ => {}
+        }
+        std::mem::take(&mut self.out.outputs)
+    }
+
+    fn handle(&mut self, line: WorkerLine) -> Result<(), String> {
+        let json = || Some(JSON.to_owned());
+        if self.steps.is_left_by(&line) && self.steps.leave(&mut self.out)? {
+            self.lines.push_front(line);
+            self.wait = Wait::Answer;
+            return Ok(());
+        }
+        match line {
+            WorkerLine::Send { to, label, payload } => {
+                self.out.frame(FromWorker::Send { to, label, content_type: json() }, Some(&payload));
+                (self.saved.events, self.saved.sent) = (self.saved.events + 1, self.saved.sent + 1);
+            }
+            WorkerLine::Receive { from } => {
+                let request = self.out.next_request();
+                self.out.frame(FromWorker::Receive { request, from, take: Take::One }, None);
+                self.wait = Wait::Answer;
+            }
+            WorkerLine::Border => {
+                self.saved.borders += 1;
+                let save = self.due.is_some() && !self.spec.fresh_at_borders;
+                self.out.line(&SupervisorLine::Border { number: self.saved.borders, save, again: false });
+                self.steps.forget_results();
+                if self.spec.fresh_at_borders {
+                    self.save(None);
+                }
+            }
+            WorkerLine::Checkpoint { state: Offered::Data(state) } => {
+                self.steps.forget_results();
+                self.save(Some(state));
+            }
+            WorkerLine::Checkpoint { state: Offered::File(_) } => {
+                let why = "the checkpoint of an app's role cannot be a file; pass it as `data`";
+                self.out.line(&SupervisorLine::Refused { position: self.saved.events, why });
+            }
+            WorkerLine::Step { key, idempotent, .. } => {
+                let counts = (&mut self.saved.steps, self.saved.taken);
+                if self.steps.begin(key, idempotent, counts, &mut self.out)? {
+                    self.wait = Wait::Answer;
+                }
+            }
+            WorkerLine::Result { key, data } => {
+                if self.steps.complete(&key, data, &mut self.out)? {
+                    self.wait = Wait::Answer;
+                }
+            }
+            WorkerLine::Abandon { key } => self.steps.abandon(&key),
+            WorkerLine::Output { data } => self.out.frame(FromWorker::Output { content_type: json() }, Some(&data)),
+            WorkerLine::Publish { data } => {
+                self.out.frame(FromWorker::Stream { step: self.steps.request(), content_type: json() }, Some(&data));
+            }
+            WorkerLine::Log { text } => self.log(text),
+            WorkerLine::Alive => {}
+            WorkerLine::Garbage(garbage) => return Err(format!("wrote {}", garbage.what)),
+            WorkerLine::TooLong { longest } => {
+                return Err(format!("wrote a line of more than {longest} bytes (`max_line`)"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes a checkpoint on if one is due.
+    fn save(&mut self, state: Option<Box<RawValue>>) {
+        let Some(stopped) = self.due.take() else { return };
+        let saved = serde_json::value::to_raw_value(&Saved { state, ..self.saved }).ok();
+        let header = FromWorker::Checkpoint { content_type: Some(JSON.to_owned()), stopped, local: false };
+        self.out.frame(header, saved.as_deref());
+        if stopped {
+            self.wait = Wait::Abort;
+        }
+    }
+
+    fn log(&mut self, text: String) {
+        self.out.frame(FromWorker::Log { level: "info".to_owned(), text }, None);
+    }
+
+    fn fail(&mut self, error: String) {
+        self.end(FromWorker::Failed { error, traceback: None, crashed: true });
+    }
+
+    fn end(&mut self, last: FromWorker) {
+        self.wait = Wait::Ended;
+        self.out.outputs.push(Output::End(last));
+    }
+}
+
+type Families = BTreeMap<String, FamilyInfo>;
+
+const DONE: FromWorker = FromWorker::Done { content_type: None, compensations: false, error: None };
+
+/// The variables that a deployment file's workers always get.
+fn variables(
+    (session, generation): (&str, u64),
+    (role, incarnation): (&str, u64),
+    families: &Families,
+) -> BTreeMap<String, String> {
+    let own = [
+        ("SESSION", session.to_owned()),
+        ("GENERATION", generation.to_string()),
+        ("ROLE", role.to_owned()),
+        ("INCARNATION", incarnation.to_string()),
+    ];
+    let index = rekindle_protocol::network::split_member(role).map(|(_, index)| ("INDEX", index.to_string()));
+    let sizes = families.iter().map(|(name, family)| (format!("REKINDLE_SIZE_{name}"), family.size.to_string()));
+    own.into_iter().chain(index).map(|(name, value)| (format!("REKINDLE_{name}"), value)).chain(sizes).collect()
+}
+
+/// A value as it can stand in a line. A client's JSON may have line breaks, but only between tokens.
+fn json(content_type: &str, body: &[u8], what: &str) -> Result<Box<RawValue>, String> {
+    if content_type.is_empty() {
+        return Ok(RawValue::NULL.to_owned());
+    }
+    let value = serde_json::from_slice::<&RawValue>(body).ok().filter(|_| content_type == JSON);
+    let value = value.and_then(|value| RawValue::from_string(value.get().replace(['\n', '\r'], " ")).ok());
+    value.ok_or_else(|| format!("got {what} that is not JSON"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,138 @@
+use rekindle_statemachine::apps::journal::Verdict;
+use serde_json::{Value, json};
+
+use super::*;
+
+/// Gives frames and lines to an adapter, and returns what comes out as JSON: frames have `frame`, and lines `type`.
+struct Rig(Adapter);
+
+impl Rig {
+    fn started(checkpoint: Option<&Value>) -> (Self, Value) {
+        let mut rig = Rig(Adapter::new(Spec { roles: vec!["a".into(), "b".into()], ..Spec::default() }));
+        if let Some(saved) = checkpoint {
+            rig.frame(json!({"type": "restore", "content_type": JSON}), &saved.to_string());
+        }
+        let start = json!({
+            "type": "start", "session": "s", "generation": 1, "role": "a", "incarnation": 1, "seed": "", "now": 0,
+            "stopping": false, "content_type": JSON, "families": {"b": {"size": 2}},
+        });
+        let line = rig.frame(start, "{\n\"n\": 1}").pop().expect("the start line");
+        (rig, line)
+    }
+
+    fn frame(&mut self, header: Value, body: &str) -> Vec<Value> {
+        described(self.0.on_frame(serde_json::from_value(header).expect("a header"), body.as_bytes()))
+    }
+
+    fn line(&mut self, line: &Value) -> Vec<Value> {
+        described(self.0.on_lines([WorkerLine::parse(line.to_string().as_bytes())]))
+    }
+
+    fn result(&mut self, outcome: Verdict, body: &str) -> Vec<Value> {
+        let content_type = if body.is_empty() { "" } else { JSON };
+        let header = json!({"type": "result", "request": 1, "outcome": outcome, "order": 1, "content_type": content_type, "now": 0});
+        self.frame(header, body)
+    }
+
+    fn run_step(&mut self, key: &str) {
+        self.line(&json!({"type": "step", "key": key}));
+        assert_eq!(self.frame(json!({"type": "run", "request": 1, "unknown": false}), "")[0]["state"], "new");
+    }
+}
+
+fn described(outputs: Vec<Output>) -> Vec<Value> {
+    let frame = |header: FromWorker, body: &[u8]| {
+        let mut frame = serde_json::to_value(header).expect("a header");
+        frame["frame"] = frame["type"].take();
+        frame["body"] = serde_json::from_slice(body).unwrap_or_default();
+        frame
+    };
+    let describe = |output| match output {
+        Output::Spawn(variables) => json!(variables),
+        Output::Line(line) => {
+            assert_eq!(line.iter().position(|byte| *byte == b'\n'), Some(line.len() - 1));
+            serde_json::from_slice(&line).expect("a line")
+        }
+        Output::Frame(header, body) => frame(header, &body),
+        Output::End(header) => frame(header, b""),
+    };
+    outputs.into_iter().map(describe).collect()
+}
+
+fn send() -> Value {
+    json!({"type": "send", "to": "b[1]", "label": "x"})
+}
+
+#[test]
+fn a_checkpoint_restores_the_counts_and_the_keys_of_later_steps() {
+    let (mut rig, start) = Rig::started(None);
+    assert_eq!((&start["input"], &start["roles"]), (&json!({"n": 1}), &json!(["a", "b[1]", "b[2]"])));
+    rig.run_step("k");
+    rig.line(&json!({"type": "result", "key": "k", "data": 7}));
+    assert_eq!(rig.result(Verdict::Ok, r#"{"k":7}"#)[0]["type"], "remembered");
+    assert_eq!(rig.line(&json!({"type": "step", "key": "k"}))[0]["result"], 7);
+    rig.line(&send());
+    assert_eq!(rig.line(&json!({"type": "border"}))[0]["save"], false);
+    assert!(rig.line(&json!({"type": "checkpoint", "data": 1})).is_empty());
+    rig.frame(json!({"type": "due"}), "");
+    assert_eq!(rig.line(&json!({"type": "border"}))[0]["save"], true);
+    let saved = rig.line(&json!({"type": "checkpoint", "data": [2]})).remove(0)["body"].take();
+
+    let (mut next, start) = Rig::started(Some(&saved));
+    assert_eq!((&start["checkpoint"], &start["base"], &start["sent"]), (&json!([2]), &json!(1), &json!(1)));
+    let step = json!({"type": "step", "key": "k"});
+    let (original, resumed) = (rig.line(&step).remove(0), next.line(&step).remove(0));
+    assert_eq!((&original["frame"], &original["key"]), (&json!("step"), &resumed["key"]));
+}
+
+#[test]
+fn steps_inside_a_step_are_replayed_with_it_or_rejected() {
+    let (mut rig, _) = Rig::started(None);
+    rig.run_step("outer");
+    assert_eq!(rig.line(&json!({"type": "step", "key": "inner", "idempotent": true}))[0]["state"], "new");
+    assert_eq!(rig.line(&json!({"type": "result", "key": "inner", "data": 1}))[0]["type"], "remembered");
+    let outcome = rig.line(&json!({"type": "result", "key": "outer", "data": 2})).remove(0)["body"].take();
+
+    let (mut replay, _) = Rig::started(None);
+    replay.line(&json!({"type": "step", "key": "outer"}));
+    assert_eq!(replay.result(Verdict::Ok, &outcome.to_string())[0]["result"], 2);
+    assert_eq!(replay.line(&json!({"type": "step", "key": "inner", "idempotent": true}))[0]["result"], 1);
+
+    for line in [json!({"type": "step", "key": "charge"}), send()] {
+        let (mut rig, _) = Rig::started(None);
+        rig.run_step("outer");
+        assert_eq!(rig.line(&line)[0]["frame"], "failed");
+    }
+}
+
+#[test]
+fn an_abandoned_step_is_recorded_only_when_the_worker_continues_and_never_runs_again() {
+    let (mut rig, _) = Rig::started(None);
+    let (step, abandon) = (json!({"type": "step", "key": "k"}), json!({"type": "abandon", "key": "k"}));
+    rig.run_step("k");
+    assert!(rig.line(&abandon).is_empty());
+    assert_eq!(rig.line(&step)[0]["state"], "unknown");
+    rig.line(&abandon);
+    assert_eq!(rig.line(&send())[0]["outcome"], "error");
+    assert_eq!(rig.result(Verdict::Error, "")[0]["frame"], "send");
+    rig.line(&step);
+    assert_eq!(rig.frame(json!({"type": "run", "request": 2, "unknown": false}), "")[0]["state"], "unknown");
+
+    let (mut replay, _) = Rig::started(None);
+    replay.line(&step);
+    assert_eq!(replay.result(Verdict::Error, "")[0]["state"], "unknown");
+    replay.line(&abandon);
+    assert_eq!(replay.line(&send())[0]["frame"], "send");
+}
+
+#[test]
+fn lines_wait_for_credit_and_count_after_the_exit() {
+    let (mut rig, _) = Rig::started(None);
+    let large = "x".repeat(usize::try_from(CREDIT_BYTES).expect("small"));
+    assert_eq!(rig.line(&json!({"type": "output", "data": large}))[1]["frame"], "idle");
+    rig.line(&send());
+    assert!(!rig.0.wants_lines());
+    assert_eq!(described(rig.0.on_exit(Ok(())))[0]["frame"], "idle");
+    let rest = rig.frame(json!({"type": "credit", "bytes": CREDIT_BYTES}), "");
+    assert_eq!([&rest[0]["frame"], &rest[1]["frame"]], ["send", "done"]);
+}

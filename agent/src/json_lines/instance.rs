@@ -1,0 +1,203 @@
+//! The process of one instance, with its pipes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
+use rekindle_keeper::lookup::Places;
+use rekindle_keeper::messages::End;
+use rekindle_session::worker_api::LineCutter;
+use rekindle_statemachine::apps::limits::TEXT_BYTES;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::adapter::{Adapter, Output, Spec};
+use super::{ToAgent, tell};
+use crate::apps::{TAIL_LINES, describe_end, with_tail};
+use crate::log::LogLines;
+
+/// Between SIGTERM and SIGKILL, when a session is cancelled.
+const GRACE: Duration = Duration::from_secs(1);
+/// After this silence, an object counts as a line without its line break.
+const LINE_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long the pipes of a process that has exited may stay silent and open: a daemon may have inherited them.
+const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
+/// With so many bytes unread, the process's own lines are not read either.
+const UNREAD_BYTES: usize = 1 << 20;
+
+pub(super) async fn run(
+    id: InstanceId,
+    spec: Spec,
+    mut frames: mpsc::UnboundedReceiver<Frame<ToWorker>>,
+    agent: ToAgent,
+) -> InstanceId {
+    let (mut adapter, mut process) = (Adapter::new(spec.clone()), None::<Process>);
+    let last = 'life: loop {
+        let outputs = tokio::select! {
+            frame = frames.recv() => match frame {
+                Some(frame) => adapter.on_frame(frame.header, &frame.body),
+                None => break FromWorker::Aborted,
+            },
+            Some(outputs) = async { Some(process.as_mut()?.next(&mut adapter).await) } => outputs,
+        };
+        for output in outputs {
+            match output {
+                Output::Spawn(variables) => match Process::spawn(&spec, &variables) {
+                    Ok(spawned) => process = Some(spawned),
+                    Err(cause) => {
+                        let error = format!("could not be started: {cause}");
+                        break 'life FromWorker::Failed { error, traceback: None, crashed: true };
+                    }
+                },
+                Output::Line(line) => process.iter_mut().for_each(|process| process.unread.extend_from_slice(&line)),
+                Output::Frame(header, body) => drop(agent.send(Frame { instance: id, header, body }).await),
+                Output::End(last) => break 'life last,
+            }
+        }
+    };
+    if let Some(process) = process {
+        process.end(matches!(last, FromWorker::Done { .. })).await;
+    }
+    tell(&agent, id, last).await;
+    frames.close();
+    if std::iter::from_fn(|| frames.try_recv().ok()).any(|frame| frame.header == ToWorker::Abort) {
+        tell(&agent, id, FromWorker::Aborted).await;
+    }
+    id
+}
+
+struct Process {
+    child: Child,
+    group: Pid,
+    /// Each pipe is `None` once it is closed.
+    stdin: Option<ChildStdin>,
+    stdout: Option<ChildStdout>,
+    stderr: Option<ChildStderr>,
+    unread: BytesMut,
+    lines: LineCutter,
+    log: LogLines,
+    tail: VecDeque<String>,
+    status: Option<std::io::Result<ExitStatus>>,
+    is_reported: bool,
+}
+
+impl Process {
+    fn spawn(spec: &Spec, variables: &BTreeMap<String, String>) -> Result<Self, String> {
+        let (program, arguments) = spec.command.split_first().ok_or("its command is empty")?;
+        let path = spec.environment.get("PATH").map(Into::into).or_else(|| std::env::var_os("PATH"));
+        let directory = std::env::current_dir().map_err(|error| error.to_string())?;
+        let file = Places::new(&directory, path.as_deref()).find(program).map_err(|error| error.to_string())?;
+        let mut command = Command::new(&file);
+        command.args(arguments).env_remove("REKINDLE_WORKER_FD").envs(&spec.environment).envs(variables);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
+        let cause = |error: std::io::Error| match rekindle_keeper::script::defect(&file) {
+            Some(defect) => format!("`{program}`: {defect}"),
+            None => format!("`{program}`: {error}"),
+        };
+        let mut child = command.kill_on_drop(true).spawn().map_err(cause)?;
+        let id = child.id().and_then(|id| i32::try_from(id).ok()).ok_or("it has no process id")?;
+        Ok(Process {
+            group: Pid::from_raw(id),
+            stdin: child.stdin.take(),
+            stdout: child.stdout.take(),
+            stderr: child.stderr.take(),
+            child,
+            unread: BytesMut::new(),
+            lines: LineCutter::new(usize::try_from(spec.line_bytes).unwrap_or(usize::MAX)),
+            log: LogLines::new(TEXT_BYTES),
+            tail: VecDeque::new(),
+            status: None,
+            is_reported: false,
+        })
+    }
+
+    /// Waits for one thing that the process does, and passes it to the adapter. Loses nothing if it is cancelled.
+    async fn next(&mut self, adapter: &mut Adapter) -> Vec<Output> {
+        if self.status.is_some() && self.stdout.is_none() && self.stderr.is_none() {
+            if std::mem::replace(&mut self.is_reported, true) {
+                std::future::pending::<()>().await;
+            }
+            return adapter.on_exit(self.outcome());
+        }
+        if self.stdin.is_none() {
+            self.unread.clear();
+        }
+        let reads = adapter.wants_lines() && self.unread.len() < UNREAD_BYTES;
+        let (mut lines, mut logged) = (Vec::new(), Vec::new());
+        let (stdin, unread) = (&mut self.stdin, &mut self.unread);
+        tokio::select! {
+            biased;
+            Some(written) = async { Some(stdin.as_mut().filter(|_| !unread.is_empty())?.write_buf(unread).await) } => {
+                self.stdin.take_if(|_| written.is_err());
+            }
+            Some(bytes) = read(&mut self.stdout), if reads => {
+                self.lines.push(&bytes, &mut lines);
+                if self.stdout.take_if(|_| bytes.is_empty()).is_some() {
+                    self.lines.finish(&mut lines);
+                }
+            }
+            Some(bytes) = read(&mut self.stderr) => {
+                self.log.push(&bytes, |line| logged.push(line.to_owned()));
+                if self.stderr.take_if(|_| bytes.is_empty()).is_some() {
+                    self.log.finish(|line| logged.push(line.to_owned()));
+                }
+            }
+            status = self.child.wait(), if self.status.is_none() => {
+                (self.status, self.stdin) = (Some(status), None);
+                self.signal(Signal::SIGKILL);
+            }
+            () = sleep(LINE_TIMEOUT), if reads && self.lines.is_open() => self.lines.pause(&mut lines),
+            () = sleep(PIPE_TIMEOUT), if reads && self.status.is_some() => (self.stdout, self.stderr) = (None, None),
+            // The agent's answer comes first.
+            else => std::future::pending().await,
+        }
+        self.tail.extend(logged.iter().cloned());
+        self.tail.drain(..self.tail.len().saturating_sub(TAIL_LINES));
+        let mut outputs: Vec<Output> = logged.into_iter().flat_map(|line| adapter.on_log(line)).collect();
+        if !lines.is_empty() {
+            outputs.extend(adapter.on_lines(lines.into_iter().map(|(line, _)| line)));
+        }
+        outputs
+    }
+
+    fn outcome(&mut self) -> Result<(), String> {
+        let status = self.status.as_ref().and_then(|status| status.as_ref().ok().copied());
+        if status.is_some_and(|status| status.success()) {
+            return Ok(());
+        }
+        let end = status.and_then(|status| status.code().map(End::Status).or(status.signal().map(End::Signal)));
+        Err(with_tail(describe_end(end), std::mem::take(&mut self.tail)))
+    }
+
+    async fn end(mut self, is_graceful: bool) {
+        if self.status.is_some() {
+            return;
+        }
+        if is_graceful {
+            self.signal(Signal::SIGTERM);
+            drop(timeout(GRACE, self.child.wait()).await);
+        }
+        self.signal(Signal::SIGKILL);
+        // It may have left its group.
+        drop(self.child.kill().await);
+    }
+
+    fn signal(&self, signal: Signal) {
+        // The group may be empty.
+        let _ = killpg(self.group, signal);
+    }
+}
+
+/// `None` without a pipe, and no bytes at its end.
+async fn read(pipe: &mut Option<impl AsyncRead + Unpin>) -> Option<Vec<u8>> {
+    let (pipe, mut bytes) = (pipe.as_mut()?, Vec::with_capacity(64 << 10));
+    drop(pipe.read_buf(&mut bytes).await);
+    Some(bytes)
+}

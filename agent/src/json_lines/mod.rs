@@ -1,0 +1,86 @@
+//! `rekindle json-lines`: a shared worker that gives each instance a child process, which speaks JSON lines. With it, the workers of
+//! a deployment file are the roles of an app.
+//!
+//! Invariant: an instance's last frame follows the exit of its process.
+
+mod adapter;
+mod instance;
+
+use std::collections::HashMap;
+use std::io;
+use std::os::fd::AsFd;
+
+use bytes::{Bytes, BytesMut};
+use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+
+pub use self::adapter::Spec;
+
+/// The command's one argument is a [`Spec`] in JSON.
+pub const COMMAND: [&str; 2] = ["rekindle", "json-lines"];
+/// Frames that wait for the socket, beyond which instances stop reading their processes.
+const QUEUED_FRAMES: usize = 256;
+
+type ToAgent = mpsc::Sender<Frame<FromWorker>>;
+
+/// Serves the agent on standard input until the agent closes it.
+pub async fn serve(spec: Spec) -> io::Result<()> {
+    let socket = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    socket.local_addr()?;
+    socket.set_nonblocking(true)?;
+    let (reader, writer) = UnixStream::from_std(socket)?.into_split();
+    let (agent, frames) = mpsc::channel(QUEUED_FRAMES);
+    tell(&agent, InstanceId(0), FromWorker::Hello { protocol: VERSION }).await;
+    tokio::select! {
+        ended = route(reader, spec, agent) => ended,
+        ended = write(writer, frames) => ended,
+    }
+}
+
+async fn route(mut socket: OwnedReadHalf, spec: Spec, agent: ToAgent) -> io::Result<()> {
+    let (mut buffer, mut instances, mut tasks) = (BytesMut::new(), HashMap::new(), JoinSet::new());
+    loop {
+        let Some(frame) = Frame::<ToWorker>::read(&mut buffer).map_err(io::Error::other)? else {
+            buffer.reserve(8 << 10);
+            if socket.read_buf(&mut buffer).await? == 0 {
+                return Ok(());
+            }
+            continue;
+        };
+        let (id, is_abort) = (frame.instance, frame.header == ToWorker::Abort);
+        if matches!(frame.header, ToWorker::Restore { .. } | ToWorker::Start { .. }) && !instances.contains_key(&id) {
+            for ended in std::iter::from_fn(|| tasks.try_join_next()) {
+                instances.remove(&ended?);
+            }
+            // Holds only answers to the instance's own requests.
+            let (sender, frames) = mpsc::unbounded_channel();
+            instances.insert(id, sender);
+            tasks.spawn(instance::run(id, spec.clone(), frames, agent.clone()));
+        }
+        let is_known = instances.get(&id).is_some_and(|instance| instance.send(frame).is_ok());
+        if is_abort && !is_known {
+            tell(&agent, id, FromWorker::Aborted).await;
+        }
+    }
+}
+
+async fn write(mut socket: OwnedWriteHalf, mut frames: mpsc::Receiver<Frame<FromWorker>>) -> io::Result<()> {
+    let (mut batch, mut bytes) = (Vec::new(), BytesMut::new());
+    while frames.recv_many(&mut batch, QUEUED_FRAMES).await > 0 {
+        for frame in batch.drain(..) {
+            frame.write_head(&mut bytes);
+            bytes.extend_from_slice(&frame.body);
+        }
+        socket.write_all_buf(&mut bytes).await?;
+    }
+    Ok(())
+}
+
+async fn tell(agent: &ToAgent, instance: InstanceId, header: FromWorker) {
+    // Without the socket, this process is about to exit.
+    drop(agent.send(Frame { instance, header, body: Bytes::new() }).await);
+}

@@ -1,0 +1,156 @@
+//! A deployment file that runs as an app, whose roles are its JSON-lines workers.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+use rekindle_agent::json_lines::{COMMAND, Spec};
+use rekindle_protocol::code::Code;
+use rekindle_protocol::network::Network;
+use rekindle_protocol::recovery::policy::Retention;
+use rekindle_statemachine::apps::limits::NAME_BYTES;
+use serde_json::{Value, json};
+
+use super::{CheckpointEvery, DeploymentFile, FILE_BYTES, PlaceTable, RoleTable, milliseconds};
+use crate::{external_role, job_directory, protocols};
+
+/// The keys that have a meaning in an app.
+const FILE_KEYS: [&str; 10] =
+    ["app", "protocol", "name", "retention", "max_restarts", "checkpoint_every", "spread", "max_line", "env", "roles"];
+const ROLE_KEYS: [&str; 7] = ["command", "count", "mode", "recovery", "fresh_at_borders", "place", "env"];
+
+/// Whether a deployment file asks to be an app, or needs what only apps have. An invalid file does not.
+pub fn is_app(path: &Path, sizes: &BTreeMap<String, u16>) -> bool {
+    let check = || {
+        // Reading a pipe would consume it.
+        let file = DeploymentFile::read(Some(path).filter(|path| path.is_file())?).ok()?;
+        if file.app.is_some() || matches!(file.checkpoint_every, CheckpointEvery::Interval(_)) {
+            return Some(true);
+        }
+        let directory = job_directory::of(path).ok()?;
+        let refusal = file.program(&directory, sizes).ok()?.compile(file.name.as_deref()).err()?;
+        let needs_app = refusal.located().iter().any(|finding| finding.code == Code::NotRunnable.as_str());
+        Some(needs_app && file.network(&directory, sizes).is_ok())
+    };
+    check().unwrap_or(false)
+}
+
+/// The app's manifest. Its paths start at the file's directory.
+pub fn manifest(path: &Path) -> Result<Value> {
+    let (file, directory) = (DeploymentFile::read(path)?, job_directory::of(path)?);
+    let written: toml::Table = rekindle_files::read_document(path, FILE_BYTES)?.parse()?;
+    let manifest = check_keys(&written).and_then(|()| file.manifest(path, &directory));
+    let mut manifest = manifest.with_context(|| format!("{} runs as an app", path.display()))?;
+    // An app counts restarts without progress, so it has a default of its own.
+    manifest["max_restarts"] = json!(written.contains_key("max_restarts").then_some(file.max_restarts));
+    Ok(manifest)
+}
+
+/// Removes variables from a role's command, so that its workers get the app's.
+pub(crate) fn override_variables(command: &mut [String], variables: &[(String, String)]) -> Result<()> {
+    if let Some((argument, program)) = command.split_last_mut()
+        && *program == COMMAND
+    {
+        let mut spec: Spec = serde_json::from_str(argument)?;
+        spec.environment.retain(|name, _| variables.iter().all(|(other, _)| other != name));
+        *argument = serde_json::to_string(&spec)?;
+    }
+    Ok(())
+}
+
+fn check_keys(file: &toml::Table) -> Result<()> {
+    let check = |table: &toml::Table, known: &[&str], place: &str| match table
+        .keys()
+        .find(|key| !known.contains(&key.as_str()))
+    {
+        Some(key) => {
+            bail!("{place}`{key}` does not apply to an app\nhint: remove it; an app takes `{}`", known.join("`, `"))
+        }
+        None => Ok(()),
+    };
+    check(file, &FILE_KEYS, "")?;
+    let roles = file.get("roles").and_then(toml::Value::as_table).into_iter().flatten();
+    for (name, role) in roles.filter_map(|(name, role)| Some((name, role.as_table()?))) {
+        check(role, &ROLE_KEYS, &format!("[roles.{name}]: "))?;
+        ensure!(
+            role.get("mode").or(role.get("recovery")).is_none_or(|mode| mode.as_str() == Some("replay")),
+            "[roles.{name}]: the roles of an app recover by replay\nhint: write mode = \"replay\"; checkpoints still apply"
+        );
+    }
+    Ok(())
+}
+
+impl DeploymentFile {
+    /// A family without a size gets a small one, because each start gives it another.
+    fn network(&self, directory: &Path, overrides: &BTreeMap<String, u16>) -> Result<Network> {
+        let (program, name) = (self.program(directory, overrides)?, self.name.as_deref());
+        let sizes =
+            program.typical_sizes(name).unwrap_or_else(|| self.family_sizes(&program.families(name), overrides));
+        program.compile_network(name, &sizes).map_err(protocols::invalid)
+    }
+
+    fn manifest(&self, path: &Path, directory: &Path) -> Result<Value> {
+        let network = self.network(directory, &BTreeMap::new())?;
+        self.check_roles(&network.name, &network.roles.iter().map(|role| role.name.clone()).collect::<Vec<_>>())?;
+        let interval_ms = match self.checkpoint_every {
+            CheckpointEvery::Interval(interval) => Some(milliseconds(interval)),
+            every if every == CheckpointEvery::default() => None,
+            CheckpointEvery::Borders(_) => bail!("an app checkpoints by time\nhint: write checkpoint_every = \"10s\""),
+        };
+        let mut roles = BTreeMap::new();
+        for (name, role) in &self.roles {
+            let settings = self.role_manifest(role, &network, directory, interval_ms);
+            roles.insert(name, settings.with_context(|| format!("[roles.{name}]"))?);
+        }
+        Ok(json!({
+            "name": self.app.clone().unwrap_or_else(|| name_of(path)),
+            "protocol": self.protocol,
+            "global_protocol": self.name,
+            "command": COMMAND,
+            "environment": self.env,
+            "durable_messages": self.retention == Retention::Durable,
+            "spread": self.spread,
+            "roles": roles,
+        }))
+    }
+
+    fn role_manifest(
+        &self,
+        role: &RoleTable,
+        network: &Network,
+        directory: &Path,
+        interval_ms: Option<u64>,
+    ) -> Result<Value> {
+        if external_role::is_meant(&role.command.0) {
+            return Ok(json!({"external": true, "count": role.count}));
+        }
+        role.command.check(directory)?;
+        let labels = match &role.place {
+            Some(PlaceTable::Prefer(_)) => {
+                bail!("an app has no preferred labels\nhint: require it with `label`, or remove `place`")
+            }
+            Some(PlaceTable::Label(label)) => vec![label],
+            None => Vec::new(),
+        };
+        let spec = Spec {
+            command: role.command.0.clone(),
+            environment: role.env.clone(),
+            roles: network.declared().into_iter().map(str::to_owned).collect(),
+            fresh_at_borders: role.fresh_at_borders,
+            line_bytes: self.sizes()?.line_bytes,
+        };
+        Ok(json!({
+            "command": [COMMAND[0], COMMAND[1], serde_json::to_string(&spec)?],
+            "count": role.count,
+            "processes": 1,
+            "checkpoint_interval_ms": interval_ms,
+            "labels": labels,
+        }))
+    }
+}
+
+/// The file's name, as far as an app may have it.
+fn name_of(path: &Path) -> String {
+    let allowed = |it: char| if it.is_ascii_alphanumeric() || "-_.".contains(it) { it } else { '-' };
+    path.file_stem().unwrap_or_default().to_string_lossy().chars().map(allowed).take(NAME_BYTES).collect()
+}

@@ -1,0 +1,100 @@
+"""Deployment files whose protocols need an app."""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from cluster import TIMEOUT, Cluster, until
+
+JOBS = Path(__file__).resolve().parent / "jobs"
+
+
+def role(name, function=None, more=""):
+    return f"[roles.{name}]\ncommand = {json.dumps([sys.executable, 'lines.py', function or name])}\n{more}\n"
+
+
+def score(top="", reader=""):
+    return (
+        f'protocol = "jobs.scr"\nname = "Score"\n{top}\n'
+        + role("reader", more=f"env = {{ ITEMS = 1 }}\n{reader}")
+        + role("worker", "member", "count = 2\nfresh_at_borders = true")
+        + role("writer", more='mode = "replay"')
+    )
+
+
+PAY = (
+    'protocol = "jobs.scr"\nname = "Pay"\n'
+    + role("shop")
+    + role("bank")
+    + '[roles.manager]\ncommand = ["rekindle", "external"]'
+)
+
+
+@pytest.fixture
+def job(tmp_path):
+    return shutil.copytree(JOBS, tmp_path / "job")
+
+
+def rekindle(job, text, *arguments):
+    (job / "job.toml").write_text(text)
+    cluster = Cluster(job)
+    environment = cluster.environment | {"PYTHONPATH": str(JOBS.parents[2])}
+    return subprocess.run(
+        [cluster.binary, *arguments, "job.toml"], cwd=job, env=environment, capture_output=True, text=True
+    )
+
+
+def test_a_pool_has_a_dead_letter_and_resumes_from_checkpoints(job):
+    run = rekindle(job, score('checkpoint_every = "1ms"'), "run", "--env", "ITEMS=200", "--size", "worker=3")
+    assert run.returncode == 0, run.stderr
+    items = [item for item in range(200) if item != 4]
+    assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1]) == [items, [[4, 3]]]
+    assert sorted(map(int, (job / "effects").read_text().split())) == items
+    assert "the worker of role `writer` was killed by signal 9" in run.stderr
+    assert "poison" in run.stderr
+
+
+def test_an_external_role_answers_or_misses_its_deadline(job, tmp_path):
+    (job / "pay.toml").write_text(f"env.PYTHONPATH = {json.dumps(str(JOBS.parents[2]))}\n{PAY}")
+    with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+        cluster.cli("session", "start", job / "pay.toml", "--session", "answered")
+        handle = client.session("answered")
+        until(lambda: handle.status().status == "waiting")
+        handle.signal("manager", "approve")
+        assert list(handle.outputs("shop")) == ["approve"]
+
+        (job / "jobs.scr").write_text((JOBS / "jobs.scr").read_text().replace("24h", "10ms"))
+        cluster.deploy(job / "pay.toml")
+        handle = client.start("pay")
+        handle.result(timeout=TIMEOUT)
+        assert list(handle.outputs("shop")) == ["expired"]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (score("widen = true"), "`widen` does not apply to an app"),
+        (score("checkpoint_every = 5"), 'write checkpoint_every = "10s"'),
+        (score('checkpoint_every = "5"'), "or a duration"),
+        (score(reader='stall_timeout = "1s"'), "[roles.reader]: `stall_timeout` does not apply"),
+        (score(reader='mode = "stateless"'), 'write mode = "replay"'),
+        (score().replace("roles.writer", "roles.sink"), "has no role `sink`"),
+    ],
+)
+def test_a_key_without_effect_is_rejected(job, text, message):
+    assert rekindle(job, score(), "protocol", "check").returncode == 0
+    for command in (["protocol", "check"], ["run"]):
+        run = rekindle(job, text, *command)
+        assert run.returncode == 1
+        assert message in run.stdout + run.stderr
+
+
+def test_a_missing_program_pauses_the_session_with_its_name(job):
+    text = score("max_restarts = 0").replace(json.dumps([sys.executable, "lines.py", "reader"]), '"./absent"')
+    run = rekindle(job, text, "run")
+    assert run.returncode == 1
+    assert "`./absent` is not found" in run.stderr
