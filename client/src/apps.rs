@@ -2,6 +2,7 @@
 //!
 //! * [`describe`], [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
 //! * [`payload`], [`views`]: values and sessions as JSON.
+//! * [`snapshot`]: a session as a file.
 
 pub mod app_file;
 pub mod bundle;
@@ -9,6 +10,7 @@ pub mod describe;
 mod ignore;
 pub mod payload;
 pub mod python;
+pub mod snapshot;
 pub mod views;
 
 use std::time::Duration;

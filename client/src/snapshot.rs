@@ -89,6 +89,13 @@ impl Snapshot {
     pub fn read(path: &Path) -> Result<Self> {
         let text = rekindle_files::read_text(path, BYTES, Links::Followed);
         let text = text.with_context(|| format!("cannot read the snapshot {}", path.display()))?;
+        ensure!(
+            !text
+                .trim_start_matches(|it: char| it == '{' || it.is_whitespace())
+                .starts_with("\"rekindle_app_snapshot\""),
+            "{} is the snapshot of an app session\nhint: start it with `rekindle session start --app NAME --from FILE`",
+            path.display()
+        );
         let file: File =
             serde_json::from_str(&text).with_context(|| format!("{} is not a session snapshot", path.display()))?;
         let found = file.rekindle_snapshot;

@@ -25,6 +25,7 @@ pub mod reshaping;
 pub mod resources;
 pub mod revision;
 pub mod roles;
+pub mod saved;
 mod scheduling;
 pub mod session;
 pub mod spread;
@@ -186,6 +187,7 @@ impl ApplyContext<'_> {
             AppCommand::Deploy(spec) => revision::deploy(self, spec),
             AppCommand::DeleteApp { app } => revision::delete_app(self, app),
             AppCommand::Start(start) => scheduling::start(self, start),
+            AppCommand::Restore(restore) => saved::restore(self, restore),
             AppCommand::Tick(tick) => scheduling::tick(self, tick),
             AppCommand::Wake { session, host } => scheduling::wake(self, *session, host.as_ref()),
             AppCommand::Signal(signal) => control::signal(self, signal),

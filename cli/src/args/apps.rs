@@ -16,7 +16,7 @@ use super::variable;
 /// `deploy`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Deploy {
-    /// The app file (.py, .ts, .js or an executable)
+    /// The app file (.py, .ts, .js or an executable), or a deployment file to run as an app
     pub(crate) file: PathBuf,
     /// Environment variable for the workers; may be repeated. The cluster stores it, so keep secrets in the agent's environment
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
@@ -55,7 +55,7 @@ pub(crate) enum App {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AppStart {
     /// Start a session of this deployed app instead of a deployment file
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "env", "within", "from", "blobs"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "env", "within", "blobs"])]
     pub(crate) app: Option<String>,
     /// With --app: the input, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", conflicts_with = "file", allow_negative_numbers = true)]
@@ -67,7 +67,7 @@ pub(crate) struct AppStart {
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable, conflicts_with = "file")]
     pub(crate) label: Vec<(String, String)>,
     /// With --app: start after this time
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "file")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["file", "from"])]
     pub(crate) delay: Option<Duration>,
     /// With --app: cancel the session if it has not finished in this time, counted from the end of --delay
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "file")]

@@ -98,7 +98,8 @@ pub(crate) enum Session {
     ///
     /// No worker is stopped or contacted: the snapshot is the session's state at the last border at which all roles checkpointed.
     /// Run `session checkpoint` first to get a recent one. `session start --from` starts a new session from the file, on this
-    /// cluster or another one.
+    /// cluster or another one. The snapshot of an app session has all its durable progress, and needs neither `session checkpoint`
+    /// nor --blobs.
     Snapshot {
         /// Id of the session
         session: String,

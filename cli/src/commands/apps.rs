@@ -9,6 +9,7 @@ pub(super) mod python;
 pub(super) mod recoveries;
 pub(super) mod run;
 pub(super) mod session;
+pub(super) mod start;
 mod text;
 pub(super) mod typescript;
 mod watch;

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
 use rekindle_client::apps::app_file::is_app_file;
+use rekindle_client::deployment::as_app;
 use rekindle_client::exit;
 use rekindle_client::logs::{Reader, Until, Wanted};
 use rekindle_client::runtime::signalled;
@@ -49,12 +50,13 @@ pub(crate) fn run(session: &Session, global: &Global, output: &Output) -> Result
 fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCode> {
     match session {
         Session::App(command) => apps::session::run(&command, global, output),
-        Session::Start { file: None, app, sizes, session, watch, .. } => {
-            apps::session::start(&app, &sizes, session.as_deref(), watch, global, output)
-        }
+        Session::Start { file: None, .. } => apps::start::run(&session, global, output),
         Session::Start { file: Some(file), .. } if is_app_file(&file) => Err(exit::usage(
             "`session start` takes no app file\nhint: run `rekindle deploy FILE`, then `rekindle session start --app NAME`",
         )),
+        Session::Start { file: Some(ref file), ref sizes, .. } if as_app::is_app(file, &sizes.by_family()) => {
+            apps::start::run(&session, global, output)
+        }
         Session::Start { file: Some(file), session, watch, plain, mut env, sizes, within, from, blobs, .. } => {
             check_session_name(session.as_deref())?;
             env.extend(within.map(wanted_by));

@@ -110,6 +110,7 @@ asked! {
     Operate DeployRequest Some("deploy an app"), |_asked| named("app");
     Operate DeleteAppRequest Some("delete an app"), |asked| About::Session(&asked.app);
     Operate AppStartRequest Some("start a session"), |asked| About::Session(&asked.id);
+    Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| About::Session(&asked.id);
     Operate AppSignalRequest Some("signal a session"), |asked| About::Session(&asked.id);
     Operate AppControlRequest Some("control a session"), |asked| About::Session(&asked.id);
     Admin LoseAgentRequest Some("declare an agent lost"), |asked| named(&asked.agent);

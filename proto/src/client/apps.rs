@@ -100,6 +100,20 @@ impl Client {
             .await
     }
 
+    /// A copy of an unfinished session's durable progress.
+    pub async fn snapshot_app_session(&self, id: &str) -> Result<v1::AppSnapshot, ClientError> {
+        let request = v1::AppGetRequest { id: id.to_owned() };
+        let attempt = |mut it: Service, request| async move { it.snapshot(request).await };
+        self.call_apps_within(TRANSFER_TIMEOUT, None, request, attempt).await
+    }
+
+    /// Like [`Client::start_app_session`], from a snapshot.
+    pub async fn restore_app_session(&self, request: v1::AppRestoreRequest) -> Result<bool, ClientError> {
+        let extra = if request.state.len() > SMALL_VALUE_BYTES { TRANSFER_TIMEOUT } else { Duration::ZERO };
+        let attempt = |mut it: Service, request| async move { it.restore(request).await };
+        Ok(self.upload(extra, Some(new_request_id()), request, attempt).await?.created)
+    }
+
     /// Returns one page, newest first.
     pub async fn list_app_sessions(&self, request: v1::AppListRequest) -> Result<v1::AppListReply, ClientError> {
         self.call_apps(None, request, |mut it, request| async move { it.list(request).await }).await

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::journal::Report;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
+use super::saved::Restore;
 use super::spread::{DelegationId, Place, Stage};
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, SessionId};
 use crate::shared::Shared;
@@ -48,6 +49,8 @@ pub enum AppCommand {
     Place(Box<Place>),
     /// From agents: a delegation has reached this stage.
     Delegation(DelegationId, Stage),
+    /// From clients.
+    Restore(Box<Restore>),
 }
 
 /// One run of an agent.

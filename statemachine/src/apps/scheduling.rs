@@ -14,6 +14,7 @@ use super::history::{Kind, app_hash};
 use super::journal::{ChildOutcome, Recovery};
 use super::payload::Payload;
 use super::revision::{self, LastTick, RevisionSpec, unknown_app};
+use super::saved::Saved;
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
 use super::{ApplyContext, children, limits, roles};
@@ -25,6 +26,14 @@ use crate::shared::Shared;
 const SCHEDULE_LABEL: &str = "schedule";
 
 pub(super) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
+    start_from(context, start, None)
+}
+
+pub(super) fn start_from(
+    context: &mut ApplyContext<'_>,
+    start: &Start,
+    saved: Option<&Saved>,
+) -> Result<AppReply, Refusal> {
     check(start)?;
     if let Some(is_same_app) = owner(context, &start.id, &start.app) {
         let exists = AppReply::Started { created: false };
@@ -48,7 +57,10 @@ pub(super) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<App
     // Concurrent starts would all count on the same free resources, so the scheduler places such a session.
     let host = start.host.as_ref().filter(|_| !revision.spec.constrains_placement());
     let generation = Generation(context.entry);
-    let session = AppSession::new(start, generation, (id, &revision.spec), context.now);
+    let mut session = AppSession::new(start, generation, (id, &revision.spec), context.now);
+    if let Some(saved) = saved {
+        saved.copy_into(&mut session, context.now);
+    }
     context.index.add(&session, &start.app);
     context.state.ids.insert(start.id.clone(), generation);
     context.state.sessions.insert(Reverse(generation), Shared::new(session));

@@ -8,7 +8,6 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use rekindle_client::apps::app_file::AppFile;
-use rekindle_client::apps::random_id;
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::{Output, shell_word, shown};
 use rekindle_client::terminal::stderr_log::say;
@@ -18,17 +17,17 @@ use rekindle_proto::v1::{self, AppAction};
 use rekindle_web::{Site, Visitors};
 
 use super::session::conclude;
+use super::start::Launch;
 use super::watch::{self, Event};
-use super::{embedded, read_payload, refuse_flags};
+use super::{embedded, refuse_flags};
 use crate::args::{Global, Run};
 use crate::commands::run::data_dir::DataFolder;
 use crate::commands::{Interrupts, block_on_beside_workers};
 
 pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCode> {
     refuse_flags(&[("--crash", !args.crash.is_empty())], "`rekindle test` crashes each role of an app at each event")?;
-    refuse_flags(&[("--from", args.from.is_some())], "--data-dir and --session resume an earlier run")?;
-    let id = args.session.clone().unwrap_or_else(random_id);
-    let input = read_payload("--input", args.input.as_deref())?;
+    let launch = Launch::read(args.session.as_deref(), args.input.as_deref(), &args.sizes, args.from.as_deref())?;
+    let id = launch.request.id.clone();
     block_on_beside_workers(async {
         let mut app = AppFile::read(&args.file).await?;
         let mut interrupts = Interrupts::new()?;
@@ -48,10 +47,9 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
             ..SiteConfig::new(data.path().to_owned(), &global.log)
         };
         let site = embedded::start(config).await?;
-        let start = v1::AppStartRequest { id: id.clone(), input, sizes: args.sizes.to_wire(), ..Default::default() };
         let (outcome, is_unfinished) = tokio::select! {
             signal = interrupts.next() => (Ok(signalled(signal)), true),
-            session = play(&site, global, revision, start, web) => {
+            session = play(&site, global, revision, launch, web) => {
                 let is_paused = session.as_ref().is_ok_and(|session| session.status() == v1::AppStatus::Paused);
                 let outcome = session.and_then(|session| conclude(&session, output));
                 if args.web.is_some() && outcome.is_ok() {
@@ -77,13 +75,12 @@ async fn play(
     site: &LocalSite,
     global: &Global,
     revision: v1::DeployRequest,
-    mut start: v1::AppStartRequest,
+    mut launch: Launch,
     web: Option<TcpListener>,
 ) -> Result<v1::AppSession> {
-    let (client, id, has_web) = (embedded::client(site, global)?, start.id.clone(), web.is_some());
-    start.app = embedded::deploy(site, global, revision).await?.app;
-    if !client.start_app_session(start).await? {
-        say(&format!("session {} already exists, and keeps its first input", shown(&id)));
+    let (client, id, has_web) = (embedded::client(site, global)?, launch.request.id.clone(), web.is_some());
+    launch.request.app = embedded::deploy(site, global, revision).await?.app;
+    if !launch.start(&client).await? {
         resume(&client, &id).await?;
     }
     if let Some(web) = web {

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
+use rekindle_client::apps::snapshot;
 use rekindle_client::apps::views::{self, status_name};
-use rekindle_client::apps::{millis, random_id};
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::{Output, Tone, shell_word, shown};
 use rekindle_client::terminal::stderr_log::say;
@@ -15,8 +15,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{feeds, read_payload, refuse_flags, text, watch};
-use crate::args::apps::{AppSession, AppStart, Stop};
-use crate::args::{Global, ResumeFrom, Session, Sizes};
+use crate::args::apps::{AppSession, Stop};
+use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::{Interrupts, block_on, client};
 
 /// A view of an app session with the keys that scripts read from the sessions of deployment files.
@@ -55,43 +55,8 @@ pub(super) fn conclude(session: &v1::AppSession, output: &Output) -> Result<Exit
     Ok(ExitCode::FAILURE)
 }
 
-/// `session start --app`
-pub(in crate::commands) fn start(
-    args: &AppStart,
-    sizes: &Sizes,
-    id: Option<&str>,
-    watches: bool,
-    global: &Global,
-    output: &Output,
-) -> Result<ExitCode> {
-    let id = id.map_or_else(random_id, str::to_owned);
-    let request = v1::AppStartRequest {
-        app: args.app.clone().unwrap_or_default(),
-        id: id.clone(),
-        input: read_payload("--input", args.input.as_deref())?,
-        timeout_ms: args.session_timeout.map_or(0, millis),
-        delay_ms: args.delay.map_or(0, millis),
-        labels: args.label.iter().cloned().collect(),
-        sizes: sizes.to_wire(),
-    };
-    block_on(async {
-        let client = client(global)?;
-        let created = client.start_app_session(request).await?;
-        if !created {
-            say(&format!("session {} already exists, and keeps its first input", shown(&id)));
-        }
-        if watches || args.wait {
-            return attend(&client, &id, watches, output).await;
-        }
-        let started =
-            json!({"session": id, "id": id, "app": args.app, "created": created, "already_running": !created});
-        output.value(&started, |_| shown(&id))?;
-        Ok(ExitCode::SUCCESS)
-    })
-}
-
 /// Waits for a session's result. With `watches`, its events are printed meanwhile.
-async fn attend(client: &Client, id: &str, watches: bool, output: &Output) -> Result<ExitCode> {
+pub(super) async fn attend(client: &Client, id: &str, watches: bool, output: &Output) -> Result<ExitCode> {
     let mut interrupts = Interrupts::new()?;
     let report = |event: watch::Event| {
         output.line(if output.is_text() { event.text() } else { event.json()? })?;
@@ -224,6 +189,13 @@ async fn shared(command: &Session, session: &v1::AppSession, client: &Client, ou
             refuse(&[("--generation", generation.is_some())])?;
             let action = if matches!(command, Session::Cancel { .. }) { AppAction::Cancel } else { AppAction::Delete };
             control(client, id, action, None, output).await?;
+        }
+        Session::Snapshot { file, blobs, .. } => {
+            refuse(&[("--blobs", blobs.is_some())])?;
+            let taken = client.snapshot_app_session(id).await?;
+            snapshot::write(id, &taken, file)?;
+            let written = json!({"session": id, "file": file, "stable": taken.positions});
+            output.value(&written, |_| format!("session {} is in {}", shown(id), file.display()))?;
         }
         _ => refuse(&[("this command", true)])?,
     }

@@ -197,6 +197,44 @@ class AppStartReply(_message.Message):
     created: bool
     def __init__(self, created: _Optional[bool] = ...) -> None: ...
 
+class AppSnapshot(_message.Message):
+    __slots__ = ("app", "positions", "state")
+    class PositionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    APP_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    positions: _containers.ScalarMap[str, int]
+    state: bytes
+    def __init__(self, app: _Optional[str] = ..., positions: _Optional[_Mapping[str, int]] = ..., state: _Optional[bytes] = ...) -> None: ...
+
+class AppRestoreRequest(_message.Message):
+    __slots__ = ("app", "id", "state", "timeout_ms", "labels")
+    class LabelsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    APP_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    id: str
+    state: bytes
+    timeout_ms: int
+    labels: _containers.ScalarMap[str, str]
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., state: _Optional[bytes] = ..., timeout_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ...) -> None: ...
+
 class AppGetRequest(_message.Message):
     __slots__ = ("id",)
     ID_FIELD_NUMBER: _ClassVar[int]

@@ -11,6 +11,7 @@ pub(crate) mod scheduler;
 mod schedules;
 mod search;
 pub(crate) mod sizes;
+mod snapshots;
 mod spreading;
 mod stores;
 mod values;
@@ -181,6 +182,21 @@ impl v1::applications_server::Applications for AppsService {
         };
         self.commit(&caller, Some(request_id), command).await?;
         Ok(Response::new(v1::AppControlReply {}))
+    }
+
+    async fn snapshot(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSnapshot> {
+        let (_, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(snapshots::take(&self.cluster, &SessionId(request.id)).await?))
+    }
+
+    async fn restore(&self, request: Request<v1::AppRestoreRequest>) -> Answer<v1::AppStartReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        // Agents trust journals as they trust code, so this takes the permission to deploy the app.
+        caller.sees(&request.app)?;
+        self.cluster.check_history_budget(&request.id)?;
+        let commit = |restore| self.commit(&caller, None, AppCommand::Restore(Box::new(restore)));
+        let reply = snapshots::restore(&self.cluster, request, commit).await?;
+        Ok(Response::new(v1::AppStartReply { created: reply == AppReply::Started { created: true } }))
     }
 
     async fn outputs(&self, request: Request<v1::AppOutputsRequest>) -> Answer<Self::OutputsStream> {

@@ -86,7 +86,7 @@ fn asked_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> Result<Size
 }
 
 /// The protocol at the first of these sizes that names each family, else at the revision's own.
-async fn network(
+pub(super) async fn network(
     cluster: &ClusterService,
     spec: &RevisionSpec,
     wanted: &[Sizes],
@@ -101,7 +101,7 @@ async fn network(
     Ok(compile_in_pool(cluster, spec.source.clone(), sizes).await?.network)
 }
 
-fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId, Arc<RevisionSpec>), Refusal> {
+pub(super) fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId, Arc<RevisionSpec>), Refusal> {
     let state = cluster.replica.state();
     state.apps().latest(app).map(|(id, revision)| (id, Arc::clone(&revision.spec))).ok_or_else(|| unknown_app(app))
 }

@@ -25,7 +25,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_mins(5);
 pub(super) async fn commit_with<T, F: Future<Output = Result<T, RequestError>>>(
     cluster: &ClusterService,
     (id, what): (&SessionId, &str),
-    value: Payload,
+    mut value: Payload,
     commit: impl FnOnce(Payload) -> F,
 ) -> Result<T, RequestError> {
     value.check(what)?;
@@ -35,26 +35,54 @@ pub(super) async fn commit_with<T, F: Future<Output = Result<T, RequestError>>>(
     if value.data.len() <= VALUE_BYTES {
         return commit(value).await;
     }
-    let (term, stores) = (cluster.consensus.leading()?, &cluster.replica.apps().stores);
-    let links = match links(cluster).await {
-        Err(_) if lacks_store(cluster) => {
-            return Err(RequestError::Unfit { reason: NO_BLOB_STORE, message: without_store(what, value.data.len()) });
+    let uploads = Uploads::store(cluster, (id, what), vec![&mut value]).await?;
+    uploads.settle(cluster, commit(value).await)
+}
+
+/// Blobs that are protected from garbage collection until the entry that refers to them is applied or rejected.
+#[derive(Default)]
+pub(super) struct Uploads(Vec<Name>);
+
+impl Uploads {
+    /// Moves values of the session `id` to the blob store, and leaves references in their place.
+    pub(super) async fn store(
+        cluster: &ClusterService,
+        (id, what): (&SessionId, &str),
+        values: Vec<&mut Payload>,
+    ) -> Result<Self, RequestError> {
+        let (term, mut uploads) = (cluster.consensus.leading()?, Uploads::default());
+        let links = match links(cluster).await {
+            Err(_) if lacks_store(cluster) => {
+                let message = without_store(what, values.iter().map(|value| value.data.len()).sum());
+                return Err(RequestError::Unfit { reason: NO_BLOB_STORE, message });
+            }
+            links => links?,
+        };
+        for value in values {
+            let name = Name::upload(id, rand::random());
+            cluster.replica.apps().stores.protect(name);
+            uploads.0.push(name);
+            let save = |request| ToStore::Save { request, name, content_type: value.content_type.clone() };
+            *value = transfer(cluster, &links, save, &value.data).await?;
         }
-        links => links?,
-    };
-    let name = Name::upload(id, rand::random());
-    stores.protect(name);
-    let save = |request| ToStore::Save { request, name, content_type: value.content_type.clone() };
-    let reference = transfer(cluster, &links, save, &value.data).await?;
-    // A leader in between did not know that the blob is protected.
-    if cluster.consensus.leading()? != term {
-        return Err(cluster.consensus.not_leading());
+        // A leader in between did not know that the blobs are protected.
+        if cluster.consensus.leading()? != term {
+            return Err(cluster.consensus.not_leading());
+        }
+        Ok(uploads)
     }
-    let outcome = commit(reference).await;
-    if matches!(outcome, Ok(_) | Err(RequestError::Rejected(_))) {
-        stores.settle(name);
+
+    /// Ends the protection, unless the entry may still be applied.
+    pub(super) fn settle<T>(
+        self,
+        cluster: &ClusterService,
+        outcome: Result<T, RequestError>,
+    ) -> Result<T, RequestError> {
+        if matches!(outcome, Ok(_) | Err(RequestError::Rejected(_))) {
+            self.0.into_iter().for_each(|name| cluster.replica.apps().stores.settle(name));
+        }
+        outcome
     }
-    outcome
 }
 
 /// Calls `commit` with a revision whose bundle, if that is too large for the log, is in the blob store.
@@ -82,9 +110,13 @@ pub(super) async fn commit_revision<T, F: Future<Output = Result<T, RequestError
 pub(super) async fn resolve(cluster: &ClusterService, payload: Option<&mut v1::Payload>) -> Result<(), RequestError> {
     let Some(payload) = payload else { return Ok(()) };
     let Some(reference) = Reference::parse(&payload.content_type, &payload.data) else { return Ok(()) };
-    let load = |request| ToStore::Load { request, reference: reference.clone() };
-    *payload = transfer(cluster, &links(cluster).await?, load, &Bytes::new()).await?.into();
+    *payload = load(cluster, &reference).await?.into();
     Ok(())
+}
+
+pub(super) async fn load(cluster: &ClusterService, reference: &Reference) -> Result<Payload, RequestError> {
+    let load = |request| ToStore::Load { request, reference: reference.clone() };
+    transfer(cluster, &links(cluster).await?, load, &Bytes::new()).await
 }
 
 async fn links(cluster: &ClusterService) -> Result<Vec<Arc<StoreLink>>, RequestError> {

@@ -1,0 +1,88 @@
+//! Starts an app session, from its beginning or from a snapshot.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use rekindle_client::apps::app_file::{self, AppFile};
+use rekindle_client::apps::{millis, random_id, snapshot};
+use rekindle_client::exit;
+use rekindle_client::terminal::output::{Output, shown};
+use rekindle_client::terminal::stderr_log::say;
+use rekindle_proto::client::Client;
+use rekindle_proto::v1;
+use serde_json::json;
+
+use super::session::attend;
+use super::{read_payload, refuse_flags};
+use crate::args::{Global, Session, Sizes};
+use crate::commands::{block_on, client};
+
+/// A start whose files have been read.
+pub(super) struct Launch {
+    pub(super) request: v1::AppStartRequest,
+    snapshot: Option<Vec<u8>>,
+}
+
+impl Launch {
+    pub(super) fn read(id: Option<&str>, input: Option<&str>, sizes: &Sizes, from: Option<&Path>) -> Result<Self> {
+        let (id, input, sizes): (_, _, HashMap<_, _>) =
+            (id.map_or_else(random_id, str::to_owned), read_payload("--input", input)?, sizes.to_wire());
+        if from.is_some() && (input.is_some() || !sizes.is_empty()) {
+            return Err(exit::usage(
+                "--from takes the input and the sizes from the snapshot\nhint: `rekindle session resize` changes sizes later",
+            ));
+        }
+        let request = v1::AppStartRequest { id, input, sizes, ..Default::default() };
+        Ok(Launch { request, snapshot: from.map(snapshot::read).transpose()? })
+    }
+
+    /// Returns false if a session with this id existed.
+    pub(super) async fn start(self, client: &Client) -> Result<bool> {
+        let shown_id = shown(&self.request.id);
+        let created = if let Some(state) = self.snapshot {
+            let v1::AppStartRequest { app, id, timeout_ms, labels, .. } = self.request;
+            client.restore_app_session(v1::AppRestoreRequest { app, id, state, timeout_ms, labels }).await?
+        } else {
+            client.start_app_session(self.request).await?
+        };
+        if !created {
+            say(&format!("session {shown_id} already exists, and keeps its first input"));
+        }
+        Ok(created)
+    }
+}
+
+/// `session start --app`, or `session start` with a deployment file that runs as an app.
+pub(in crate::commands) fn run(command: &Session, global: &Global, output: &Output) -> Result<ExitCode> {
+    let Session::Start { file, app: args, session, watch, env, sizes, within, from, blobs, .. } = command else {
+        return Err(exit::usage("this command starts no session"));
+    };
+    refuse_flags(&[("--deadline", within.is_some())], "--session-timeout cancels a session that takes too long")?;
+    refuse_flags(&[("--blobs", blobs.is_some())], "the snapshot of an app session contains its large values")?;
+    let mut launch = Launch::read(session.as_deref(), args.input.as_deref(), sizes, from.as_deref())?;
+    let (id, request) = (launch.request.id.clone(), &mut launch.request);
+    request.timeout_ms = args.session_timeout.map_or(0, millis);
+    request.delay_ms = args.delay.map_or(0, millis);
+    request.labels = args.label.iter().cloned().collect();
+    block_on(async {
+        let client = client(global)?;
+        let app = match file {
+            Some(file) => {
+                let mut app = AppFile::read(file).await?;
+                app.add_environment(env)?;
+                app_file::deploy(&client, app.in_place()?, global.timeout).await?.app
+            }
+            None => args.app.clone().unwrap_or_default(),
+        };
+        launch.request.app.clone_from(&app);
+        let created = launch.start(&client).await?;
+        if *watch || args.wait {
+            return attend(&client, &id, *watch, output).await;
+        }
+        let started = json!({"session": id, "id": id, "app": app, "created": created, "already_running": !created});
+        output.value(&started, |_| shown(&id))?;
+        Ok(ExitCode::SUCCESS)
+    })
+}

@@ -1,0 +1,135 @@
+//! Exports an app session, and starts one from an export. The export holds its large values, so it needs no particular blob store.
+
+use rekindle_proto::payload::Format;
+use rekindle_proto::status::{RequestError, VALUE_UNAVAILABLE};
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::blobs::{REFERENCE, Reference};
+use rekindle_statemachine::apps::command::Refusal;
+use rekindle_statemachine::apps::limits::{BLOB_BYTES, INLINE_BYTES, VALUE_BYTES};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::saved::{Restore, Saved};
+use rekindle_statemachine::ids::SessionId;
+
+use super::values::{self, Uploads};
+use super::{lookup, sizes};
+use crate::runtime::threads::aside;
+use crate::services::cluster::ClusterService;
+
+/// A BLAKE3 checksum of the bytes follows them.
+const STATE: Format = Format::file("snapshot of an app session", 1);
+/// What a snapshot may have in the one entry that starts a session from it.
+const ENTRY_BYTES: usize = 7 << 20;
+/// A session may replace a checkpoint, and delete its blob, before that is copied.
+const ATTEMPTS: usize = 10;
+
+pub(super) async fn take(cluster: &ClusterService, id: &SessionId) -> Result<v1::AppSnapshot, RequestError> {
+    let mut saved = read(cluster, id).await?;
+    for _ in 1..ATTEMPTS {
+        match export(cluster, id, saved.clone()).await {
+            Err(error @ RequestError::Unfit { reason: VALUE_UNAVAILABLE, .. }) => {
+                let later = read(cluster, id).await?;
+                if later == saved {
+                    return Err(error);
+                }
+                saved = later;
+            }
+            outcome => return outcome,
+        }
+    }
+    export(cluster, id, saved).await
+}
+
+async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, RequestError> {
+    cluster.consensus.read_barrier().await?;
+    let shared = cluster.replica.state().apps().share(id);
+    let Some((session, revision)) = shared else {
+        lookup::find(cluster, id, None)?;
+        return Err(Refusal::Finished(id.clone()).into());
+    };
+    Ok(aside(|| Saved::of(&session, &revision.spec))?)
+}
+
+async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> Result<v1::AppSnapshot, RequestError> {
+    let own_bytes = aside(|| STATE.encode(&saved).len());
+    let small_bytes = own_bytes - bytes_of(&large(&mut saved));
+    if small_bytes > ENTRY_BYTES {
+        return Err(Refusal::Limit(format!(
+            "session `{id}` has {small_bytes} bytes of events and small values since its checkpoints, and a snapshot holds \
+             {ENTRY_BYTES}\nhint: call `ctx.checkpoint` in each role's loop"
+        ))
+        .into());
+    }
+    let stored: Vec<_> = saved.values_mut().into_iter().filter_map(|it| Some((Reference::of(it)?, it))).collect();
+    let bytes = own_bytes as u64 + stored.iter().map(|(reference, _)| reference.bytes).sum::<u64>();
+    if bytes > BLOB_BYTES as u64 {
+        return Err(Refusal::Limit(format!(
+            "session `{id}` has {bytes} bytes, and a snapshot holds {} MiB\nhint: `rekindle cluster snapshot save` has no such limit",
+            BLOB_BYTES >> 20
+        ))
+        .into());
+    }
+    for (reference, value) in stored {
+        *value = values::load(cluster, &reference).await?;
+    }
+    let positions = saved.positions().map(|(role, position)| (role.to_owned(), position)).collect();
+    Ok(v1::AppSnapshot { state: aside(|| encode(&saved)), app: saved.app, positions })
+}
+
+pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
+    cluster: &ClusterService,
+    request: v1::AppRestoreRequest,
+    commit: impl FnOnce(Restore) -> F,
+) -> Result<T, RequestError> {
+    let (id, mut saved) = (SessionId(request.id), aside(|| decode(&request.state))?);
+    let app = saved.app.clone();
+    if app != request.app {
+        return Err(RequestError::invalid(format!(
+            "the snapshot is of app `{app}`\nhint: start it as a session of that app"
+        )));
+    }
+    cluster.consensus.read_barrier().await?;
+    let (revision, spec) = sizes::latest(cluster, &app)?;
+    let network = sizes::network(cluster, &spec, &[saved.network.sizes()]).await?;
+    if network.renumbered(&saved.network) != *saved.network {
+        return Err(RequestError::invalid(format!(
+            "the latest revision of app `{app}` has another protocol than the snapshot\nhint: deploy the protocol that the session had"
+        )));
+    }
+    // Without a need for it, a cluster need not have a blob store.
+    let fits = aside(|| STATE.encode(&saved).len()) <= ENTRY_BYTES;
+    let large = large(&mut saved);
+    let uploads = if fits && large.iter().all(|value| value.data.len() <= VALUE_BYTES) {
+        Uploads::default()
+    } else {
+        Uploads::store(cluster, (&id, "the snapshot"), large).await?
+    };
+    let (timeout_ms, labels) = (Some(request.timeout_ms).filter(|ms| *ms > 0), request.labels.into_iter().collect());
+    uploads.settle(cluster, commit(Restore { id, revision, timeout_ms, labels, saved }).await)
+}
+
+fn large(saved: &mut Saved) -> Vec<&mut Payload> {
+    saved.values_mut().into_iter().filter(|value| value.data.len() > INLINE_BYTES).collect()
+}
+
+fn bytes_of(values: &[&mut Payload]) -> usize {
+    values.iter().map(|value| value.data.len()).sum()
+}
+
+fn encode(saved: &Saved) -> Vec<u8> {
+    let mut bytes = STATE.encode(saved);
+    let checksum = blake3::hash(&bytes);
+    bytes.extend_from_slice(checksum.as_bytes());
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Result<Saved, RequestError> {
+    let whole = bytes.split_last_chunk::<{ blake3::OUT_LEN }>().filter(|(state, sum)| blake3::hash(state) == **sum);
+    let (state, _) =
+        whole.ok_or_else(|| RequestError::invalid("the snapshot is damaged: its checksum does not match"))?;
+    let mut saved: Saved = STATE.decode(state).map_err(|error| RequestError::invalid(error.to_string()))?;
+    // A reference would let the session read a blob of another one.
+    if saved.values_mut().iter().any(|value| value.content_type == REFERENCE) {
+        return Err(RequestError::invalid("the snapshot is damaged: it refers to a blob store"));
+    }
+    Ok(saved)
+}

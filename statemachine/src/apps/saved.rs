@@ -1,0 +1,143 @@
+//! A copy of an unfinished session, from which another session continues.
+//!
+//! The journals are consistent after every entry, so taking a copy stops no role. The new session replays them as after the loss of
+//! an agent. It keeps the seed, and so the roles' random numbers and idempotency keys.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::network::Network;
+use serde::{Deserialize, Serialize};
+
+use super::command::{AppReply, Refusal, Start};
+use super::journal::{Event, Journal, Question, Signal};
+use super::payload::Payload;
+use super::revision::{RevisionId, RevisionSpec};
+use super::session::{AppSession, Outputs, RoleState, Timer};
+use super::summary::StepSummary;
+use super::{ApplyContext, scheduling};
+use crate::ids::{EntryTime, Epoch, SessionId};
+use crate::shared::Shared;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Saved {
+    pub app: String,
+    pub network: Shared<Network>,
+    seed: [u8; 16],
+    input: Payload,
+    /// The time at which the roles' logical clocks started.
+    started: EntryTime,
+    roles: Vec<(Journal, Option<Box<Question>>)>,
+    timers: Vec<Timer>,
+    signals: Vec<Signal>,
+    signalled: u64,
+    steps: u64,
+    past_steps: Vec<StepSummary>,
+}
+
+/// Starts a session from a copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    pub id: SessionId,
+    /// The leader has compared its protocol with that of the copy.
+    pub revision: RevisionId,
+    pub timeout_ms: Option<u64>,
+    pub labels: BTreeMap<String, String>,
+    pub saved: Saved,
+}
+
+impl Saved {
+    pub fn of(session: &AppSession, spec: &RevisionSpec) -> Result<Self, Refusal> {
+        let id = &session.id;
+        if session.stop.is_some() {
+            return Err(Refusal::Invalid(format!("session `{id}` is stopping, so no session could continue from it")));
+        }
+        if !session.children.is_empty() {
+            return Err(Refusal::Invalid(format!(
+                "session `{id}` has unfinished child sessions, which a snapshot cannot include\n\
+                 hint: retry when they have finished, or use `rekindle cluster snapshot save`"
+            )));
+        }
+        Ok(Saved {
+            app: spec.app.clone(),
+            network: session.network(spec).clone(),
+            seed: session.seed,
+            input: session.input.clone(),
+            started: session.not_before,
+            roles: session.roles.iter().map(|role| (role.journal.clone(), role.question.clone())).collect(),
+            timers: session.timers.clone(),
+            signals: session.signals.clone(),
+            signalled: session.signalled,
+            steps: session.steps,
+            past_steps: session.past_steps.clone(),
+        })
+    }
+
+    /// Each role with the number of its events so far.
+    pub fn positions(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.network.roles.iter().zip(&self.roles).map(|(role, (journal, _))| {
+            let base = journal.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.progress.position);
+            (role.name.as_str(), base + journal.events.len() as u64)
+        })
+    }
+
+    /// The values that may be in the blob store.
+    pub fn values_mut(&mut self) -> Vec<&mut Payload> {
+        let mut values = vec![&mut self.input];
+        values.extend(self.signals.iter_mut().map(|signal| &mut signal.payload));
+        values.extend(self.timers.iter_mut().filter_map(|timer| Some(&mut timer.outcome.as_mut()?.result)));
+        for (journal, _) in &mut self.roles {
+            values.extend(journal.checkpoint.as_mut().map(|checkpoint| &mut checkpoint.state));
+            values.extend(journal.stored.iter_mut().map(|stored| &mut stored.message.payload));
+            values.extend(journal.events.iter_mut().filter_map(|event| match event {
+                Event::Step(outcome) => Some(&mut outcome.value),
+                Event::Signal(signal) => Some(&mut signal.payload),
+                Event::Taken(taken) => Some(&mut taken.payload),
+                Event::Fired(timer) => Some(&mut timer.outcome.as_mut()?.result),
+                Event::Sent { .. } | Event::Received { .. } | Event::Output | Event::Cancelled => None,
+            }));
+        }
+        values
+    }
+
+    fn is_consistent(&self) -> bool {
+        let mut named = self.timers.iter().map(|timer| timer.role).chain(self.signals.iter().map(|signal| signal.role));
+        self.roles.len() == self.network.roles.len() && named.all(|role| role.index() < self.roles.len())
+    }
+
+    /// Gives a new session this progress. Its outputs are numbered from 1, and its roles' failures are counted from zero.
+    pub(super) fn copy_into(&self, session: &mut AppSession, now: EntryTime) {
+        let role = |(journal, question): &(Journal, Option<Box<Question>>)| RoleState {
+            journal: Journal { failures: <_>::default(), ..journal.clone() },
+            question: question.clone(),
+            outputs: Outputs::default(),
+        };
+        session.roles = self.roles.iter().map(role).collect();
+        session.timers.clone_from(&self.timers);
+        session.signals.clone_from(&self.signals);
+        session.past_steps.clone_from(&self.past_steps);
+        (session.signalled, session.steps) = (self.signalled, self.steps);
+        session.not_before = self.started.min(now);
+        // It counts as having run, so that a cancellation compensates its steps.
+        session.epoch = Epoch(1);
+        session.measure();
+    }
+}
+
+pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Result<AppReply, Refusal> {
+    let Restore { id, revision, timeout_ms, labels, saved } = restore;
+    if !saved.is_consistent() {
+        return Err(Refusal::Invalid("the snapshot is damaged: its roles are not those of its protocol".to_owned()));
+    }
+    let start = Start {
+        app: saved.app.clone(),
+        id: id.clone(),
+        input: saved.input.clone(),
+        timeout_ms: *timeout_ms,
+        delay_ms: 0,
+        labels: labels.clone(),
+        seed: saved.seed,
+        host: None,
+        network: Some((*revision, saved.network.clone())),
+    };
+    scheduling::start_from(context, &start, Some(saved))
+}
