@@ -214,6 +214,15 @@ pub struct FamilyInfo {
     /// Set if the role hands out work to the family.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Pool>,
+    /// Instead of `pool`, if there are several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pools: Vec<Pool>,
+}
+
+impl FamilyInfo {
+    pub(crate) fn new(size: usize, mut pools: Vec<Pool>) -> Self {
+        FamilyInfo { size, pool: if pools.len() == 1 { pools.pop() } else { None }, pools }
+    }
 }
 
 /// How many messages answer a `receive`.

@@ -377,7 +377,7 @@ impl Session {
             *candidate = None;
             *incarnation += 1;
             track.rewind();
-            let info = |family: &Family| FamilyInfo { size: family.members.len(), pool: machine.pool(family) };
+            let info = |family: &Family| FamilyInfo::new(family.members.len(), machine.pools(family));
             let joined = track.base().joined;
             let start = ToWorker::Start {
                 session: context.id.0.clone(),

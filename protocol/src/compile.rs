@@ -19,7 +19,7 @@ use crate::program::{Program, ProtocolId};
 /// How many states the interleaved lanes of one role may have in an image, estimated from their messages.
 const MAX_INTERLEAVED: usize = 20_000;
 
-const USE_AN_APP: &str = "an app (`rekindle.App`) can run this protocol; a deployment file cannot";
+const USE_AN_APP: &str = "only an app can run this protocol; `rekindle run` and `deploy` run a deployment file as one";
 
 impl Program {
     /// Checks and compiles the protocol of that name, or the only one that is not `aux`.

@@ -34,4 +34,5 @@ pub mod recovery;
 mod syntax;
 
 pub use check::CheckOptions;
+pub use global::inline::MAX_ROLES;
 pub use program::{Program, load};

@@ -6,8 +6,11 @@
 
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Fallback, Network, Trigger};
+use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, Taken};
 use rekindle_statemachine::apps::payload::{JSON, Payload};
 use rekindle_statemachine::ids::EntryTime;
@@ -98,20 +101,29 @@ pub(super) fn give_up(
     (error, failures): (&str, u32),
 ) -> bool {
     let text = |text: &str| serde_json::Value::from(text).to_string();
-    let message = context.last_message(&slot.track).map_or("null".to_owned(), |(from, _, message)| {
-        let Payload { content_type, data } = &message.payload;
-        let is_json = content_type == JSON
-            && data.len() <= FAILED_MESSAGE_BYTES
-            && serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok();
-        // Spliced as text, so that its numbers keep their digits.
-        let payload = if is_json { String::from_utf8_lossy(data) } else { "null".into() };
+    let message = context.last_message(&slot.track).map_or("null".to_owned(), |(from, number, message)| {
         let (from, label) = (text(network.role_name(from)), text(&message.label));
-        format!(r#"{{"sender":{from},"label":{label},"payload":{payload}}}"#)
+        format!(r#"{{"sender":{from},"label":{label},"number":{number},{}}}"#, payload_keys(&message.payload))
     });
     let (role, error) = (text(network.role_name(slot.track.role)), text(error));
     let payload =
         Payload::json(format!(r#"{{"role":{role},"error":{error},"attempts":{failures},"message":{message}}}"#));
     take(slot, network, context, (branch, None, EntryTime::default()), payload)
+}
+
+/// The keys that describe the payload of a failed message.
+fn payload_keys(Payload { content_type, data }: &Payload) -> String {
+    if content_type.is_empty() {
+        r#""payload":null"#.to_owned()
+    } else if data.len() > FAILED_MESSAGE_BYTES || content_type == REFERENCE {
+        r#""payload":null,"omitted":true"#.to_owned()
+    } else if content_type == JSON && serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok() {
+        // Spliced as text, so that its numbers keep their digits.
+        format!(r#""payload":{}"#, String::from_utf8_lossy(data))
+    } else {
+        let encoded = serde_json::json!({"content_type": content_type, "base64": STANDARD.encode(data)});
+        format!(r#""payload":null,"encoded":{encoded}"#)
+    }
 }
 
 /// Returns false if the role could not continue afterwards, because it has a checkpoint inside the round that would be hidden.

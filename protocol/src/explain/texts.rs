@@ -254,7 +254,7 @@ pub(super) fn of(code: Code) -> Explanation {
             "A protocol is reported as valid only if the search completes."
         ),
         Code::NotRunnable => explanation!(
-            "Explicit connections, `wrap`, delegation, `reliable` roles and `crash` branches can be checked but not executed.",
+            "Explicit connections, `wrap` and delegation can be checked but not executed. Quorums, `crash` branches, branches that the runtime takes and on-demand roles are executed only by apps.",
             "explicit global protocol P(role A, role B) {\n    connect A to B;\n    hello() from A to B;\n}",
             "global protocol P(role A, role B) {\n    hello() from A to B;\n}",
             "Ignoring them at run time would execute a different protocol from the one that was checked."

@@ -26,7 +26,7 @@ pub(crate) const MAX_DEPTH: usize = 400;
 pub(crate) const MAX_NODES: usize = 1_000_000;
 
 /// How many roles a protocol may have: most checks take a step for each role and construct.
-pub(crate) const MAX_ROLES: usize = 1_024;
+pub const MAX_ROLES: usize = 1_024;
 
 /// How many steps it may take to inline all calls of one file: a step for each construct, role, argument and payload type.
 pub(crate) const MAX_CALL_STEPS: usize = 4_000_000;

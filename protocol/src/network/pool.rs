@@ -1,5 +1,7 @@
 //! Recognises the role that hands out work to a family, so that an SDK's `dispatch` needs no labels.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Family, Participant};
@@ -15,9 +17,10 @@ pub struct Pool {
 }
 
 impl Participant {
-    pub fn pool(&self, family: &Family) -> Option<Pool> {
-        let member = *family.members.first()?;
-        (0..).map(StateId).zip(&self.nodes).find_map(|(id, node)| {
+    /// One for each item label.
+    pub fn pools(&self, family: &Family) -> Vec<Pool> {
+        let Some(&member) = family.members.first() else { return Vec::new() };
+        let found = (0..).map(StateId).zip(&self.nodes).filter_map(|(id, node)| {
             let [first, second] = &node.edges[..] else { return None };
             if [first, second].iter().any(|edge| edge.action.direction != Direction::Send || edge.action.peer != member)
             {
@@ -35,6 +38,8 @@ impl Participant {
                 && entries.all(|edge| edge.action.direction == Direction::Receive && edge.action.peer == member);
             let (item_label, stop_label) = (item.action.label.clone(), stop.action.label.clone());
             self.reaches(item.to, id, None).then_some(Pool { item: item_label, stop: stop_label, asks_first })
-        })
+        });
+        let mut labels = BTreeSet::new();
+        found.filter(|pool| labels.insert(pool.item.clone())).collect()
     }
 }

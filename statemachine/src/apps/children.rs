@@ -75,10 +75,17 @@ pub(super) fn start_next(context: &mut ApplyContext<'_>, generation: Generation)
     let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
     let Some(at) = parent.children.iter().position(|child| child.generation.is_none()) else { return Ok(()) };
     let request = &parent.children[at].request;
+    // An earlier session with the parent's id may have left a child with this id.
+    let unfinished = context.state.find(&request.id).map(|session| session.generation);
+    let holder = unfinished.or_else(|| context.state.history.get(&request.id).map(|finished| finished.generation));
+    let id = match holder {
+        Some(holder) if holder < generation => with_suffix(&request.id, generation),
+        _ => request.id.clone(),
+    };
     let seed = blake3::Hasher::new().update(&parent.seed).update(request.id.0.as_bytes()).finalize();
     let start = Start {
         app: request.app.clone(),
-        id: request.id.clone(),
+        id,
         input: request.input.clone(),
         timeout_ms: request.timeout_ms,
         delay_ms: 0,
@@ -119,6 +126,15 @@ pub(super) fn start_next(context: &mut ApplyContext<'_>, generation: Generation)
             parent.notify(effects);
         }
     })
+}
+
+/// The end of an id that would get too long is replaced by its hash.
+fn with_suffix(id: &SessionId, parent: Generation) -> SessionId {
+    let mut suffix = format!("@{}", parent.0);
+    if id.0.len() + suffix.len() > limits::ID_BYTES {
+        suffix.insert_str(0, &blake3::hash(id.0.as_bytes()).to_hex()[..32]);
+    }
+    SessionId(format!("{}{suffix}", &id.0[..id.0.floor_char_boundary(limits::ID_BYTES - suffix.len())]))
 }
 
 /// A session has left the state: its parent gets the outcome, and its children are cancelled unless it completed.

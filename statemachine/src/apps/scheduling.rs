@@ -89,6 +89,9 @@ fn check(start: &Start) -> Result<(), Refusal> {
             "`{id}` cannot be a session id: use 1 to {limit} bytes without control characters"
         )));
     }
+    if id == "." || id == ".." {
+        return Err(Refusal::Invalid(format!("`{id}` cannot be a session id, because no URL can name it")));
+    }
     let is_too_long = |(key, value): (&String, &String)| key.len().max(value.len()) > limits::LABEL_BYTES;
     if start.labels.len() > limits::LABELS || start.labels.iter().any(is_too_long) {
         let (count, bytes) = (limits::LABELS, limits::LABEL_BYTES);

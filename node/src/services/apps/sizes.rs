@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rekindle_proto::payload::Format;
 use rekindle_proto::status::RequestError;
+use rekindle_protocol::MAX_ROLES;
 use rekindle_protocol::diagnostics::Report;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::program::{DeclaredFamily, DeclaredSize, Program};
@@ -72,9 +73,9 @@ fn asked_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> Result<Size
                 if names.is_empty() { "declare one as `role NAME[N]`".to_owned() } else { format!("it has {names}") };
             return Err(RequestError::invalid(format!("app `{}` has no family `{shown}`\nhint: {hint}", spec.app)));
         };
-        let size = u16::try_from(*size).ok().filter(|size| (1..=limits::ROLES).contains(&usize::from(*size)));
+        let size = u16::try_from(*size).ok().filter(|size| (1..=MAX_ROLES).contains(&usize::from(*size)));
         let size =
-            size.ok_or_else(|| RequestError::invalid(format!("the size of `{shown}` must be 1 to {}", limits::ROLES)))?;
+            size.ok_or_else(|| RequestError::invalid(format!("the size of `{shown}` must be 1 to {MAX_ROLES}")))?;
         let is_tied = |it: &&DeclaredFamily| it.size == named.size && matches!(it.size, DeclaredSize::Parameter(_));
         for family in families.iter().filter(is_tied).chain([named]) {
             if sizes.insert(family.name.clone(), size).is_some_and(|other| other != size) {

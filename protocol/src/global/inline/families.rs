@@ -2,7 +2,7 @@
 
 use super::{Frame, Inlined, Inliner, MAX_ROLES};
 use crate::code::Code;
-use crate::diagnostics::{Diagnostic, Span};
+use crate::diagnostics::{Diagnostic, Severity, Span};
 use crate::global::sizes::Members;
 use crate::global::{Feature, Group, MessageId, Node, NodeId, NodeKind, Role};
 use crate::syntax::ast::{Block, Expression, Ident, Index, Protocol, Range, RoleReference, Size, Term};
@@ -177,6 +177,13 @@ impl Inliner<'_> {
         if usize::try_from(last.saturating_sub(first)).is_ok_and(|more| more >= MAX_ROLES) {
             let message = format!("the range {first}..{last} has more than {MAX_ROLES} indices");
             return Err(Diagnostic::new(Code::TooLarge, span, message).hint("use a `rec` loop for many rounds"));
+        }
+        // A range that ends just before its start is the usual empty case, as in `i+1..N`.
+        if first > last.saturating_add(1) {
+            let finding = Diagnostic::new(Code::Index, span, "this range is empty, so its block is left out");
+            let hint = "ranges only ascend; to go backwards, write `foreach i in 1..N` and use `N+1-i` as the index";
+            let label = format!("here it is {first}..{last}");
+            self.global.warnings.push(finding.severity(Severity::Warning).label(label).hint(hint));
         }
         let (mut copies, earlier_nodes) = (Vec::new(), self.global.nodes.len());
         for value in first..=last {

@@ -129,7 +129,7 @@ fn a_pool_has_a_fallback_for_each_worker_and_a_head_where_every_lane_starts() {
     assert_eq!(sends, [("writer", "failed"), ("reader", "ready")]);
     assert_eq!((&fallback.trigger, fallback.to), (&Trigger::Failure { count: 3 }, worker.initial));
     assert!(network.roles.iter().all(|role| role.loops == BTreeMap::from([("Next".to_owned(), role.initial)])));
-    assert_eq!(role(&network, "reader").pool(&network.families[0]).unwrap().item, "item");
+    assert_eq!(role(&network, "reader").pools(&network.families[0])[0].item, "item");
 }
 
 #[test]
@@ -217,4 +217,14 @@ fn an_image_has_the_members_in_order_and_refuses_what_only_apps_run() {
     for refused in [image(lanes, ("W", 64)), image(SCORE, ("K", 2))] {
         assert!(refused.unwrap_err().to_string().contains("hint: an app"));
     }
+}
+
+#[test]
+fn a_descending_range_is_warned_of_and_an_empty_tail_is_not() {
+    let warnings = |body: &str| {
+        let program = load(&format!("global protocol P(role A, role W[N]) {{ go() from A to W[*]; {body} }}")).unwrap();
+        program.verdict(CheckOptions::default()).report.diagnostics.iter().map(|it| it.code).collect::<Vec<_>>()
+    };
+    assert_eq!(warnings("foreach i in N..1 { t() from W[i] to A; }"), [Code::Index]);
+    assert_eq!(warnings("foreach i in 1..N { foreach j in i+1..N { t() from W[i] to W[j]; } }"), []);
 }
