@@ -232,6 +232,10 @@ impl Engine {
     }
 
     fn abort(&mut self, id: InstanceId, timeout_ms: u64, now: EntryTime) {
+        self.abort_with(id, (timeout_ms, false), now);
+    }
+
+    fn abort_with(&mut self, id: InstanceId, (timeout_ms, abandoned): (u64, bool), now: EntryTime) {
         let Some(placed) = self.instances.get_mut(&id).filter(|placed| placed.abort_deadline.is_none()) else { return };
         if placed.process == NO_PROCESS {
             return self.lose(id, None, now);
@@ -239,7 +243,7 @@ impl Engine {
         let deadline = EntryTime(now.0.saturating_add(timeout_ms));
         placed.abort_deadline = Some(deadline);
         self.abort_deadlines.insert((deadline, id));
-        self.write(id, ToWorker::Abort, Bytes::new());
+        self.write(id, ToWorker::Abort { abandoned }, Bytes::new());
     }
 
     fn write(&mut self, instance: InstanceId, header: ToWorker, body: Bytes) {
@@ -415,8 +419,8 @@ impl Engine {
                 hosted.copies.get_mut(&role)?.voter.write(header, body);
                 self.dirty.insert(generation);
             }
-            Output::Abort(role) if hosted.copies.contains_key(&role) => {
-                hosted.copies.get_mut(&role)?.voter.write(ToWorker::Abort, Bytes::new());
+            Output::Abort { role, abandoned } if hosted.copies.contains_key(&role) => {
+                hosted.copies.get_mut(&role)?.voter.write(ToWorker::Abort { abandoned }, Bytes::new());
                 self.dirty.insert(generation);
             }
             Output::Ended(role) if hosted.copies.contains_key(&role) => {
@@ -428,13 +432,13 @@ impl Engine {
                 let id = hosted.roles[role.index()].instance?;
                 self.write(id, header, body);
             }
-            Output::Abort(role) => {
+            Output::Abort { role, abandoned } => {
                 let id = hosted.roles[role.index()].instance?;
                 if Mutant::AbortedInstanceHeard.is_in() {
                     hosted.session.lose_instance(role, None, now);
                     self.dirty.insert(generation);
                 }
-                self.abort(id, timeout_ms, now);
+                self.abort_with(id, (timeout_ms, abandoned), now);
             }
             Output::Ended(role) => {
                 let id = hosted.roles[role.index()].instance?;

@@ -106,7 +106,11 @@ pub enum ToWorker {
     Cancel {
         reason: String,
     },
-    Abort,
+    Abort {
+        /// The runtime has ended the role's round, and no instance repeats its steps, so those need not be waited for.
+        #[serde(default, skip_serializing_if = "is_default")]
+        abandoned: bool,
+    },
 }
 
 impl ToWorker {

@@ -57,7 +57,10 @@ pub(crate) enum Output {
     /// Create an instance of the role; frames for it follow.
     Launch(RoleId),
     Write(RoleId, ToWorker, Bytes),
-    Abort(RoleId),
+    Abort {
+        role: RoleId,
+        abandoned: bool,
+    },
     /// The instance has ended by itself.
     Ended(RoleId),
     Report(Report),
@@ -556,7 +559,7 @@ impl Session {
                 && !role.instance.runs_a_step()
             {
                 role.life = Life::Aborting(next);
-                out.push(Output::Abort(track.role));
+                out.push(Output::Abort { role: track.role, abandoned: role.instance.is_abandoned });
             }
         }
         if let Stage::Releasing(release) = &self.stage

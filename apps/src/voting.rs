@@ -99,7 +99,7 @@ impl Voter {
             ToWorker::Start { .. } => self.start = Some((header, body)),
             ToWorker::Run { request, unknown } => self.steps.grant(request, unknown),
             ToWorker::Credit { bytes } => self.return_credit(bytes),
-            ToWorker::Abort => {
+            ToWorker::Abort { .. } => {
                 self.steps.clear();
                 self.end(None);
             }

@@ -20,6 +20,8 @@ use crate::program::{Program, ProtocolId};
 const MAX_INTERLEAVED: usize = 20_000;
 
 const USE_AN_APP: &str = "only an app can run this protocol; `rekindle run` and `deploy` run a deployment file as one";
+const NO_TABLE: &str = "a protocol with `crash` branches, `reliable` roles or on-demand roles has no recovery table";
+const APPS_REPLAY: &str = "it runs as an app, where a crash restarts only the crashed role";
 
 impl Program {
     /// Checks and compiles the protocol of that name, or the only one that is not `aux`.
@@ -39,7 +41,7 @@ impl Program {
         let valid = self.valid(self.choose(protocol)?, &self.sizes)?;
         self.runnable(&valid.global, |feature| match feature {
             Feature::Trigger | Feature::Quorum => None,
-            _ => refusal(feature).or_else(|| only_for_apps(feature)),
+            _ => refusal(feature).or_else(|| only_for_apps(feature).and(Some((NO_TABLE.to_owned(), APPS_REPLAY)))),
         })?;
         self.image(valid)
     }

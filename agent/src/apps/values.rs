@@ -112,7 +112,7 @@ impl Values {
     /// Returns the frame if it can be written now.
     pub(super) fn frame(&mut self, process: ProcessId, mut frame: Frame<ToWorker>) -> Option<Frame<ToWorker>> {
         let instance = frame.instance;
-        if frame.header == ToWorker::Abort {
+        if matches!(frame.header, ToWorker::Abort { .. }) {
             self.held.remove(&instance);
         } else if let Some((_, queue)) = self.held.get_mut(&instance) {
             queue.push_back(frame);

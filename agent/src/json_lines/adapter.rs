@@ -178,7 +178,7 @@ impl Adapter {
                 self.out.frame(FromWorker::Cancelled, None);
                 self.end(DONE);
             }
-            ToWorker::Abort => self.end(FromWorker::Aborted),
+            ToWorker::Abort { .. } => self.end(FromWorker::Aborted),
             ToWorker::Fired { .. } | ToWorker::Child { .. } => {}
         }
         Ok(())

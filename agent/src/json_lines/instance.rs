@@ -67,7 +67,7 @@ pub(super) async fn run(
     }
     tell(&agent, id, last).await;
     frames.close();
-    if std::iter::from_fn(|| frames.try_recv().ok()).any(|frame| frame.header == ToWorker::Abort) {
+    if std::iter::from_fn(|| frames.try_recv().ok()).any(|frame| matches!(frame.header, ToWorker::Abort { .. })) {
         tell(&agent, id, FromWorker::Aborted).await;
     }
     id

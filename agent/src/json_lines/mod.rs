@@ -51,7 +51,7 @@ async fn route(mut socket: OwnedReadHalf, spec: Spec, agent: ToAgent) -> io::Res
             }
             continue;
         };
-        let (id, is_abort) = (frame.instance, frame.header == ToWorker::Abort);
+        let (id, is_abort) = (frame.instance, matches!(frame.header, ToWorker::Abort { .. }));
         if matches!(frame.header, ToWorker::Restore { .. } | ToWorker::Start { .. }) && !instances.contains_key(&id) {
             for ended in std::iter::from_fn(|| tasks.try_join_next()) {
                 instances.remove(&ended?);

@@ -36,6 +36,8 @@ pub(super) struct Instance {
     pub(super) has_returned: bool,
     /// It has saved at a border, and its later actions wait for a resize or upgrade.
     pub(super) held: bool,
+    /// The runtime has ended its round.
+    pub(super) is_abandoned: bool,
     /// Set if it has to leave its process.
     pub(super) relocation: Option<Relocation>,
     /// A role that it relies on is down, so neither it nor its steps start.

@@ -79,7 +79,8 @@ pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Cont
         progress.sent.iter().all(|(to, sent)| of(to).is_none_or(|it| it.received.get(own) == sent))
             && progress.received.iter().all(|(from, count)| of(from).is_none_or(|it| it.sent.get(own) == count))
     };
-    if !slots.iter().all(|slot| is_delivered(slot) && !(slot.is_held() && slot.candidate.is_some())) {
+    let is_saving = |slot: &Slot| slot.is_held() && slot.candidate.is_some();
+    if !slots.iter().all(|slot| slot.track.progress.down || (is_delivered(slot) && !is_saving(slot))) {
         return None;
     }
     for slot in slots.iter_mut().filter(|slot| slot.track.len() > 0 && !is_unchanged(slot, network, &reshape)) {

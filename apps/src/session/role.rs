@@ -291,6 +291,7 @@ impl Role {
         self.steps.abandon(track.role, &self.instance, context);
         self.steps.forget_open_attempts();
         self.instance.forget_requests();
+        self.instance.is_abandoned = true;
         self.restart_at(context.now);
     }
 

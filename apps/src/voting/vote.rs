@@ -139,6 +139,6 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Due { .. }
         | ToWorker::Credit { .. }
         | ToWorker::Cancel { .. }
-        | ToWorker::Abort => None,
+        | ToWorker::Abort { .. } => None,
     }
 }

@@ -121,7 +121,7 @@ impl World {
         if self.random.random_bool(0.6)
             && let Some(Frame { instance, header, body }) = process.inbox.pop_front()
         {
-            let begins = matches!(header, ToWorker::Restore { .. } | ToWorker::Start { .. } | ToWorker::Abort);
+            let begins = matches!(header, ToWorker::Restore { .. } | ToWorker::Start { .. } | ToWorker::Abort { .. });
             if begins || process.instances.get(&instance).is_some_and(|it| !it.gone) {
                 process.instances.entry(instance).or_default().take(header, &body, &mut self.outside);
             }

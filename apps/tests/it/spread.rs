@@ -89,7 +89,9 @@ impl World {
                         self.cluster.apply(AppCommand::Report(report)).expect("applied");
                         self.engine.obey(ToAgent::Acknowledge { session, epoch, sequence }, now);
                     }
-                    Effect::Write(process, frame) if frame.header == rekindle_apps::frames::ToWorker::Abort => {
+                    Effect::Write(process, frame)
+                        if matches!(frame.header, rekindle_apps::frames::ToWorker::Abort { .. }) =>
+                    {
                         self.engine.exited(process, "exited", now);
                     }
                     _ => {}

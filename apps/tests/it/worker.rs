@@ -87,7 +87,7 @@ impl Instance {
             }
             ToWorker::Due { stop } => self.due = Some(stop),
             ToWorker::Credit { .. } | ToWorker::Child { .. } => {}
-            ToWorker::Abort => {
+            ToWorker::Abort { .. } => {
                 self.emit(FromWorker::Aborted, 0);
                 self.gone = true;
             }

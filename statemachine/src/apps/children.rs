@@ -137,9 +137,9 @@ fn with_suffix(id: &SessionId, parent: Generation) -> SessionId {
     SessionId(format!("{}{suffix}", &id.0[..id.0.floor_char_boundary(limits::ID_BYTES - suffix.len())]))
 }
 
-/// A session has left the state: its parent gets the outcome, and its children are cancelled unless it completed.
+/// A session has left the state: its parent gets the outcome, and its children are cancelled.
 pub(super) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, outcome: ChildOutcome) {
-    let (now, completed) = (context.now, outcome.status == Status::Completed);
+    let now = context.now;
     let tell = |parent: &mut AppSession, effects: &mut Vec<AppEffect>| {
         let Some(at) = parent.children.iter().position(|child| child.generation == Some(session.generation)) else {
             return;
@@ -154,9 +154,7 @@ pub(super) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, out
         // The parent may have finished first.
         drop(context.change(parent.generation, |parent, _, effects| tell(parent, effects)));
     }
-    if !completed {
-        cancel(context, &session.id, &session.children);
-    }
+    cancel(context, &session.id, &session.children);
 }
 
 /// Cancels the children that a stopping session had when it began to stop. Those that its cleanup starts run on.

@@ -217,7 +217,7 @@ impl Instance {
                 self.body = Some(program(Ctx { io, role, input: value, restored, sizes }));
             }
             ToWorker::Due { .. } => io.due = true,
-            ToWorker::Abort => {
+            ToWorker::Abort { .. } => {
                 io.out.push_back((FromWorker::Aborted, Bytes::new()));
                 self.body = None;
             }

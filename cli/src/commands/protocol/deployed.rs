@@ -8,6 +8,7 @@ use rekindle_client::exit;
 use rekindle_client::protocols;
 use rekindle_protocol::image::Image;
 use rekindle_protocol::network::{declared_name, folded};
+use rekindle_protocol::program::Program;
 use rekindle_protocol::recovery::analysis::{Deployment, RoleDeployment};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 
@@ -30,10 +31,7 @@ fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
     let file = DeploymentFile::read(&args.file)?;
     let folder = args.file.parent().unwrap_or(Path::new(""));
     if as_app::is_app(&args.file, &args.sizes.by_family()) {
-        let image = file.program(folder, &args.sizes.by_family())?.compile_for_analysis(file.name.as_deref());
-        let image = image.map_err(protocols::invalid)?;
-        let roles = vec![RoleDeployment { mode: Mode::Replay, fresh_at_borders: false }; image.roles.len()];
-        return Ok((image, Deployment { retention: Retention::Retained, roles, checkpoint_every: 1, event_us: None }));
+        return of_app(&file.program(folder, &args.sizes.by_family())?, file.name.as_deref());
     }
     let (_, image) = file.protocol(folder, &args.sizes.by_family())?;
     let roles = file.policy(&image).with_context(|| format!("in {}", args.file.display()))?;
@@ -44,9 +42,20 @@ fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
 
 fn from_module(args: &ProtocolTable) -> Result<(Image, Deployment)> {
     let program = super::read(&args.file, &args.include, args.protocol.as_deref(), &args.sizes)?;
-    let image = program.compile_for_analysis(args.protocol.as_deref()).map_err(protocols::invalid)?;
-    let roles = vec![RoleDeployment { mode: Mode::default(), fresh_at_borders: false }; image.roles.len()];
-    Ok((image, Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None }))
+    if let Ok(image) = program.compile(args.protocol.as_deref()) {
+        return Ok(uniform(image, Mode::default()));
+    }
+    of_app(&program, args.protocol.as_deref())
+}
+
+/// Every role of an app replays.
+fn of_app(program: &Program, name: Option<&str>) -> Result<(Image, Deployment)> {
+    Ok(uniform(program.compile_for_analysis(name).map_err(protocols::invalid)?, Mode::Replay))
+}
+
+fn uniform(image: Image, mode: Mode) -> (Image, Deployment) {
+    let roles = vec![RoleDeployment { mode, fresh_at_borders: false }; image.roles.len()];
+    (image, Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None })
 }
 
 fn apply_flags(args: &ProtocolTable, image: &Image, deployment: &mut Deployment) -> Result<()> {

@@ -228,3 +228,26 @@ fn a_descending_range_is_warned_of_and_an_empty_tail_is_not() {
     assert_eq!(warnings("foreach i in N..1 { t() from W[i] to A; }"), [Code::Index]);
     assert_eq!(warnings("foreach i in 1..N { foreach j in i+1..N { t() from W[i] to W[j]; } }"), []);
 }
+
+#[test]
+fn pools_in_sequence_and_inside_a_loop_are_found_at_every_size() {
+    let pool = |item: &str| {
+        format!(
+            "par i in W {{ rec R{item} {{ choice at r {{ end{item}() from r to W[i]; }}
+             or {{ {item}(T) from r to W[i]; ready() from W[i] to r; continue R{item}; }} }} }}"
+        )
+    };
+    let (map, reduce) = (pool("map"), pool("reduce"));
+    let text = format!(
+        "global protocol E(role r, role W[N]) {{ rec Epoch {{
+           choice at r {{ begin() from r to W[*]; {map} {reduce} continue Epoch; }} or {{ stop() from r to W[*]; }}
+         }} }}"
+    );
+    for size in 1..=3 {
+        let network = network(&text, &[("W", size)]);
+        let pools = role(&network, "r").pools(&network.families[0]).into_iter();
+        let mut labels: Vec<_> = pools.map(|pool| format!("{} {}", pool.item, pool.stop)).collect();
+        labels.sort();
+        assert_eq!(labels, ["map endmap", "reduce endreduce"], "{size}");
+    }
+}

@@ -154,7 +154,7 @@ impl<'a> Observer<'a> {
                 return self.start(instance, role, recovery.map(|restart| restart.replay));
             }
             ToWorker::Message { .. } => self.count_event(instance),
-            ToWorker::Abort => drop(self.instances.remove(&instance)),
+            ToWorker::Abort { .. } => drop(self.instances.remove(&instance)),
             _ => {}
         }
         Ok(())
