@@ -1,6 +1,8 @@
 //! The calls that a role makes.
 
 mod family;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 use std::pin::pin;
@@ -283,7 +285,7 @@ impl Context {
     async fn save<T: Encode + ?Sized>(&self, state: &T, dispatching: Option<&Dispatching>) -> Result<(), Error> {
         {
             let mut own = self.instance.state_for("checkpoint")?;
-            let Some(number) = own.requests.progress.pass_checkpoint() else { return Ok(()) };
+            let Some(number) = own.requests.progress.pass_checkpoint(dispatching.is_some()) else { return Ok(()) };
             own.checkpoint_due |= self.checkpoint_every.is_some_and(|every| number.is_multiple_of(every));
             if !(own.checkpoint_due && own.can_checkpoint()) {
                 return Ok(());
@@ -292,8 +294,7 @@ impl Context {
         let (stopped, hold) = oneshot::channel();
         {
             let (state, mut own) = (state.encode()?, self.instance.state());
-            let mut position = own.requests.progress.position();
-            position.dispatching = dispatching.cloned();
+            let position = own.requests.progress.save(dispatching);
             let payload = checkpoint::encode(position, &state, &own.compensations, &self.instance.registry)?;
             own.checkpoint_due = false;
             own.forget_requests();

@@ -203,17 +203,6 @@ test("gather sorts by index, and a branch that the runtime took changes later ke
   assert.equal(only(frames, "sleep").key, "0.1/sleep/1");
 });
 
-test("dispatch resumes from its own checkpoint with the next item", async () => {
-  const app = appOf((ctx) => ctx.dispatch("w", "abcd"), { checkpointEvery: 1 });
-  const families = { w: { size: 2, pool: { item: "item", stop: "stop" } } };
-  const [first, second] = [new Agent(app), new Agent(app)];
-  assert.deepEqual(types(await first.start({ families })), ["send", "send", "receive"]);
-  const saved = only(await first.send(message(1, "w[2]", undefined, { ready: true })), "checkpoint");
-  await second.send({ type: "restore", payload: saved.payload });
-  const { to, payload } = only(await second.start({ families }), "send");
-  assert.deepEqual([to, decode(payload)], ["w[2]", "c"]);
-});
-
 test("collect allows a checkpoint only where no message waits and another will come", async () => {
   const agent = new Agent(
     appOf(

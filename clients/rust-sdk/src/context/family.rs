@@ -7,7 +7,6 @@ use crate::error::{Error, ErrorKind};
 use crate::frames::{self, Take, ToAgent};
 use crate::instance::Instance;
 use crate::instance::mailbox::Message;
-use crate::instance::progress::Dispatching;
 use crate::payload::Encode;
 
 /// A family of roles, such as `role trainer[N]`, from [`Context::family`].
@@ -98,7 +97,7 @@ impl<'a> Family<'a> {
     async fn feed<T: Encode, S: Encode>(
         self,
         items: impl IntoIterator<Item = T>,
-        state: Option<&S>,
+        mut state: Option<&S>,
     ) -> Result<Vec<Message>, Error> {
         let Family { context, name, info } = self;
         let pool = info.pool.as_ref().ok_or_else(|| {
@@ -106,18 +105,22 @@ impl<'a> Family<'a> {
                 format!("a loop in which `{}` sends either an item or a stop to each `{name}[i]`", context.role());
             Error::new(ErrorKind::Usage, format!("`dispatch` needs {needed}; the protocol has none"))
         })?;
-        let resumed = context.instance.enter_protocol("dispatch")?.requests.progress.resume_dispatch();
-        let mut position = resumed.unwrap_or_default();
+        let mut position = context.instance.enter_protocol("dispatch")?.requests.progress.begin_dispatch();
         if position.size != info.size {
             // At the start and after a resize, every lane is at the head of its loop.
-            let free = (1..=info.size).filter(|_| !pool.asks_first).map(|index| self.member(index)).collect();
-            let (size, sent) = (info.size, position.sent);
-            position = Dispatching { free, active: size, sent, size, ..Dispatching::default() };
+            position.free = (1..=info.size).filter(|_| !pool.asks_first).map(|index| self.member(index)).collect();
+            position.holding.clear();
+            (position.size, position.active) = (info.size, info.size);
         }
         let (mut items, mut replies) = (items.into_iter().skip(position.sent).fuse(), Vec::new());
+        let calls = || context.instance.state().requests.progress.calls();
         loop {
             while let Some(member) = position.free.pop_front() {
-                let Some(item) = items.next().map(|item| item.encode()).transpose()? else {
+                let calls_before = calls();
+                let item = items.next().map(|item| item.encode()).transpose()?;
+                // A source that emits outputs cannot be skipped forward, because that would repeat them.
+                state = state.filter(|_| calls() == calls_before);
+                let Some(item) = item else {
                     context.send(&member, &pool.stop, &()).await?;
                     position.holding.remove(&member);
                     position.active -= 1;

@@ -2,6 +2,9 @@
 //!
 //! A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
 //! repeats the `checkpoint` call that saved, at the head of its loop; that call does not count a second time.
+//!
+//! A role that resumes inside `dispatch` produces the items again. So that checkpoint does not save the current draws, but
+//! those at the role's own last checkpoint and those on entry to `dispatch`.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -24,7 +27,7 @@ pub(crate) struct Position {
     pub(crate) dispatching: Option<Dispatching>,
 }
 
-/// The position of `dispatch`.
+/// The position of `dispatch`. A checkpoint from an earlier release lacks the optional fields.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Dispatching {
     pub(crate) free: VecDeque<String>,
@@ -35,13 +38,18 @@ pub(crate) struct Dispatching {
     pub(crate) holding: BTreeMap<String, usize>,
     #[serde(default)]
     pub(crate) size: usize,
+    /// The draws on entry to `dispatch`.
+    pub(crate) draws: Option<u64>,
 }
 
 #[derive(Default)]
 pub(crate) struct Progress {
     position: Position,
     occurrences: HashMap<String, u64>,
-    called_agent: bool,
+    /// This incarnation's calls that the agent records.
+    calls: u64,
+    /// The draws at the role's own last `checkpoint`.
+    loop_draws: u64,
     /// The draws of the restored checkpoint, until the role has reached it.
     saved_draws: Option<u64>,
 }
@@ -50,27 +58,36 @@ impl Progress {
     pub(crate) fn restore(saved: Position) -> Self {
         // If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
         let draws = if saved.loop_comes_first { 0 } else { saved.draws };
-        Progress { saved_draws: Some(saved.draws), position: Position { draws, ..saved }, ..Self::default() }
+        let loop_draws = saved.draws;
+        Progress { loop_draws, saved_draws: Some(loop_draws), position: Position { draws, ..saved }, ..Self::default() }
     }
 
-    pub(crate) fn position(&self) -> Position {
-        self.position.clone()
+    /// What a checkpoint keeps.
+    pub(crate) fn save(&self, dispatching: Option<&Dispatching>) -> Position {
+        Position { draws: self.loop_draws, dispatching: dispatching.cloned(), ..self.position }
+    }
+
+    pub(crate) fn calls(&self) -> u64 {
+        self.calls
     }
 
     /// Whether a role that resumes from its first line comes here without a call or a checkpoint of its own.
     pub(crate) fn is_at_first_call(&self) -> bool {
-        !self.called_agent && (self.position.dispatching.is_some() || self.position.checkpoint_calls == 0)
+        self.calls == 0 && (self.position.dispatching.is_some() || self.position.checkpoint_calls == 0)
     }
 
     pub(crate) fn note_taken(&mut self, taken: u64) {
         self.position.taken = self.position.taken.max(taken);
     }
 
-    /// The position of the `dispatch` that saved the restored checkpoint, once.
-    pub(crate) fn resume_dispatch(&mut self) -> Option<Dispatching> {
-        let dispatching = self.position.dispatching.take()?;
-        self.position.draws = self.saved_draws.take().unwrap_or(self.position.draws);
-        Some(dispatching)
+    /// The position of the `dispatch` that saved the restored checkpoint, once. Otherwise a new one, of size 0.
+    pub(crate) fn begin_dispatch(&mut self) -> Dispatching {
+        let resumed = self.position.dispatching.take();
+        if let Some(resumed) = &resumed {
+            self.position.draws = resumed.draws.unwrap_or(self.loop_draws);
+            self.saved_draws = None;
+        }
+        Dispatching { draws: Some(self.position.draws), ..resumed.unwrap_or_default() }
     }
 
     /// The next key for a step or timer.
@@ -90,7 +107,7 @@ impl Progress {
 
     /// Notes a call that the agent records.
     pub(crate) fn note_call(&mut self) {
-        self.called_agent = true;
+        self.calls += 1;
         if let Some(draws) = self.saved_draws.take().filter(|_| self.position.loop_comes_first) {
             self.position.draws = draws;
         }
@@ -103,13 +120,16 @@ impl Progress {
     }
 
     /// Counts a call of `checkpoint` and returns its number, unless it repeats the call that saved the restored checkpoint.
-    pub(crate) fn pass_checkpoint(&mut self) -> Option<u64> {
+    pub(crate) fn pass_checkpoint(&mut self, is_in_dispatch: bool) -> Option<u64> {
         if let Some(draws) = self.saved_draws.take() {
             self.position.draws = draws;
             return None;
         }
         if self.position.checkpoint_calls == 0 {
-            self.position.loop_comes_first = !self.called_agent;
+            self.position.loop_comes_first = self.calls == 0;
+        }
+        if !is_in_dispatch {
+            self.loop_draws = self.position.draws;
         }
         self.position.checkpoint_calls += 1;
         self.occurrences.clear();

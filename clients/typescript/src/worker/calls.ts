@@ -15,7 +15,7 @@ import { type Compensation, loadCompensation, saveCompensation } from "./compens
 import type { Instance } from "./instance.js";
 import type { Delivery } from "./mailbox.js";
 import { declaredName, memberIndex } from "./names.js";
-import { dispatch } from "./pools.js";
+import { type Dispatching, type Feeder, dispatch } from "./pools.js";
 import type { Position } from "./progress.js";
 import { scope } from "./scope.js";
 
@@ -117,7 +117,13 @@ export class RoleContext implements Context {
     options: DispatchOptions<T> = {},
   ): Promise<Message<T>[]> {
     return this.#communicate("dispatch", async (instance) => {
-      const replies = await dispatch(this, instance, declaredName(family), items, options);
+      const feeder: Feeder = {
+        instance,
+        size: this.size(family),
+        send: (to, label, payload) => this.send(to, label, payload),
+        checkpoint: (position) => this.#checkpoint(options.state, position),
+      };
+      const replies = await dispatch(feeder, declaredName(family), items, options);
       return replies.map((reply) => decodeMessage(reply, options.parse));
     });
   }
@@ -236,14 +242,18 @@ export class RoleContext implements Context {
   }
 
   checkpoint(state?: unknown): Promise<void> {
+    return this.#checkpoint(state, undefined);
+  }
+
+  #checkpoint(state: unknown, dispatching: Dispatching | undefined): Promise<void> {
     return this.#call("checkpoint", async (instance) => {
       const { progress, app } = instance;
-      if (!progress.passCheckpoint()) return;
+      if (!progress.passCheckpoint(dispatching !== undefined)) return;
       if (this.#checkpointEvery && progress.position.checkpointCalls % this.#checkpointEvery === 0)
         instance.checkpointDue = true;
       if (!instance.checkpointDue || !instance.canCheckpoint) return;
       const compensations = instance.compensations.map((it) => saveCompensation(it, app));
-      const saved: Checkpoint = { state, position: progress.position, compensations };
+      const saved: Checkpoint = { state, position: progress.save(dispatching), compensations };
       const stopped = instance.stopsAtCheckpoint || undefined;
       instance.write({ type: "checkpoint", stopped }, checkSize(exact.encode(saved), "the checkpoint"));
       instance.checkpointDue = false;

@@ -1,11 +1,11 @@
 /** Hands out items to whichever member of a family is free. */
 
-import type { Context, DispatchOptions } from "../context.js";
+import type { DispatchOptions } from "../context.js";
 import { UsageError } from "../errors.js";
 import type { Instance } from "./instance.js";
 import type { Delivery } from "./mailbox.js";
 
-/** What a checkpoint inside `dispatch` saves. */
+/** What a checkpoint inside `dispatch` saves. One from an earlier release lacks the optional keys. */
 export interface Dispatching {
   free: string[];
   /** The members that have not been told to stop. */
@@ -14,42 +14,53 @@ export interface Dispatching {
   /** The number of the item that each busy member has. */
   holding: Map<string, number>;
   size: number;
+  /** The draws on entry to `dispatch`. */
+  draws?: number;
+}
+
+/** What `dispatch` needs of the role's context. */
+export interface Feeder {
+  readonly instance: Instance;
+  /** The size of the family. */
+  readonly size: number;
+  send(to: string, label: string, payload: unknown): Promise<void>;
+  checkpoint(position: Dispatching): Promise<void>;
 }
 
 /** See `Context.dispatch`. */
 export async function dispatch(
-  ctx: Context,
-  instance: Instance,
+  feeder: Feeder,
   family: string,
   items: Iterable<unknown> | AsyncIterable<unknown>,
   options: DispatchOptions<unknown>,
 ): Promise<Delivery[]> {
-  const size = ctx.size(family);
+  const { instance, size } = feeder;
   const pool = instance.start.families?.[family]?.pool;
   if (pool === undefined) {
     throw new UsageError(
-      `\`ctx.dispatch\` needs a loop in which \`${ctx.role}\` chooses between an item and a stop message for each ` +
-        `\`${family}[i]\`; the protocol has none`,
+      `\`ctx.dispatch\` needs a loop in which \`${instance.start.role}\` chooses between an item and a stop ` +
+        `message for each \`${family}[i]\`; the protocol has none`,
     );
   }
   const { progress } = instance;
   // A role resumes from its first line, so it may save here only if it knows how to come back.
   const { dispatching, checkpointCalls } = progress.position;
-  let maySave = "state" in options || (!progress.hasCalledAgent && (dispatching !== undefined || checkpointCalls === 0));
+  let maySave = "state" in options || (progress.calls === 0 && (dispatching !== undefined || checkpointCalls === 0));
   const free = pool.asks_first ? [] : Array.from({ length: size }, (_, index) => `${family}[${index + 1}]`);
   const resumed = progress.resumeDispatch();
   // At the start and after a resize, every lane is at the head of its loop.
   const position: Dispatching =
     resumed?.size === size ? resumed : { free, active: size, sent: resumed?.sent ?? 0, holding: new Map(), size };
+  position.draws = progress.position.draws;
   const source = skipping(items, position.sent);
   const replies: { item: number; delivery: Delivery }[] = [];
   for (;;) {
     for (const member of position.free.splice(0)) {
-      const keys = progress.keysMade;
+      const { calls } = progress;
       const next = await source.next();
-      // A source that runs steps cannot be skipped forward, because that would run them again.
-      maySave &&= progress.keysMade === keys;
-      await ctx.send(member, next.done ? pool.stop : pool.item, next.value);
+      // A source that runs steps or emits outputs cannot be skipped forward, because that would repeat them.
+      maySave &&= progress.calls === calls;
+      await feeder.send(member, next.done ? pool.stop : pool.item, next.value);
       position.holding.delete(member);
       if (next.done) position.active -= 1;
       else position.holding.set(member, position.sent++);
@@ -61,12 +72,7 @@ export async function dispatch(
       if (delivery.ready) position.free.push(delivery.sender);
       else if (delivery.ended && position.holding.delete(delivery.sender)) position.active -= 1;
     }
-    if (maySave && replies.length === 0) {
-      progress.position.dispatching = position;
-      const saved = ctx.checkpoint(options.state);
-      progress.position.dispatching = undefined;
-      await saved;
-    }
+    if (maySave && replies.length === 0) await feeder.checkpoint(position);
   }
 }
 

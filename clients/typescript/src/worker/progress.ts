@@ -3,6 +3,9 @@
  *
  * A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
  * repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time.
+ *
+ * A role that resumes inside `ctx.dispatch` produces the items again. So that checkpoint does not save the current draws,
+ * but those at the role's own last checkpoint and those on entry to `ctx.dispatch`.
  */
 
 import { createHash } from "node:crypto";
@@ -20,23 +23,24 @@ export interface Position {
   draws: number;
   /** The branches that the runtime has taken for the role. The rounds that they ended are hidden from it. */
   taken: number;
-  /** Set while `ctx.dispatch` saves a checkpoint, and until it has resumed from one. */
+  /** Set in a checkpoint that `ctx.dispatch` has saved, and until it has resumed from that. */
   dispatching?: Dispatching;
 }
 
 export class Progress {
   position: Position = { checkpointCalls: 0, loopComesFirst: false, draws: 0, taken: 0 };
-  /** Steps, timers and calls of this instance so far. */
-  keysMade = 0;
+  /** This incarnation's calls that the agent records. */
+  calls = 0;
   readonly #occurrences = new Map<string, number>();
-  #calledAgent = false;
+  /** The draws at the role's own last `ctx.checkpoint`. */
+  #loopDraws = 0;
   /** Set from a restore until the role has caught up with the checkpoint. */
   #savedDraws: number | undefined;
 
   constructor(private readonly start: Start) {}
 
   restore(saved: Position): void {
-    this.#savedDraws = saved.draws;
+    this.#savedDraws = this.#loopDraws = saved.draws;
     // If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
     this.position = { ...saved, draws: saved.loopComesFirst ? 0 : saved.draws };
   }
@@ -48,19 +52,21 @@ export class Progress {
     const short = Buffer.byteLength(name) > MAX_NAME_BYTES ? this.#digest(name).toString("hex") : name;
     // A hidden round has used the keys that the next one would have.
     const { checkpointCalls, taken } = this.position;
-    this.keysMade += 1;
     return `${checkpointCalls}${taken === 0 ? "" : `.${taken}`}/${short}/${occurrence}`;
   }
 
-  get hasCalledAgent(): boolean {
-    return this.#calledAgent;
+  /** Returns what a checkpoint keeps. */
+  save(dispatching: Dispatching | undefined): Position {
+    return { ...this.position, draws: this.#loopDraws, dispatching };
   }
 
   /** Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once. */
   resumeDispatch(): Dispatching | undefined {
     const { dispatching } = this.position;
     this.position.dispatching = undefined;
-    if (dispatching !== undefined && this.#savedDraws !== undefined) this.passCheckpoint();
+    if (dispatching === undefined) return undefined;
+    this.position.draws = dispatching.draws ?? this.#loopDraws;
+    this.#savedDraws = undefined;
     return dispatching;
   }
 
@@ -68,17 +74,18 @@ export class Progress {
   noteCall(): void {
     if (this.#savedDraws !== undefined && this.position.loopComesFirst) this.position.draws = this.#savedDraws;
     this.#savedDraws = undefined;
-    this.#calledAgent = true;
+    this.calls += 1;
   }
 
   /** Counts a call of `ctx.checkpoint`. Returns false if it repeats the call that saved the restored checkpoint. */
-  passCheckpoint(): boolean {
+  passCheckpoint(isInDispatch: boolean): boolean {
     if (this.#savedDraws !== undefined) {
       this.position.draws = this.#savedDraws;
       this.#savedDraws = undefined;
       return false;
     }
-    if (this.position.checkpointCalls === 0) this.position.loopComesFirst = !this.#calledAgent;
+    if (this.position.checkpointCalls === 0) this.position.loopComesFirst = this.calls === 0;
+    if (!isInDispatch) this.#loopDraws = this.position.draws;
     this.position.checkpointCalls += 1;
     this.#occurrences.clear();
     return true;

@@ -1,0 +1,119 @@
+//! Runs `dispatch` against scripted answers of the agent.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+use futures::FutureExt;
+use serde_json::{Value, json};
+
+use super::Context;
+use crate::error::Error;
+use crate::frames::{Delivery, Frame, FromAgent, Outbox};
+use crate::instance::progress::Progress;
+use crate::instance::{CURRENT, Instance, checkpoint};
+use crate::payload::Payload;
+
+/// The frames that an incarnation wrote, and its result if it returned.
+struct Run {
+    frames: Vec<(Value, Payload)>,
+    result: Option<Result<(), Error>>,
+}
+
+impl Run {
+    fn types(&self) -> Vec<&str> {
+        self.frames.iter().filter_map(|(header, _)| header["type"].as_str()).collect()
+    }
+
+    fn last(&self, kind: &str) -> &(Value, Payload) {
+        self.frames.iter().rfind(|(header, _)| header["type"] == kind).expect("a frame of this type")
+    }
+}
+
+fn one_pool() -> Value {
+    json!({"size": 1, "pool": {"item": "item", "stop": "stop", "asks_first": false}})
+}
+
+/// Runs a role that saves at every opportunity, optionally from the last checkpoint of `earlier`. Its first `rounds`
+/// requests are answered with a message that makes `w[1]` free.
+fn run(family: &Value, earlier: Option<&Run>, rounds: u64, role: impl AsyncFn(&Context) -> Result<(), Error>) -> Run {
+    let mut written = Vec::new();
+    let (outbox, writer) = Outbox::new(&mut written);
+    let start = json!({"session": "s", "role": "a", "incarnation": 1, "seed": "ab", "families": {"w": family}});
+    let start = serde_json::from_value(start).expect("a valid start frame");
+    let instance = Arc::new(Instance::new(start, 0, outbox.to(1), Arc::default()));
+    let restored = earlier.map(|earlier| {
+        let saved = checkpoint::decode(earlier.last("checkpoint").1.clone(), &instance.registry);
+        let saved = saved.expect("a valid checkpoint");
+        instance.state().requests.progress = Progress::restore(saved.position);
+        saved.state
+    });
+    let context = Context { instance, restored, checkpoint_every: Some(1) };
+    let result = CURRENT.sync_scope(1, || {
+        let mut call = pin!(role(&context));
+        let mut result = call.as_mut().now_or_never();
+        for request in 1..=rounds {
+            assert!(result.is_none(), "the role returned early: {result:?}");
+            let delivery = Delivery { request, from: "w[1]".to_owned(), ready: true, ..Delivery::default() };
+            let kind = FromAgent::Message(delivery);
+            context.instance.handle(Frame { instance: 1, kind, now_ms: 0, payload: Payload::default() });
+            result = call.as_mut().now_or_never();
+        }
+        result
+    });
+    drop((context, outbox));
+    writer.now_or_never().expect("no sender is left").expect("a vector accepts every write");
+    Run { frames: parse(written.into()), result }
+}
+
+fn parse(mut bytes: Bytes) -> Vec<(Value, Payload)> {
+    let mut frames = Vec::new();
+    while !bytes.is_empty() {
+        bytes.advance(size_of::<u64>());
+        let (header_bytes, body_bytes) = (bytes.get_u32() as usize, bytes.get_u32() as usize);
+        let header: Value = serde_json::from_slice(&bytes.split_to(header_bytes)).expect("a JSON header");
+        let content_type = header["content_type"].as_str().unwrap_or_default().to_owned();
+        frames.push((header, Payload { content_type, data: bytes.split_to(body_bytes) }));
+    }
+    frames
+}
+
+/// Compares a role that hands out three items and then emits an output with one that is restored twice.
+fn assert_restores_exactly(role: impl AsyncFn(&Context) -> Result<(), Error>) {
+    let first = run(&one_pool(), None, 1, &role);
+    let second = run(&one_pool(), Some(&first), 1, &role);
+    assert_eq!(second.last("send"), run(&one_pool(), None, 2, &role).last("send"));
+    let third = run(&one_pool(), Some(&second), 1, &role);
+    assert_eq!(third.result, Some(Ok(())));
+    assert_eq!(third.last("output"), run(&one_pool(), None, 3, &role).last("output"));
+}
+
+#[test]
+fn values_drawn_before_dispatch_and_in_the_source_are_the_same_after_a_restore() {
+    assert_restores_exactly(async |ctx: &Context| {
+        let batch = ctx.uuid();
+        ctx.family("w")?.dispatch((0..3).map(|_| (batch.clone(), ctx.uuid()))).await?;
+        ctx.output(&ctx.uuid()).await
+    });
+}
+
+#[test]
+fn values_drawn_after_the_roles_own_checkpoint_are_the_same_after_a_restore() {
+    assert_restores_exactly(async |ctx: &Context| {
+        if ctx.restored::<bool>()?.is_none() {
+            ctx.output(&ctx.uuid()).await?;
+        }
+        ctx.checkpoint(&true).await?;
+        ctx.family("w")?.dispatch_with([ctx.uuid(), ctx.uuid(), ctx.uuid()], &true).await?;
+        ctx.output(&ctx.uuid()).await
+    });
+}
+
+#[test]
+fn a_source_that_emits_outputs_stops_the_checkpoints() {
+    let role = async |ctx: &Context| {
+        let items = ["a", "b"].into_iter().inspect(|item| assert_eq!(ctx.output(item).now_or_never(), Some(Ok(()))));
+        ctx.family("w")?.dispatch(items).await.map(drop)
+    };
+    assert_eq!(run(&one_pool(), None, 1, role).types(), ["output", "send", "receive", "output", "send", "receive"]);
+}

@@ -1,0 +1,91 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { decode } from "../src/codecs/plain.js";
+import type { Context, RoleFunction } from "../src/index.js";
+import type { Start } from "../src/worker/frames.js";
+import { Agent, type Frame, appOf, message, only, types } from "./agent.js";
+
+const POOL = { item: "item", stop: "stop" };
+const FAMILIES = { w: { size: 1, pool: POOL } };
+
+/** Starts a role that saves at every opportunity, optionally from the last checkpoint in `earlier`. */
+async function start(
+  run: RoleFunction,
+  families: Start["families"] = FAMILIES,
+  earlier: Frame[] = [],
+): Promise<[Agent, Frame[]]> {
+  const agent = new Agent(appOf(run, { checkpointEvery: 1 }));
+  const saved = earlier.filter(({ type }) => type === "checkpoint").pop();
+  if (saved !== undefined) await agent.send({ type: "restore", payload: saved.payload });
+  return [agent, await agent.start({ families })];
+}
+
+/** Answers a request with a message that makes `w[1]` free. */
+function ready(agent: Agent, request: number, value?: unknown): Promise<Frame[]> {
+  return agent.send(message(request, "w[1]", value, { ready: true }));
+}
+
+function sent(frames: Frame[]): unknown[] {
+  const { to, label, payload } = only(frames, "send");
+  return [to, label, decode(payload)];
+}
+
+test("dispatch resumes from its own checkpoint with the next item", async () => {
+  const app = appOf((ctx) => ctx.dispatch("w", "abcd"), { checkpointEvery: 1 });
+  const families = { w: { size: 2, pool: { item: "item", stop: "stop" } } };
+  const [first, second] = [new Agent(app), new Agent(app)];
+  assert.deepEqual(types(await first.start({ families })), ["send", "send", "receive"]);
+  const saved = only(await first.send(message(1, "w[2]", undefined, { ready: true })), "checkpoint");
+  await second.send({ type: "restore", payload: saved.payload });
+  const { to, payload } = only(await second.start({ families }), "send");
+  assert.deepEqual([to, decode(payload)], ["w[2]", "c"]);
+});
+
+function* lazyIds(ctx: Context): Generator<string> {
+  const batch = ctx.uuid();
+  for (let count = 0; count < 3; count++) yield batch + ctx.uuid();
+}
+
+const DRAWING: Record<string, RoleFunction> = {
+  "before dispatch": (ctx) => ctx.dispatch("w", [...lazyIds(ctx)]),
+  "in the source": (ctx) => ctx.dispatch("w", lazyIds(ctx)),
+  "in both": (ctx) => {
+    ctx.random();
+    return ctx.dispatch("w", lazyIds(ctx), { state: 1 });
+  },
+  "after the role's own checkpoint": async (ctx) => {
+    if (ctx.restored === undefined) await ctx.output(ctx.uuid());
+    await ctx.checkpoint(1);
+    return ctx.dispatch("w", [...lazyIds(ctx)], { state: 1 });
+  },
+};
+
+for (const [place, dispatch] of Object.entries(DRAWING)) {
+  test(`values drawn ${place} are the same after each restore`, async () => {
+    const run: RoleFunction = async (ctx) => {
+      await dispatch(ctx, undefined);
+      await ctx.output(ctx.uuid());
+    };
+    const [through] = await start(run);
+    let earlier = await ready(through, 1);
+    for (const request of [2, 3]) {
+      const [restored] = await start(run, FAMILIES, earlier);
+      const expected = await ready(through, request);
+      earlier = await ready(restored, 1);
+      assert.deepEqual(sent(earlier), sent(expected));
+      if (request === 3) assert.deepEqual(only(earlier, "output"), only(expected, "output"));
+    }
+  });
+}
+
+test("a source that emits outputs stops the checkpoints", async () => {
+  async function* items(ctx: Context): AsyncGenerator<number, void, undefined> {
+    yield 1;
+    await ctx.output("progress");
+    yield* [2, 3];
+  }
+  const [agent] = await start((ctx) => ctx.dispatch("w", items(ctx)));
+  assert.deepEqual(types(await ready(agent, 1)), ["checkpoint", "output", "send", "receive"]);
+  assert.deepEqual(types(await ready(agent, 2)), ["send", "receive"]);
+});
