@@ -1,6 +1,7 @@
 //! The calls that a role makes.
 
 mod family;
+mod source;
 #[cfg(test)]
 mod tests;
 

@@ -151,6 +151,7 @@ export interface Context {
    * @param family The pool. The protocol supplies the labels.
    * @param items Must yield the same items on replay. After a checkpoint, those already sent are skipped.
    * @returns The replies that have a payload, in the order of the items. It saves no checkpoint once it has one.
+   * @throws UsageError if the skipped items differ from those that were sent.
    */
   dispatch<T = unknown>(
     family: string,

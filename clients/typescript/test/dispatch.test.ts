@@ -89,3 +89,23 @@ test("a source that emits outputs stops the checkpoints", async () => {
   assert.deepEqual(types(await ready(agent, 1)), ["checkpoint", "output", "send", "receive"]);
   assert.deepEqual(types(await ready(agent, 2)), ["send", "receive"]);
 });
+
+test("a source that yields other items after a restore is an error", async () => {
+  const large = (changed: number): Buffer => Buffer.alloc(1 << 20).fill(1, changed, changed + 1);
+  const restore = async (before: unknown[], after: unknown[]): Promise<Frame[]> => {
+    const [agent] = await start((ctx) => ctx.dispatch("w", [...before, "next"]));
+    await ready(agent, 1);
+    return (await start((ctx) => ctx.dispatch("w", after), FAMILIES, await ready(agent, 2)))[1];
+  };
+  const changes: [unknown[], unknown[]][] = [
+    [["a", "b"], ["b", "a"]],
+    [["a", "b"], ["a"]],
+    [[1, 23], [12, 3]],
+    [[1, large(0)], [1, large(1)]],
+    [[1, large((1 << 20) - 1)], [1, large((1 << 20) - 2)]],
+  ];
+  for (const [before, after] of changes) {
+    assert.match(only(await restore(before, after), "failed").error, /UsageError: `items` must yield the same items/);
+    assert.deepEqual(sent(await restore(before, [...before, "next"])), ["w[1]", "item", "next"]);
+  }
+});

@@ -3,6 +3,7 @@
 use futures::{Stream, stream};
 
 use super::Context;
+use super::source::Source;
 use crate::error::{Error, ErrorKind};
 use crate::frames::{self, Take, ToAgent};
 use crate::instance::Instance;
@@ -77,7 +78,8 @@ impl<'a> Family<'a> {
     /// role's first call, it checkpoints until it has such a reply, and a restart skips the items that were sent.
     ///
     /// # Errors
-    /// [`ErrorKind::Usage`] if the protocol does not make the family a pool of this role.
+    /// [`ErrorKind::Usage`] if the protocol does not make the family a pool of this role, or if the skipped items differ
+    /// from those that were sent.
     pub async fn dispatch<T: Encode>(self, items: impl IntoIterator<Item = T>) -> Result<Vec<Message>, Error> {
         // A role resumes from its first line, so it may save here only if it comes back by itself.
         let is_first = self.context.instance.state_for("dispatch")?.requests.progress.is_at_first_call();
@@ -112,12 +114,13 @@ impl<'a> Family<'a> {
             position.holding.clear();
             (position.size, position.active) = (info.size, info.size);
         }
-        let (mut items, mut replies) = (items.into_iter().skip(position.sent).fuse(), Vec::new());
+        let mut source = Source::resume(items.into_iter(), position.sent, position.digest.as_deref())?;
+        let mut replies = Vec::new();
         let calls = || context.instance.state().requests.progress.calls();
         loop {
             while let Some(member) = position.free.pop_front() {
                 let calls_before = calls();
-                let item = items.next().map(|item| item.encode()).transpose()?;
+                let item = source.take()?;
                 // A source that emits outputs cannot be skipped forward, because that would repeat them.
                 state = state.filter(|_| calls() == calls_before);
                 let Some(item) = item else {
@@ -143,6 +146,7 @@ impl<'a> Family<'a> {
                 replies.extend(item.filter(|_| !message.payload.content_type.is_empty()).map(|item| (item, message)));
             }
             if let Some(state) = state.filter(|_| replies.is_empty()) {
+                position.digest = Some(source.digest());
                 context.save(state, Some(&position)).await?;
             }
         }

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use serde_json::{Value, json};
 
 use super::Context;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::frames::{Delivery, Frame, FromAgent, Outbox};
 use crate::instance::progress::Progress;
 use crate::instance::{CURRENT, Instance, checkpoint};
@@ -27,6 +27,12 @@ impl Run {
 
     fn last(&self, kind: &str) -> &(Value, Payload) {
         self.frames.iter().rfind(|(header, _)| header["type"] == kind).expect("a frame of this type")
+    }
+
+    fn assert_usage_error(&self, text: &str) {
+        let error = self.result.clone().and_then(Result::err).expect("an error");
+        assert_eq!(error.kind(), ErrorKind::Usage);
+        assert!(error.to_string().contains(text), "{error}");
     }
 }
 
@@ -116,4 +122,19 @@ fn a_source_that_emits_outputs_stops_the_checkpoints() {
         ctx.family("w")?.dispatch(items).await.map(drop)
     };
     assert_eq!(run(&one_pool(), None, 1, role).types(), ["output", "send", "receive", "output", "send", "receive"]);
+}
+
+#[test]
+fn a_source_that_yields_other_items_after_a_restore_is_an_error() {
+    let dispatch = |items: &[&str], earlier: Option<&Run>, rounds: u64| {
+        run(&one_pool(), earlier, rounds, async |ctx: &Context| ctx.family("w")?.dispatch(items).await.map(drop))
+    };
+    let large = "x".repeat(100_000);
+    let (other_head, other_tail) = (format!("y{}", &large[1..]), format!("{}y", &large[1..]));
+    let (large, other_head, other_tail) = (large.as_str(), other_head.as_str(), other_tail.as_str());
+    let first = dispatch(&["a", large, "c"], None, 2);
+    for changed in [vec![large, "a"], vec!["a"], vec!["a", other_head], vec!["a", other_tail]] {
+        dispatch(&changed, Some(&first), 0).assert_usage_error("`items` must yield the same items on replay");
+    }
+    assert_eq!(dispatch(&["a", large, "c"], Some(&first), 0).last("send"), first.last("send"));
 }

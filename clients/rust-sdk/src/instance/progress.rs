@@ -40,6 +40,8 @@ pub(crate) struct Dispatching {
     pub(crate) size: usize,
     /// The draws on entry to `dispatch`.
     pub(crate) draws: Option<u64>,
+    /// The digest of the items that were sent.
+    pub(crate) digest: Option<String>,
 }
 
 #[derive(Default)]

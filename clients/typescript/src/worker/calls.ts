@@ -70,13 +70,11 @@ export class RoleContext implements Context {
   }
 
   send(to: string, label: string, payload?: unknown): Promise<void> {
-    return this.#communicate("send", (instance) => {
+    return this.#communicate("send", () => {
       if (typeof to !== "string" || typeof label !== "string") {
         throw new UsageError('`ctx.send` needs a role and a label: write `ctx.send("role", "label", payload)`');
       }
-      const encoded = checkSize(plain.encode(payload), "the message");
-      instance.progress.noteCall();
-      return instance.emit({ type: "send", to, label }, encoded);
+      return this.#sendEncoded(to, label, checkSize(plain.encode(payload), "the message"));
     });
   }
 
@@ -120,7 +118,7 @@ export class RoleContext implements Context {
       const feeder: Feeder = {
         instance,
         size: this.size(family),
-        send: (to, label, payload) => this.send(to, label, payload),
+        send: (to, label, payload) => this.#communicate("send", () => this.#sendEncoded(to, label, payload)),
         checkpoint: (position) => this.#checkpoint(options.state, position),
       };
       const replies = await dispatch(feeder, declaredName(family), items, options);
@@ -261,6 +259,11 @@ export class RoleContext implements Context {
       instance.children.clear();
       if (stopped) await instance.stop();
     });
+  }
+
+  #sendEncoded(to: string, label: string, payload: Payload): Promise<void> {
+    this.#instance.progress.noteCall();
+    return this.#instance.emit({ type: "send", to, label }, payload);
   }
 
   #startTimer(ms: number): Answer<void> {

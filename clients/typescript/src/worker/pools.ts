@@ -1,9 +1,11 @@
 /** Hands out items to whichever member of a family is free. */
 
+import { NO_VALUE, type Payload } from "../codecs/envelope.js";
 import type { DispatchOptions } from "../context.js";
 import { UsageError } from "../errors.js";
 import type { Instance } from "./instance.js";
 import type { Delivery } from "./mailbox.js";
+import { Source } from "./source.js";
 
 /** What a checkpoint inside `dispatch` saves. One from an earlier release lacks the optional keys. */
 export interface Dispatching {
@@ -16,6 +18,8 @@ export interface Dispatching {
   size: number;
   /** The draws on entry to `dispatch`. */
   draws?: number;
+  /** The digest of the items that were sent. */
+  digest?: string;
 }
 
 /** What `dispatch` needs of the role's context. */
@@ -23,7 +27,7 @@ export interface Feeder {
   readonly instance: Instance;
   /** The size of the family. */
   readonly size: number;
-  send(to: string, label: string, payload: unknown): Promise<void>;
+  send(to: string, label: string, payload: Payload): Promise<void>;
   checkpoint(position: Dispatching): Promise<void>;
 }
 
@@ -52,17 +56,18 @@ export async function dispatch(
   const position: Dispatching =
     resumed?.size === size ? resumed : { free, active: size, sent: resumed?.sent ?? 0, holding: new Map(), size };
   position.draws = progress.position.draws;
-  const source = skipping(items, position.sent);
+  const source = new Source(items);
+  if (resumed !== undefined) await source.skip(resumed.sent, resumed.digest);
   const replies: { item: number; delivery: Delivery }[] = [];
   for (;;) {
     for (const member of position.free.splice(0)) {
       const { calls } = progress;
-      const next = await source.next();
+      const item = await source.take();
       // A source that runs steps or emits outputs cannot be skipped forward, because that would repeat them.
       maySave &&= progress.calls === calls;
-      await feeder.send(member, next.done ? pool.stop : pool.item, next.value);
+      await feeder.send(member, item === undefined ? pool.stop : pool.item, item ?? NO_VALUE);
       position.holding.delete(member);
-      if (next.done) position.active -= 1;
+      if (item === undefined) position.active -= 1;
       else position.holding.set(member, position.sent++);
     }
     if (position.active === 0) return replies.sort((a, b) => a.item - b.item).map(({ delivery }) => delivery);
@@ -72,15 +77,6 @@ export async function dispatch(
       if (delivery.ready) position.free.push(delivery.sender);
       else if (delivery.ended && position.holding.delete(delivery.sender)) position.active -= 1;
     }
-    if (maySave && replies.length === 0) await feeder.checkpoint(position);
+    if (maySave && replies.length === 0) await feeder.checkpoint({ ...position, digest: source.digest });
   }
-}
-
-async function* skipping<T>(items: Iterable<T> | AsyncIterable<T>, count: number): AsyncGenerator<T, undefined> {
-  let left = count;
-  for await (const item of items) {
-    if (left === 0) yield item;
-    else left -= 1;
-  }
-  return undefined;
 }
