@@ -94,7 +94,7 @@ impl Context {
                 format!("`{name}` is not a family of the protocol; its families are {known:?}"),
             )
         })?;
-        Ok(Family { context: self, name, info })
+        Ok(Family { context: self, name, info, label: None })
     }
 
     /// Prepares a child session of a deployed app. It runs once, however often this role restarts.

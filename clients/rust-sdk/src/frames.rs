@@ -46,12 +46,16 @@ pub(crate) struct Family {
     pub(crate) size: usize,
     /// Set if the role hands out work to the family.
     pub(crate) pool: Option<Pool>,
+    /// Instead of `pool`, if there are several.
+    #[serde(default)]
+    pub(crate) pools: Vec<Pool>,
 }
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Pool {
     pub(crate) item: String,
     pub(crate) stop: String,
+    #[serde(default)]
     pub(crate) asks_first: bool,
 }
 

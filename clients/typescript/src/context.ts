@@ -48,6 +48,8 @@ export interface DispatchOptions<T> extends ParseOptions<T> {
    * returns to this call, as to `checkpoint`.
    */
   state?: unknown;
+  /** Selects a pool by the label of its items. Required if the role has several pools over the family. */
+  label?: string;
 }
 
 export interface ChildOptions<T> extends ParseOptions<T> {
@@ -151,7 +153,7 @@ export interface Context {
    * @param family The pool. The protocol supplies the labels.
    * @param items Must yield the same items on replay. After a checkpoint, those already sent are skipped.
    * @returns The replies that have a payload, in the order of the items. It saves no checkpoint once it has one.
-   * @throws UsageError if the skipped items differ from those that were sent.
+   * @throws UsageError if `label` selects no single pool, or if the skipped items differ from those that were sent.
    */
   dispatch<T = unknown>(
     family: string,

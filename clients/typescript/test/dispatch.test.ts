@@ -109,3 +109,26 @@ test("a source that yields other items after a restore is an error", async () =>
     assert.deepEqual(sent(await restore(before, [...before, "next"])), ["w[1]", "item", "next"]);
   }
 });
+
+const TWO_POOLS = { w: { size: 1, pools: ["map", "reduce"].map((item) => ({ item, stop: `${item}_done` })) } };
+
+test("the label selects one of several pools, and an error lists the labels", async () => {
+  const select = async (label?: string, families: Start["families"] = TWO_POOLS): Promise<Frame[]> =>
+    (await start((ctx) => ctx.dispatch("w", [], { label }), families))[1];
+  assert.equal(only(await select("reduce"), "send").label, "reduce_done");
+  assert.equal(only(await select("item", FAMILIES), "send").label, "stop");
+  assert.match(only(await select(), "failed").error, /UsageError: .*several pools.*`map`, `reduce`$/);
+  assert.match(only(await select("sort"), "failed").error, /UsageError: .*label `sort`.*`map`, `reduce`$/);
+  assert.match(only(await select("sort", FAMILIES), "failed").error, /UsageError: .*label `sort`.*`item`$/);
+  assert.match(only(await select(undefined, { w: { size: 1 } }), "failed").error, /the protocol has none/);
+});
+
+test("only the dispatch with the same label resumes a position", async () => {
+  const role = (label: string): RoleFunction => (ctx) => ctx.dispatch("w", "ab", { label });
+  const [agent] = await start(role("reduce"), TWO_POOLS);
+  const earlier = await ready(agent, 1);
+  assert.deepEqual(sent((await start(role("reduce"), TWO_POOLS, earlier))[1]), ["w[1]", "reduce", "b"]);
+  const [, frames] = await start(role("map"), TWO_POOLS, earlier);
+  assert.deepEqual(types(frames), ["failed"]);
+  assert.match(only(frames, "failed").error, /UsageError: .*of `reduce`, but called that of `map`/);
+});

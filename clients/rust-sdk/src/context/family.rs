@@ -5,7 +5,7 @@ use futures::{Stream, stream};
 use super::Context;
 use super::source::Source;
 use crate::error::{Error, ErrorKind};
-use crate::frames::{self, Take, ToAgent};
+use crate::frames::{self, Pool, Take, ToAgent};
 use crate::instance::Instance;
 use crate::instance::mailbox::Message;
 use crate::payload::Encode;
@@ -26,6 +26,8 @@ pub struct Family<'a> {
     pub(super) context: &'a Context,
     pub(super) name: &'a str,
     pub(super) info: &'a frames::Family,
+    /// The item label of the pool that [`Family::pool`] has selected.
+    pub(super) label: Option<&'a str>,
 }
 
 impl<'a> Family<'a> {
@@ -72,14 +74,29 @@ impl<'a> Family<'a> {
         }))
     }
 
+    /// Selects the pool for [`dispatch`](Self::dispatch) by the label of its items. Required if the role has several
+    /// pools over the family.
+    ///
+    /// ```
+    /// # async fn role(ctx: rekindle_sdk::Context) -> rekindle_sdk::Result {
+    /// let workers = ctx.family("worker")?;
+    /// workers.pool("map").dispatch(["a.txt", "b.txt"]).await?;
+    /// workers.pool("reduce").dispatch(0..16).await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn pool(self, label: &'a str) -> Self {
+        Family { label: Some(label), ..self }
+    }
+
     /// Sends each item to whichever member is free, and then tells all members to stop. The protocol supplies the labels.
     ///
     /// Returns the replies that have a payload, in the order of the items. `items` must be the same on replay. If this is the
     /// role's first call, it checkpoints until it has such a reply, and a restart skips the items that were sent.
     ///
     /// # Errors
-    /// [`ErrorKind::Usage`] if the protocol does not make the family a pool of this role, or if the skipped items differ
-    /// from those that were sent.
+    /// [`ErrorKind::Usage`] if the protocol does not make the family a pool of this role, if [`pool`](Self::pool) is
+    /// missing or names an unknown label, or if the skipped items differ from those that were sent.
     pub async fn dispatch<T: Encode>(self, items: impl IntoIterator<Item = T>) -> Result<Vec<Message>, Error> {
         // A role resumes from its first line, so it may save here only if it comes back by itself.
         let is_first = self.context.instance.state_for("dispatch")?.requests.progress.is_at_first_call();
@@ -101,13 +118,16 @@ impl<'a> Family<'a> {
         items: impl IntoIterator<Item = T>,
         mut state: Option<&S>,
     ) -> Result<Vec<Message>, Error> {
-        let Family { context, name, info } = self;
-        let pool = info.pool.as_ref().ok_or_else(|| {
-            let needed =
-                format!("a loop in which `{}` sends either an item or a stop to each `{name}[i]`", context.role());
-            Error::new(ErrorKind::Usage, format!("`dispatch` needs {needed}; the protocol has none"))
-        })?;
+        let (Family { context, info, .. }, pool) = (self, self.selected_pool()?);
         let mut position = context.instance.enter_protocol("dispatch")?.requests.progress.begin_dispatch();
+        if let Some(saved) = position.label.replace(pool.item.clone()).filter(|saved| *saved != pool.item) {
+            let message = format!(
+                "the role resumes inside the `dispatch` of `{saved}`, but called that of `{}`; give `dispatch_with` a \
+                 state with which it skips the pools that have finished",
+                pool.item
+            );
+            return Err(Error::new(ErrorKind::Usage, message));
+        }
         if position.size != info.size {
             // At the start and after a resize, every lane is at the head of its loop.
             position.free = (1..=info.size).filter(|_| !pool.asks_first).map(|index| self.member(index)).collect();
@@ -150,6 +170,29 @@ impl<'a> Family<'a> {
                 context.save(state, Some(&position)).await?;
             }
         }
+    }
+
+    fn selected_pool(self) -> Result<&'a Pool, Error> {
+        let Family { context, name, info, label } = self;
+        let pools = || info.pool.iter().chain(&info.pools);
+        let selected = match label {
+            Some(label) => pools().find(|pool| pool.item == label),
+            None => info.pool.as_ref(),
+        };
+        selected.ok_or_else(|| {
+            let role = context.role();
+            let labels = pools().map(|pool| format!("`{}`", pool.item)).collect::<Vec<_>>().join(", ");
+            let remedy = format!("call `Family::pool` with one of: {labels}");
+            let message = match label {
+                _ if labels.is_empty() => format!(
+                    "`dispatch` needs a loop in which `{role}` sends either an item or a stop to each `{name}[i]`; the \
+                     protocol has none"
+                ),
+                Some(label) => format!("`{role}` has no pool with the item label `{label}` over `{name}`; {remedy}"),
+                None => format!("`{role}` has several pools over `{name}`; {remedy}"),
+            };
+            Error::new(ErrorKind::Usage, message)
+        })
     }
 
     /// The messages that answer one request.

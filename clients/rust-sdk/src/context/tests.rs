@@ -138,3 +138,27 @@ fn a_source_that_yields_other_items_after_a_restore_is_an_error() {
     }
     assert_eq!(dispatch(&["a", large, "c"], Some(&first), 0).last("send"), first.last("send"));
 }
+
+/// Dispatches two items in a protocol with two pools.
+fn run_pool(label: Option<&str>, earlier: Option<&Run>, rounds: u64) -> Run {
+    let family = json!({"size": 1, "pools": [{"item": "map", "stop": "mapped"}, {"item": "reduce", "stop": "stop"}]});
+    run(&family, earlier, rounds, async |ctx: &Context| {
+        let workers = ctx.family("w")?;
+        label.map_or(workers, |label| workers.pool(label)).dispatch(["a", "b"]).await.map(drop)
+    })
+}
+
+#[test]
+fn the_label_selects_one_of_several_pools() {
+    assert_eq!(run_pool(Some("reduce"), None, 0).last("send").0["label"], "reduce");
+    for label in [None, Some("sort")] {
+        run_pool(label, None, 0).assert_usage_error("one of: `map`, `reduce`");
+    }
+}
+
+#[test]
+fn only_the_dispatch_with_the_same_label_resumes_a_position() {
+    let first = run_pool(Some("reduce"), None, 1);
+    assert_eq!(run_pool(Some("reduce"), Some(&first), 0).last("send"), first.last("send"));
+    run_pool(Some("map"), Some(&first), 0).assert_usage_error("of `reduce`, but called that of `map`");
+}

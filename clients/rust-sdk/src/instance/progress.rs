@@ -3,8 +3,8 @@
 //! A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
 //! repeats the `checkpoint` call that saved, at the head of its loop; that call does not count a second time.
 //!
-//! A role that resumes inside `dispatch` produces the items again. So that checkpoint does not save the current draws, but
-//! those at the role's own last checkpoint and those on entry to `dispatch`.
+//! A role that resumes inside `dispatch` produces the items again. So that checkpoint does not save the current draws,
+//! but those at the role's own last checkpoint and those on entry to `dispatch`.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -42,6 +42,8 @@ pub(crate) struct Dispatching {
     pub(crate) draws: Option<u64>,
     /// The digest of the items that were sent.
     pub(crate) digest: Option<String>,
+    /// The item label of the pool.
+    pub(crate) label: Option<String>,
 }
 
 #[derive(Default)]

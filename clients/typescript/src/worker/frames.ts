@@ -5,6 +5,13 @@ import type { Restart } from "../context.js";
 
 export type Outcome = "ok" | "error" | "unknown";
 
+/** The labels with which a role feeds a family. */
+export interface Pool {
+  item: string;
+  stop: string;
+  asks_first?: boolean;
+}
+
 export interface Start {
   type: "start";
   session: string;
@@ -17,7 +24,8 @@ export interface Start {
   joined?: boolean;
   recovery?: Pick<Restart, "reason" | "cause" | "replay">;
   replica?: number;
-  families?: Record<string, { size: number; pool?: { item: string; stop: string; asks_first?: boolean } }>;
+  /** `pools` replaces `pool` if the role has several over the family. */
+  families?: Record<string, { size: number; pool?: Pool; pools?: Pool[] }>;
 }
 
 export interface MessageFrame {

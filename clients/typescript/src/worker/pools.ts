@@ -3,6 +3,7 @@
 import { NO_VALUE, type Payload } from "../codecs/envelope.js";
 import type { DispatchOptions } from "../context.js";
 import { UsageError } from "../errors.js";
+import type { Pool, Start } from "./frames.js";
 import type { Instance } from "./instance.js";
 import type { Delivery } from "./mailbox.js";
 import { Source } from "./source.js";
@@ -20,6 +21,8 @@ export interface Dispatching {
   draws?: number;
   /** The digest of the items that were sent. */
   digest?: string;
+  /** The item label of the pool. */
+  label?: string;
 }
 
 /** What `dispatch` needs of the role's context. */
@@ -39,23 +42,24 @@ export async function dispatch(
   options: DispatchOptions<unknown>,
 ): Promise<Delivery[]> {
   const { instance, size } = feeder;
-  const pool = instance.start.families?.[family]?.pool;
-  if (pool === undefined) {
-    throw new UsageError(
-      `\`ctx.dispatch\` needs a loop in which \`${instance.start.role}\` chooses between an item and a stop ` +
-        `message for each \`${family}[i]\`; the protocol has none`,
-    );
-  }
+  const pool = selectPool(instance.start, family, options.label);
   const { progress } = instance;
   // A role resumes from its first line, so it may save here only if it knows how to come back.
   const { dispatching, checkpointCalls } = progress.position;
   let maySave = "state" in options || (progress.calls === 0 && (dispatching !== undefined || checkpointCalls === 0));
   const free = pool.asks_first ? [] : Array.from({ length: size }, (_, index) => `${family}[${index + 1}]`);
   const resumed = progress.resumeDispatch();
+  if (resumed?.label !== undefined && resumed.label !== pool.item) {
+    throw new UsageError(
+      `the role resumes inside the \`ctx.dispatch\` of \`${resumed.label}\`, but called that of \`${pool.item}\`; ` +
+        "pass a `state` with which it skips the pools that have finished",
+    );
+  }
   // At the start and after a resize, every lane is at the head of its loop.
   const position: Dispatching =
     resumed?.size === size ? resumed : { free, active: size, sent: resumed?.sent ?? 0, holding: new Map(), size };
   position.draws = progress.position.draws;
+  position.label = pool.item;
   const source = new Source(items);
   if (resumed !== undefined) await source.skip(resumed.sent, resumed.digest);
   const replies: { item: number; delivery: Delivery }[] = [];
@@ -79,4 +83,20 @@ export async function dispatch(
     }
     if (maySave && replies.length === 0) await feeder.checkpoint({ ...position, digest: source.digest });
   }
+}
+
+function selectPool({ role, families }: Start, family: string, label: string | undefined): Pool {
+  const pool = families?.[family]?.pool;
+  const pools = families?.[family]?.pools ?? (pool === undefined ? [] : [pool]);
+  const selected = label === undefined ? pool : pools.find(({ item }) => item === label);
+  if (selected !== undefined) return selected;
+  if (pools.length === 0) {
+    throw new UsageError(
+      `\`ctx.dispatch\` needs a loop in which \`${role}\` chooses between an item and a stop message for each ` +
+        `\`${family}[i]\`; the protocol has none`,
+    );
+  }
+  const problem = label === undefined ? "several pools" : `no pool with the item label \`${label}\``;
+  const labels = pools.map(({ item }) => `\`${item}\``).join(", ");
+  throw new UsageError(`\`${role}\` has ${problem} over \`${family}\`; set the option \`label\` to one of: ${labels}`);
 }

@@ -4,8 +4,8 @@
  * A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
  * repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time.
  *
- * A role that resumes inside `ctx.dispatch` produces the items again. So that checkpoint does not save the current draws,
- * but those at the role's own last checkpoint and those on entry to `ctx.dispatch`.
+ * A role that resumes inside `ctx.dispatch` produces the items again. So that checkpoint does not save the current
+ * draws, but those at the role's own last checkpoint and those on entry to `ctx.dispatch`.
  */
 
 import { createHash } from "node:crypto";
