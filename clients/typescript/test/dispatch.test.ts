@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { decode } from "../src/codecs/plain.js";
 import type { Context, RoleFunction } from "../src/index.js";
 import type { Start } from "../src/worker/frames.js";
-import { Agent, type Frame, appOf, message, only, types } from "./agent.js";
+import { Agent, type Frame, appOf, message, only, resultOf, types } from "./agent.js";
 
 const POOL = { item: "item", stop: "stop" };
 const FAMILIES = { w: { size: 1, pool: POOL } };
@@ -131,4 +131,27 @@ test("only the dispatch with the same label resumes a position", async () => {
   const [, frames] = await start(role("map"), TWO_POOLS, earlier);
   assert.deepEqual(types(frames), ["failed"]);
   assert.match(only(frames, "failed").error, /UsageError: .*of `reduce`, but called that of `map`/);
+});
+
+const asking = (size: number): Start["families"] => ({ w: { size, pool: { ...POOL, asks_first: true } } });
+
+test("a pool whose members ask checkpoints after its sends, and a restore does not count that again", async () => {
+  const run: RoleFunction = (ctx) => ctx.dispatch("w", "a").then(() => ctx.sleep(1));
+  const [through, frames] = await start(run, asking(1));
+  assert.deepEqual(types(frames), ["receive"]);
+  const earlier = await ready(through, 1);
+  assert.deepEqual(types(earlier), ["send", "checkpoint", "receive"]);
+  const [restored, resumed] = await start(run, asking(1), earlier);
+  assert.deepEqual(types(resumed), ["receive"]);
+  const [expected, actual] = [await ready(through, 2), await ready(restored, 1)];
+  assert.deepEqual(types(actual), ["send", "sleep"]);
+  assert.equal(only(actual, "sleep").key, only(expected, "sleep").key);
+});
+
+test("a resize keeps the reply that a member sends with its next request", async () => {
+  const run: RoleFunction = async (ctx) => (await ctx.dispatch("w", "ab")).map(({ payload }) => payload);
+  const [first] = await start(run, asking(2));
+  const [resized] = await start(run, asking(1), await ready(first, 1));
+  assert.deepEqual(sent(await ready(resized, 1, "A")), ["w[1]", "item", "b"]);
+  assert.deepEqual(resultOf(await ready(resized, 2, "B")), ["A", "B"]);
 });

@@ -7,7 +7,7 @@ use super::source::Source;
 use crate::error::{Error, ErrorKind};
 use crate::frames::{self, Pool, Take, ToAgent};
 use crate::instance::Instance;
-use crate::instance::mailbox::Message;
+use crate::instance::mailbox::{Message, index_of};
 use crate::payload::Encode;
 
 /// A family of roles, such as `role trainer[N]`, from [`Context::family`].
@@ -131,12 +131,16 @@ impl<'a> Family<'a> {
         if position.size != info.size {
             // At the start and after a resize, every lane is at the head of its loop.
             position.free = (1..=info.size).filter(|_| !pool.asks_first).map(|index| self.member(index)).collect();
-            position.holding.clear();
+            // A member's next request may carry its reply to the item that it got before the resize.
+            position.holding.retain(|member, _| pool.asks_first && index_of(member).is_some_and(|it| it <= info.size));
             (position.size, position.active) = (info.size, info.size);
         }
         let mut source = Source::resume(items.into_iter(), position.sent, position.digest.as_deref())?;
-        let mut replies = Vec::new();
+        let mut replies: Vec<(usize, Message)> = Vec::new();
         let calls = || context.instance.state().requests.progress.calls();
+        // A resize needs a checkpoint with every lane at the head of its loop. If members ask, that is after the sends.
+        // The first round has none there, because a restored role would count its checkpoint a second time.
+        let mut saves_after_sends = false;
         loop {
             while let Some(member) = position.free.pop_front() {
                 let calls_before = calls();
@@ -157,6 +161,11 @@ impl<'a> Family<'a> {
                 replies.sort_by_key(|(item, _)| *item);
                 return Ok(replies.into_iter().map(|(_, reply)| reply).collect());
             }
+            if let Some(state) = state.filter(|_| saves_after_sends && replies.is_empty()) {
+                position.digest = Some(source.digest());
+                context.save(state, Some(&position)).await?;
+            }
+            saves_after_sends = pool.asks_first;
             for message in self.batch("dispatch", Take::Available).await? {
                 position.free.extend(message.ready.then(|| message.sender.clone()));
                 let item = position.holding.get(&message.sender).copied();
@@ -165,7 +174,7 @@ impl<'a> Family<'a> {
                 }
                 replies.extend(item.filter(|_| !message.payload.content_type.is_empty()).map(|item| (item, message)));
             }
-            if let Some(state) = state.filter(|_| replies.is_empty()) {
+            if let Some(state) = state.filter(|_| !saves_after_sends && replies.is_empty()) {
                 position.digest = Some(source.digest());
                 context.save(state, Some(&position)).await?;
             }

@@ -162,3 +162,14 @@ fn only_the_dispatch_with_the_same_label_resumes_a_position() {
     assert_eq!(run_pool(Some("reduce"), Some(&first), 0).last("send"), first.last("send"));
     run_pool(Some("map"), Some(&first), 0).assert_usage_error("of `reduce`, but called that of `map`");
 }
+
+#[test]
+fn a_pool_whose_members_ask_checkpoints_after_its_sends() {
+    let family = |size: usize| json!({"size": size, "pool": {"item": "item", "stop": "stop", "asks_first": true}});
+    let role = async |ctx: &Context| ctx.family("w")?.dispatch(["a", "b"]).await.map(drop);
+    let first = run(&family(1), None, 1, role);
+    assert_eq!(first.types(), ["receive", "send", "checkpoint", "receive"]);
+    let resized = run(&family(2), Some(&first), 1, role);
+    assert_eq!(resized.types(), first.types());
+    assert_eq!(resized.last("send").1.decode::<String>(), Ok("b".to_owned()));
+}

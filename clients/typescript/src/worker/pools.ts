@@ -47,7 +47,6 @@ export async function dispatch(
   // A role resumes from its first line, so it may save here only if it knows how to come back.
   const { dispatching, checkpointCalls } = progress.position;
   let maySave = "state" in options || (progress.calls === 0 && (dispatching !== undefined || checkpointCalls === 0));
-  const free = pool.asks_first ? [] : Array.from({ length: size }, (_, index) => `${family}[${index + 1}]`);
   const resumed = progress.resumeDispatch();
   if (resumed?.label !== undefined && resumed.label !== pool.item) {
     throw new UsageError(
@@ -55,15 +54,13 @@ export async function dispatch(
         "pass a `state` with which it skips the pools that have finished",
     );
   }
-  // At the start and after a resize, every lane is at the head of its loop.
-  const position: Dispatching =
-    resumed?.size === size ? resumed : { free, active: size, sent: resumed?.sent ?? 0, holding: new Map(), size };
+  const position = resumed?.size === size ? resumed : atHead(pool, family, size, resumed);
   position.draws = progress.position.draws;
   position.label = pool.item;
   const source = new Source(items);
   if (resumed !== undefined) await source.skip(resumed.sent, resumed.digest);
   const replies: { item: number; delivery: Delivery }[] = [];
-  for (;;) {
+  const feedFreeMembers = async (): Promise<void> => {
     for (const member of position.free.splice(0)) {
       const { calls } = progress;
       const item = await source.take();
@@ -74,15 +71,31 @@ export async function dispatch(
       if (item === undefined) position.active -= 1;
       else position.holding.set(member, position.sent++);
     }
-    if (position.active === 0) return replies.sort((a, b) => a.item - b.item).map(({ delivery }) => delivery);
+  };
+  await feedFreeMembers();
+  while (position.active > 0) {
     for (const delivery of await instance.receiveBatch(family, "available")) {
       const item = position.holding.get(delivery.sender);
       if (item !== undefined && delivery.payload.contentType !== "") replies.push({ item, delivery });
       if (delivery.ready) position.free.push(delivery.sender);
       else if (delivery.ended && position.holding.delete(delivery.sender)) position.active -= 1;
     }
-    if (maySave && replies.length === 0) await feeder.checkpoint({ ...position, digest: source.digest });
+    // A resize needs a checkpoint with every lane at the head of its loop. If members ask, that is after the sends.
+    if (pool.asks_first) await feedFreeMembers();
+    if (maySave && replies.length === 0 && position.active > 0) {
+      await feeder.checkpoint({ ...position, digest: source.digest });
+    }
+    await feedFreeMembers();
   }
+  return replies.sort((a, b) => a.item - b.item).map(({ delivery }) => delivery);
+}
+
+/** The position at the start and after a resize, when every lane is at the head of its loop. */
+function atHead(pool: Pool, family: string, size: number, resumed: Dispatching | undefined): Dispatching {
+  const members = Array.from({ length: size }, (_, index) => `${family}[${index + 1}]`);
+  // A member's next request may carry its reply to the item that it got before the resize.
+  const held = [...(resumed?.holding ?? [])].filter(([member]) => pool.asks_first && members.includes(member));
+  return { free: pool.asks_first ? [] : members, active: size, sent: resumed?.sent ?? 0, holding: new Map(held), size };
 }
 
 function selectPool({ role, families }: Start, family: string, label: string | undefined): Pool {
