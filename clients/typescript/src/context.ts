@@ -23,8 +23,19 @@ export interface Failure {
   readonly role: string;
   readonly error: string;
   readonly attempts: number;
-  /** What the role was handling. Its `payload` is null unless it was JSON of at most 1 MiB. */
-  readonly message: { readonly sender: string; readonly label: string; readonly payload: unknown } | null;
+  /** The message that the role was handling, if any. */
+  readonly message: {
+    readonly sender: string;
+    readonly label: string;
+    /** Its place among the messages from the sender to the role, from 1. */
+    readonly number: number;
+    /** Null if the message had no payload, or if `encoded` or `omitted` is set. */
+    readonly payload: unknown;
+    /** Carries a payload that was not JSON, such as bytes or an array with NaN. */
+    readonly encoded?: { readonly content_type: string; readonly base64: string };
+    /** Set if the payload was left out, because it had more than 1 MiB. */
+    readonly omitted?: boolean;
+  } | null;
 }
 
 export interface ParseOptions<T> {
