@@ -1,11 +1,14 @@
 /** Hands out items to whichever member of a family is free. */
 
-import type { Context, DispatchOptions } from "../context.js";
+import { NO_VALUE, type Payload } from "../codecs/envelope.js";
+import type { DispatchOptions } from "../context.js";
 import { UsageError } from "../errors.js";
+import type { Pool, Start } from "./frames.js";
 import type { Instance } from "./instance.js";
 import type { Delivery } from "./mailbox.js";
+import { Source } from "./source.js";
 
-/** What a checkpoint inside `dispatch` saves. */
+/** What a checkpoint inside `dispatch` saves. One from an earlier release lacks the optional keys. */
 export interface Dispatching {
   free: string[];
   /** The members that have not been told to stop. */
@@ -14,67 +17,99 @@ export interface Dispatching {
   /** The number of the item that each busy member has. */
   holding: Map<string, number>;
   size: number;
+  /** The draws on entry to `dispatch`. */
+  draws?: number;
+  /** The digest of the items that were sent. */
+  digest?: string;
+  /** The item label of the pool. */
+  label?: string;
+}
+
+/** What `dispatch` needs of the role's context. */
+export interface Feeder {
+  readonly instance: Instance;
+  /** The size of the family. */
+  readonly size: number;
+  send(to: string, label: string, payload: Payload): Promise<void>;
+  checkpoint(position: Dispatching): Promise<void>;
 }
 
 /** See `Context.dispatch`. */
 export async function dispatch(
-  ctx: Context,
-  instance: Instance,
+  feeder: Feeder,
   family: string,
   items: Iterable<unknown> | AsyncIterable<unknown>,
   options: DispatchOptions<unknown>,
 ): Promise<Delivery[]> {
-  const size = ctx.size(family);
-  const pool = instance.start.families?.[family]?.pool;
-  if (pool === undefined) {
-    throw new UsageError(
-      `\`ctx.dispatch\` needs a loop in which \`${ctx.role}\` chooses between an item and a stop message for each ` +
-        `\`${family}[i]\`; the protocol has none`,
-    );
-  }
+  const { instance, size } = feeder;
+  const pool = selectPool(instance.start, family, options.label);
   const { progress } = instance;
   // A role resumes from its first line, so it may save here only if it knows how to come back.
   const { dispatching, checkpointCalls } = progress.position;
-  let maySave = "state" in options || (!progress.hasCalledAgent && (dispatching !== undefined || checkpointCalls === 0));
-  const free = pool.asks_first ? [] : Array.from({ length: size }, (_, index) => `${family}[${index + 1}]`);
+  let maySave = "state" in options || (progress.calls === 0 && (dispatching !== undefined || checkpointCalls === 0));
   const resumed = progress.resumeDispatch();
-  // At the start and after a resize, every lane is at the head of its loop.
-  const position: Dispatching =
-    resumed?.size === size ? resumed : { free, active: size, sent: resumed?.sent ?? 0, holding: new Map(), size };
-  const source = skipping(items, position.sent);
+  if (resumed?.label !== undefined && resumed.label !== pool.item) {
+    throw new UsageError(
+      `the role resumes inside the \`ctx.dispatch\` of \`${resumed.label}\`, but called that of \`${pool.item}\`; ` +
+        "pass a `state` with which it skips the pools that have finished",
+    );
+  }
+  const position = resumed?.size === size ? resumed : atHead(pool, family, size, resumed);
+  position.draws = progress.position.draws;
+  position.label = pool.item;
+  const source = new Source(items);
+  if (resumed !== undefined) await source.skip(resumed.sent, resumed.digest);
   const replies: { item: number; delivery: Delivery }[] = [];
-  for (;;) {
+  const feedFreeMembers = async (): Promise<void> => {
     for (const member of position.free.splice(0)) {
-      const keys = progress.keysMade;
-      const next = await source.next();
-      // A source that runs steps cannot be skipped forward, because that would run them again.
-      maySave &&= progress.keysMade === keys;
-      await ctx.send(member, next.done ? pool.stop : pool.item, next.value);
+      const { calls } = progress;
+      const item = await source.take();
+      // A source that runs steps or emits outputs cannot be skipped forward, because that would repeat them.
+      maySave &&= progress.calls === calls;
+      await feeder.send(member, item === undefined ? pool.stop : pool.item, item ?? NO_VALUE);
       position.holding.delete(member);
-      if (next.done) position.active -= 1;
+      if (item === undefined) position.active -= 1;
       else position.holding.set(member, position.sent++);
     }
-    if (position.active === 0) return replies.sort((a, b) => a.item - b.item).map(({ delivery }) => delivery);
+  };
+  await feedFreeMembers();
+  while (position.active > 0) {
     for (const delivery of await instance.receiveBatch(family, "available")) {
       const item = position.holding.get(delivery.sender);
       if (item !== undefined && delivery.payload.contentType !== "") replies.push({ item, delivery });
       if (delivery.ready) position.free.push(delivery.sender);
       else if (delivery.ended && position.holding.delete(delivery.sender)) position.active -= 1;
     }
-    if (maySave && replies.length === 0) {
-      progress.position.dispatching = position;
-      const saved = ctx.checkpoint(options.state);
-      progress.position.dispatching = undefined;
-      await saved;
+    // A resize needs a checkpoint with every lane at the head of its loop. If members ask, that is after the sends.
+    if (pool.asks_first) await feedFreeMembers();
+    if (maySave && replies.length === 0 && position.active > 0) {
+      await feeder.checkpoint({ ...position, digest: source.digest });
     }
+    await feedFreeMembers();
   }
+  return replies.sort((a, b) => a.item - b.item).map(({ delivery }) => delivery);
 }
 
-async function* skipping<T>(items: Iterable<T> | AsyncIterable<T>, count: number): AsyncGenerator<T, undefined> {
-  let left = count;
-  for await (const item of items) {
-    if (left === 0) yield item;
-    else left -= 1;
+/** The position at the start and after a resize, when every lane is at the head of its loop. */
+function atHead(pool: Pool, family: string, size: number, resumed: Dispatching | undefined): Dispatching {
+  const members = Array.from({ length: size }, (_, index) => `${family}[${index + 1}]`);
+  // A member's next request may carry its reply to the item that it got before the resize.
+  const held = [...(resumed?.holding ?? [])].filter(([member]) => pool.asks_first && members.includes(member));
+  return { free: pool.asks_first ? [] : members, active: size, sent: resumed?.sent ?? 0, holding: new Map(held), size };
+}
+
+function selectPool({ role, families }: Start, family: string, label: string | undefined): Pool {
+  const pool = families?.[family]?.pool;
+  const pools = families?.[family]?.pools ?? (pool === undefined ? [] : [pool]);
+  const selected = label === undefined ? pool : pools.find(({ item }) => item === label);
+  if (selected !== undefined) return selected;
+  if (pools.length === 0) {
+    throw new UsageError(
+      `\`ctx.dispatch\` needs a loop in which \`${role}\` chooses between an item and a stop message for each ` +
+        `\`${family}[i]\`; the protocol has none`,
+    );
   }
-  return undefined;
+  const problem = label === undefined ? "several pools" : `no pool with the item label \`${label}\``;
+  const labels = pools.map(({ item }) => `\`${item}\``).join(", ");
+  throw new UsageError(`\`${role}\` has ${problem} over \`${family}\`; set the option \`label\` to one of: ${labels}`);
 }
