@@ -65,7 +65,8 @@ export type ToWorker =
   | { type: "credit"; bytes: number }
   | { type: "cancel"; reason?: string }
   | { type: "due"; stop?: boolean }
-  | { type: "restore" | "abort" };
+  | { type: "abort"; abandoned?: boolean }
+  | { type: "restore" };
 
 /** The frames that the agent answers, without their `request`. */
 export type Request =

@@ -136,7 +136,7 @@ export class Instance {
   /** Queues a frame for `deliverNext`. */
   receive(header: ToWorker, payload: Payload): void {
     this.#seen += 1;
-    if (header.type === "abort") this.#abort();
+    if (header.type === "abort") this.#abort(header.abandoned === true);
     else if (!this.#aborted) this.#inbox.push([header, payload]);
   }
 
@@ -275,12 +275,16 @@ export class Instance {
     for (const answer of answers) answer.reject(this.cancellation);
   }
 
-  /** A function cannot be stopped from outside. It is never resumed instead, and running steps are waited for. */
-  #abort(): void {
+  /**
+   * A function cannot be stopped from outside. It is never resumed instead, and running steps are waited for unless
+   * their round is abandoned.
+   */
+  #abort(isAbandoned: boolean): void {
     this.closed = this.#aborted = true;
     this.#inbox.length = 0;
     for (const answer of this.#forgetRequests()) answer.abandon();
     for (const { controller } of this.running) controller.abort(new CancelledError("the role was stopped"));
+    if (isAbandoned) this.running.clear();
     this.notify();
   }
 }
