@@ -44,9 +44,7 @@ struct Saved {
     events: u64,
     sent: u64,
     borders: u64,
-    /// These two make the keys of steps unique.
-    steps: u64,
-    taken: u64,
+    steps: Steps,
     state: Option<Box<RawValue>>,
 }
 
@@ -91,7 +89,6 @@ impl Outbox {
 pub(super) struct Adapter {
     spec: Spec,
     saved: Saved,
-    steps: Steps,
     wait: Wait,
     lines: VecDeque<WorkerLine>,
     out: Outbox,
@@ -107,7 +104,6 @@ impl Adapter {
         Adapter {
             spec,
             saved: Saved::default(),
-            steps: Steps::default(),
             wait: Wait::Start,
             lines: VecDeque::new(),
             out: Outbox::default(),
@@ -162,14 +158,15 @@ impl Adapter {
             ToWorker::Message { from, label, content_type, taken, .. } => {
                 let payload = json(&content_type, body, "a message")?;
                 self.out.line(&SupervisorLine::Message { from: &from, label: &label, payload: &payload });
-                (self.saved.events, self.saved.taken, self.wait) = (self.saved.events + 1, taken, Wait::Nothing);
+                self.saved.steps.note_taken(taken);
+                (self.saved.events, self.wait) = (self.saved.events + 1, Wait::Nothing);
             }
             ToWorker::Run { unknown, .. } => {
-                self.steps.run(unknown, &mut self.out);
+                self.saved.steps.run(unknown, &mut self.out);
                 self.wait = Wait::Nothing;
             }
-            ToWorker::Result { outcome, content_type, .. } => {
-                self.steps.conclude(outcome, &json(&content_type, body, "a step result")?, &mut self.out)?;
+            ToWorker::Result { content_type, .. } => {
+                self.saved.steps.conclude(&json(&content_type, body, "a step result")?, &mut self.out)?;
                 self.wait = Wait::Nothing;
             }
             ToWorker::Due { stop } => self.due = Some(stop),
@@ -230,15 +227,14 @@ impl Adapter {
         }
         let is_through = self.wait == Wait::Nothing && self.lines.is_empty();
         // The result of a step is durable before its worker's failure counts.
-        let died_waiting = self.wait == Wait::Answer && !self.steps.is_recording();
+        let died_waiting = self.wait == Wait::Answer && !self.saved.steps.is_recording();
         match (outcome, self.exit.clone()) {
             _ if self.wait == Wait::Ended => {}
             (Err(error), _) => self.fail(error),
             (_, Some(Err(error))) if is_through || died_waiting => self.fail(error),
             (_, Some(Ok(()))) if died_waiting => self.fail("exited while it waited for an answer".to_owned()),
-            (_, Some(Ok(()))) if is_through => match self.steps.leave(&mut self.out) {
-                Ok(true) => self.wait = Wait::Answer,
-                Ok(false) => self.end(DONE),
+            (_, Some(Ok(()))) if is_through => match self.saved.steps.check_closed() {
+                Ok(()) => self.end(DONE),
                 Err(error) => self.fail(error),
             },
             _ if self.wait == Wait::Answer || self.out.spent >= CREDIT_BYTES => {
@@ -251,10 +247,13 @@ impl Adapter {
 
     fn handle(&mut self, line: WorkerLine) -> Result<(), String> {
         let json = || Some(JSON.to_owned());
-        if self.steps.is_left_by(&line) && self.steps.leave(&mut self.out)? {
-            self.lines.push_front(line);
-            self.wait = Wait::Answer;
-            return Ok(());
+        if let WorkerLine::Send { .. }
+        | WorkerLine::Receive { .. }
+        | WorkerLine::Output { .. }
+        | WorkerLine::Border
+        | WorkerLine::Checkpoint { .. } = line
+        {
+            self.saved.steps.check_closed()?;
         }
         match line {
             WorkerLine::Send { to, label, payload } => {
@@ -270,13 +269,13 @@ impl Adapter {
                 self.saved.borders += 1;
                 let save = self.due.is_some() && !self.spec.fresh_at_borders;
                 self.out.line(&SupervisorLine::Border { number: self.saved.borders, save, again: false });
-                self.steps.forget_results();
+                self.saved.steps.end_round();
                 if self.spec.fresh_at_borders {
                     self.save(None);
                 }
             }
             WorkerLine::Checkpoint { state: Offered::Data(state) } => {
-                self.steps.forget_results();
+                self.saved.steps.end_round();
                 self.save(Some(state));
             }
             WorkerLine::Checkpoint { state: Offered::File(_) } => {
@@ -284,20 +283,20 @@ impl Adapter {
                 self.out.line(&SupervisorLine::Refused { position: self.saved.events, why });
             }
             WorkerLine::Step { key, idempotent, .. } => {
-                let counts = (&mut self.saved.steps, self.saved.taken);
-                if self.steps.begin(key, idempotent, counts, &mut self.out)? {
+                if self.saved.steps.begin(key, idempotent, &mut self.out)? {
                     self.wait = Wait::Answer;
                 }
             }
             WorkerLine::Result { key, data } => {
-                if self.steps.complete(&key, data, &mut self.out)? {
+                if self.saved.steps.complete(&key, data, &mut self.out)? {
                     self.wait = Wait::Answer;
                 }
             }
-            WorkerLine::Abandon { key } => self.steps.abandon(&key),
+            WorkerLine::Abandon { key } => self.saved.steps.abandon(&key),
             WorkerLine::Output { data } => self.out.frame(FromWorker::Output { content_type: json() }, Some(&data)),
             WorkerLine::Publish { data } => {
-                self.out.frame(FromWorker::Stream { step: self.steps.request(), content_type: json() }, Some(&data));
+                self.out
+                    .frame(FromWorker::Stream { step: self.saved.steps.request(), content_type: json() }, Some(&data));
             }
             WorkerLine::Log { text } => self.log(text),
             WorkerLine::Alive => {}
@@ -312,7 +311,9 @@ impl Adapter {
     /// Passes a checkpoint on if one is due.
     fn save(&mut self, state: Option<Box<RawValue>>) {
         let Some(stopped) = self.due.take() else { return };
-        let saved = serde_json::value::to_raw_value(&Saved { state, ..self.saved }).ok();
+        self.saved.state = state;
+        let saved = serde_json::value::to_raw_value(&self.saved).ok();
+        self.saved.state = None;
         let header = FromWorker::Checkpoint { content_type: Some(JSON.to_owned()), stopped, local: false };
         self.out.frame(header, saved.as_deref());
         if stopped {

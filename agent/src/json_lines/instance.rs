@@ -16,7 +16,7 @@ use rekindle_statemachine::apps::limits::TEXT_BYTES;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::adapter::{Adapter, Output, Spec};
 use super::{ToAgent, tell};
@@ -27,7 +27,7 @@ use crate::log::LogLines;
 const GRACE: Duration = Duration::from_secs(1);
 /// After this silence, an object counts as a line without its line break.
 const LINE_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long the pipes of a process that has exited may stay silent and open: a daemon may have inherited them.
+/// How long the pipes of a process that has exited are read: a daemon may have inherited them.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
 /// With so many bytes unread, the process's own lines are not read either.
 const UNREAD_BYTES: usize = 1 << 20;
@@ -85,6 +85,8 @@ struct Process {
     log: LogLines,
     tail: VecDeque<String>,
     status: Option<std::io::Result<ExitStatus>>,
+    /// When its pipes count as closed. Set when it has exited and no line of it waits.
+    closes_at: Option<Instant>,
     is_reported: bool,
 }
 
@@ -114,6 +116,7 @@ impl Process {
             log: LogLines::new(TEXT_BYTES),
             tail: VecDeque::new(),
             status: None,
+            closes_at: None,
             is_reported: false,
         })
     }
@@ -130,6 +133,9 @@ impl Process {
             self.unread.clear();
         }
         let reads = adapter.wants_lines() && self.unread.len() < UNREAD_BYTES;
+        self.closes_at =
+            (reads && self.status.is_some()).then(|| self.closes_at.unwrap_or(Instant::now() + PIPE_TIMEOUT));
+        let closes_at = self.closes_at;
         let (mut lines, mut logged) = (Vec::new(), Vec::new());
         let (stdin, unread) = (&mut self.stdin, &mut self.unread);
         tokio::select! {
@@ -143,6 +149,7 @@ impl Process {
                     self.lines.finish(&mut lines);
                 }
             }
+            Some(()) = async { sleep_until(closes_at?).await; Some(()) } => (self.stdout, self.stderr) = (None, None),
             Some(bytes) = read(&mut self.stderr) => {
                 self.log.push(&bytes, |line| logged.push(line.to_owned()));
                 if self.stderr.take_if(|_| bytes.is_empty()).is_some() {
@@ -154,7 +161,6 @@ impl Process {
                 self.signal(Signal::SIGKILL);
             }
             () = sleep(LINE_TIMEOUT), if reads && self.lines.is_open() => self.lines.pause(&mut lines),
-            () = sleep(PIPE_TIMEOUT), if reads && self.status.is_some() => (self.stdout, self.stderr) = (None, None),
             // The agent's answer comes first.
             else => std::future::pending().await,
         }

@@ -142,7 +142,8 @@ impl DeploymentFile {
         Ok(json!({
             "command": [COMMAND[0], COMMAND[1], serde_json::to_string(&spec)?],
             "count": role.count,
-            "processes": 1,
+            // The keeper then kills what a worker leaves behind, daemons too.
+            "hosting": "process",
             "checkpoint_interval_ms": interval_ms,
             "labels": labels,
         }))

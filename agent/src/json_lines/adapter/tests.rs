@@ -1,4 +1,3 @@
-use rekindle_statemachine::apps::journal::Verdict;
 use serde_json::{Value, json};
 
 use super::*;
@@ -28,9 +27,9 @@ impl Rig {
         described(self.0.on_lines([WorkerLine::parse(line.to_string().as_bytes())]))
     }
 
-    fn result(&mut self, outcome: Verdict, body: &str) -> Vec<Value> {
-        let content_type = if body.is_empty() { "" } else { JSON };
-        let header = json!({"type": "result", "request": 1, "outcome": outcome, "order": 1, "content_type": content_type, "now": 0});
+    fn result(&mut self, body: &str) -> Vec<Value> {
+        let header =
+            json!({"type": "result", "request": 1, "outcome": "ok", "order": 1, "content_type": JSON, "now": 0});
         self.frame(header, body)
     }
 
@@ -69,7 +68,7 @@ fn a_checkpoint_restores_the_counts_and_the_keys_of_later_steps() {
     assert_eq!((&start["input"], &start["roles"]), (&json!({"n": 1}), &json!(["a", "b[1]", "b[2]"])));
     rig.run_step("k");
     rig.line(&json!({"type": "result", "key": "k", "data": 7}));
-    assert_eq!(rig.result(Verdict::Ok, r#"{"k":7}"#)[0]["type"], "remembered");
+    assert_eq!(rig.result(r#"{"k":7}"#)[0]["type"], "remembered");
     assert_eq!(rig.line(&json!({"type": "step", "key": "k"}))[0]["result"], 7);
     rig.line(&send());
     assert_eq!(rig.line(&json!({"type": "border"}))[0]["save"], false);
@@ -81,8 +80,11 @@ fn a_checkpoint_restores_the_counts_and_the_keys_of_later_steps() {
     let (mut next, start) = Rig::started(Some(&saved));
     assert_eq!((&start["checkpoint"], &start["base"], &start["sent"]), (&json!([2]), &json!(1), &json!(1)));
     let step = json!({"type": "step", "key": "k"});
+    assert_eq!(next.line(&step)[0]["result"], 7, "a step before the loop is reached again");
+    next.line(&json!({"type": "border"}));
     let (original, resumed) = (rig.line(&step).remove(0), next.line(&step).remove(0));
     assert_eq!((&original["frame"], &original["key"]), (&json!("step"), &resumed["key"]));
+    assert_ne!(original["key"], Rig::started(None).0.line(&step)[0]["key"]);
 }
 
 #[test]
@@ -95,7 +97,7 @@ fn steps_inside_a_step_are_replayed_with_it_or_rejected() {
 
     let (mut replay, _) = Rig::started(None);
     replay.line(&json!({"type": "step", "key": "outer"}));
-    assert_eq!(replay.result(Verdict::Ok, &outcome.to_string())[0]["result"], 2);
+    assert_eq!(replay.result(&outcome.to_string())[0]["result"], 2);
     assert_eq!(replay.line(&json!({"type": "step", "key": "inner", "idempotent": true}))[0]["result"], 1);
 
     for line in [json!({"type": "step", "key": "charge"}), send()] {
@@ -106,23 +108,16 @@ fn steps_inside_a_step_are_replayed_with_it_or_rejected() {
 }
 
 #[test]
-fn an_abandoned_step_is_recorded_only_when_the_worker_continues_and_never_runs_again() {
-    let (mut rig, _) = Rig::started(None);
-    let (step, abandon) = (json!({"type": "step", "key": "k"}), json!({"type": "abandon", "key": "k"}));
-    rig.run_step("k");
-    assert!(rig.line(&abandon).is_empty());
-    assert_eq!(rig.line(&step)[0]["state"], "unknown");
-    rig.line(&abandon);
-    assert_eq!(rig.line(&send())[0]["outcome"], "error");
-    assert_eq!(rig.result(Verdict::Error, "")[0]["frame"], "send");
-    rig.line(&step);
-    assert_eq!(rig.frame(json!({"type": "run", "request": 2, "unknown": false}), "")[0]["state"], "unknown");
-
-    let (mut replay, _) = Rig::started(None);
-    replay.line(&step);
-    assert_eq!(replay.result(Verdict::Error, "")[0]["state"], "unknown");
-    replay.line(&abandon);
-    assert_eq!(replay.line(&send())[0]["frame"], "send");
+fn an_abandoned_step_ends_the_instance_without_an_outcome() {
+    for line in
+        [json!({"type": "step", "key": "k"}), json!({"type": "step", "key": "wait", "idempotent": true}), send()]
+    {
+        let (mut rig, _) = Rig::started(None);
+        rig.run_step("k");
+        assert!(rig.line(&json!({"type": "abandon", "key": "k"})).is_empty());
+        let [failed] = &rig.line(&line)[..] else { panic!("one frame") };
+        assert!(failed["error"].as_str().is_some_and(|error| error.contains("catch the error")), "{failed}");
+    }
 }
 
 #[test]
