@@ -336,7 +336,9 @@ impl Engine {
                 placement.deaths = (deaths, furthest);
                 placement.isolation = (deaths >= SUSPECT_DEATHS).then(|| groups[suspects % SPLIT]);
                 suspects += usize::from(placement.isolation.is_some());
-                charged = placement.isolation.is_some() && instances.len() == 1;
+                // A role with `crash` branches stays down after one failure, so that has to be its own.
+                let may_crash = hosted.session.network().roles[role.index()].may_crash;
+                charged = (placement.isolation.is_some() || may_crash) && instances.len() == 1;
             }
             self.lose(instance, Some(Failure::Process { cause: cause.to_owned(), charged }), now);
         }

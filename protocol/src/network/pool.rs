@@ -37,7 +37,8 @@ impl Participant {
         let lengths = rounds.filter_map(|(item, stop)| Some((self.distance(item.to, id, choices)?, item, stop)));
         let (_, item, stop) = lengths.min_by_key(|(length, ..)| *length)?;
         let mut forks = self.nodes.iter().flat_map(|node| &node.forks);
-        let is_first = id == self.initial || forks.any(|fork| fork.lanes.contains(&id) || fork.join == id);
+        let is_head = self.loops.values().any(|head| *head == id);
+        let is_first = id == self.initial || is_head || forks.any(|fork| fork.lanes.contains(&id) || fork.join == id);
         let mut entries = self.nodes.iter().flat_map(|node| &node.edges).filter(|edge| edge.to == id);
         let asks_first =
             !is_first && entries.all(|edge| edge.action.direction == Direction::Receive && edge.action.peer == member);

@@ -251,3 +251,20 @@ fn pools_in_sequence_and_inside_a_loop_are_found_at_every_size() {
         assert_eq!(labels, ["map endmap", "reduce endreduce"], "{size}");
     }
 }
+
+#[test]
+fn members_ask_first_only_if_their_lanes_begin_with_a_request() {
+    let choice =
+        "choice at r { item(T) from r to W[i]; ready() from W[i] to r; continue N; } or { stop() from r to W[i]; }";
+    let asking = "rec N { want() from W[i] to r; choice at r { item(T) from r to W[i]; continue N; } or { stop() from r to W[i]; } }";
+    for (body, asks_first) in [
+        (format!("loaded() from W[*] to r; par i in W {{ rec N {{ {choice} }} }}"), false),
+        (format!("par i in W {{ ready() from W[i] to r; rec N {{ {choice} }} }}"), true),
+        (format!("par i in W {{ {asking} }}"), true),
+    ] {
+        for size in 1..=2 {
+            let network = network(&format!("global protocol P(role r, role W[N]) {{ {body} }}"), &[("W", size)]);
+            assert_eq!(role(&network, "r").pools(&network.families[0])[0].asks_first, asks_first, "{size}: {body}");
+        }
+    }
+}
