@@ -57,21 +57,35 @@ pub(crate) struct AppStart {
     /// Start a session of this deployed app instead of a deployment file
     #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "env", "within", "blobs"])]
     pub(crate) app: Option<String>,
-    /// With --app: the input, as JSON or @FILE (@- is standard input)
-    #[arg(long, value_name = "JSON", conflicts_with = "file", allow_negative_numbers = true)]
+    /// For an app: the input, as JSON or @FILE (@- is standard input)
+    #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
-    /// With --app: wait until the session finishes or pauses, and print its result
-    #[arg(long, conflicts_with_all = ["file", "watch"])]
+    /// For an app: wait until the session finishes or pauses, and print its result
+    #[arg(long, conflicts_with = "watch")]
     pub(crate) wait: bool,
-    /// With --app: a label by which `session list` finds the session; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, conflicts_with = "file")]
+    /// For an app: a label by which `session list` finds the session; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) label: Vec<(String, String)>,
-    /// With --app: start after this time
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with_all = ["file", "from"])]
+    /// For an app: start after this time
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "from")]
     pub(crate) delay: Option<Duration>,
-    /// With --app: cancel the session if it has not finished in this time, counted from the end of --delay
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "file")]
+    /// For an app: cancel the session if it has not finished in this time, counted from the end of --delay
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) session_timeout: Option<Duration>,
+}
+
+impl AppStart {
+    /// The first flag that is set and applies only to apps.
+    pub(crate) fn first_flag(&self) -> Option<&'static str> {
+        let flags = [
+            ("--input", self.input.is_some()),
+            ("--wait", self.wait),
+            ("--label", !self.label.is_empty()),
+            ("--delay", self.delay.is_some()),
+            ("--session-timeout", self.session_timeout.is_some()),
+        ];
+        flags.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))
+    }
 }
 
 /// `session list`

@@ -57,7 +57,14 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
         Session::Start { file: Some(ref file), ref sizes, .. } if as_app::is_app(file, &sizes.by_family()) => {
             apps::start::run(&session, global, output)
         }
-        Session::Start { file: Some(file), session, watch, plain, mut env, sizes, within, from, blobs, .. } => {
+        Session::Start {
+            file: Some(file), app, session, watch, plain, mut env, sizes, within, from, blobs, ..
+        } => {
+            if let Some(flag) = app.first_flag() {
+                return Err(exit::usage(format!(
+                    "{flag} applies only to apps\nhint: with `app = \"NAME\"`, the file runs as one"
+                )));
+            }
             check_session_name(session.as_deref())?;
             env.extend(within.map(wanted_by));
             let mut prepared = prepare_sized(&file, &env, &sizes.by_family())?;

@@ -12,6 +12,7 @@ use super::command::{AppReply, Refusal, Start};
 use super::journal::{Event, Journal, Question, Signal};
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
+use super::roles::Hosting;
 use super::session::{AppSession, Outputs, RoleState, Timer};
 use super::summary::StepSummary;
 use super::{ApplyContext, scheduling};
@@ -32,6 +33,10 @@ pub struct Saved {
     signalled: u64,
     steps: u64,
     past_steps: Vec<StepSummary>,
+    /// Numbers the resizes, which tell a member's lives apart.
+    version: u64,
+    /// Their journals are of another kind.
+    external: Vec<String>,
 }
 
 /// Starts a session from a copy.
@@ -69,6 +74,8 @@ impl Saved {
             signalled: session.signalled,
             steps: session.steps,
             past_steps: session.past_steps.clone(),
+            version: session.version,
+            external: external_roles(spec),
         })
     }
 
@@ -101,7 +108,9 @@ impl Saved {
 
     fn is_consistent(&self) -> bool {
         let mut named = self.timers.iter().map(|timer| timer.role).chain(self.signals.iter().map(|signal| signal.role));
-        self.roles.len() == self.network.roles.len() && named.all(|role| role.index() < self.roles.len())
+        self.roles.len() == self.network.roles.len()
+            && named.all(|role| role.index() < self.roles.len())
+            && self.version < u64::MAX / 2
     }
 
     /// Gives a new session this progress. Its outputs are numbered from 1, and its roles' failures are counted from zero.
@@ -115,7 +124,7 @@ impl Saved {
         session.timers.clone_from(&self.timers);
         session.signals.clone_from(&self.signals);
         session.past_steps.clone_from(&self.past_steps);
-        (session.signalled, session.steps) = (self.signalled, self.steps);
+        (session.signalled, session.steps, session.version) = (self.signalled, self.steps, self.version);
         session.not_before = self.started.min(now);
         // It counts as having run, so that a cancellation compensates its steps.
         session.epoch = Epoch(1);
@@ -123,10 +132,20 @@ impl Saved {
     }
 }
 
+fn external_roles(spec: &RevisionSpec) -> Vec<String> {
+    spec.roles.iter().filter(|role| role.hosting == Hosting::External).map(|role| role.name.clone()).collect()
+}
+
 pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Result<AppReply, Refusal> {
     let Restore { id, revision, timeout_ms, labels, saved } = restore;
     if !saved.is_consistent() {
         return Err(Refusal::Invalid("the snapshot is damaged: its roles are not those of its protocol".to_owned()));
+    }
+    if context.state.revision(*revision).is_some_and(|revision| external_roles(&revision.spec) != saved.external) {
+        return Err(Refusal::Invalid(format!(
+            "the latest revision of app `{}` has other external roles than the snapshot\nhint: deploy the roles that the session had",
+            saved.app
+        )));
     }
     let start = Start {
         app: saved.app.clone(),

@@ -84,6 +84,7 @@ pub(super) async fn start(
         timeout_ms: start.timeout_ms.unwrap_or(0),
         delay_ms: start.delay_ms.unwrap_or(0),
         sizes: start.sizes.into_iter().flatten().collect(),
+        revision: 0,
         labels: start.labels.into_iter().flatten().collect(),
     };
     let created = client.start_app_session(request).await?;

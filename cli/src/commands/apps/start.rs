@@ -72,7 +72,9 @@ pub(in crate::commands) fn run(command: &Session, global: &Global, output: &Outp
             Some(file) => {
                 let mut app = AppFile::read(file).await?;
                 app.add_environment(env)?;
-                app_file::deploy(&client, app.in_place()?, global.timeout).await?.app
+                let deployed = app_file::deploy(&client, app.in_place()?, global.timeout).await?;
+                launch.request.revision = deployed.revision;
+                deployed.app
             }
             None => args.app.clone().unwrap_or_default(),
         };

@@ -160,7 +160,7 @@ class DeleteAppReply(_message.Message):
     def __init__(self) -> None: ...
 
 class AppStartRequest(_message.Message):
-    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes")
+    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -182,6 +182,7 @@ class AppStartRequest(_message.Message):
     DELAY_MS_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
     SIZES_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
     app: str
     id: str
     input: Payload
@@ -189,7 +190,8 @@ class AppStartRequest(_message.Message):
     delay_ms: int
     labels: _containers.ScalarMap[str, str]
     sizes: _containers.ScalarMap[str, int]
-    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    revision: int
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class AppStartReply(_message.Message):
     __slots__ = ("created",)

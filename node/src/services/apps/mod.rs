@@ -105,7 +105,7 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let (id, input) = (SessionId(request.id), convert::payload(request.input));
         self.cluster.check_history_budget(&id.0)?;
-        let network = sizes::for_start(&self.cluster, &request.app, &request.sizes).await?;
+        let network = sizes::for_start(&self.cluster, (&request.app, request.revision), &request.sizes).await?;
         let host = {
             let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
             Placement::new(&state, hosts).choose(&id)

@@ -107,17 +107,20 @@ pub(super) fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId,
     state.apps().latest(app).map(|(id, revision)| (id, Arc::clone(&revision.spec))).ok_or_else(|| unknown_app(app))
 }
 
-/// What a start with these sizes carries.
+/// What a start with these sizes carries. `expected` is the number of the revision that it is meant for, or 0.
 pub(super) async fn for_start(
     cluster: &ClusterService,
-    app: &str,
+    (app, expected): (&str, u64),
     asked: &HashMap<String, u32>,
 ) -> Result<Option<(RevisionId, Shared<Network>)>, RequestError> {
-    if asked.is_empty() {
+    if asked.is_empty() && expected == 0 {
         return Ok(None);
     }
     cluster.consensus.read_barrier().await?;
     let (revision, spec) = latest(cluster, app)?;
+    if expected != 0 && cluster.replica.state().apps().revision(revision).is_none_or(|it| it.number != expected) {
+        return Err(Refusal::QueueFull(format!("app `{app}` was deployed during the start")).into());
+    }
     let asked = asked_sizes(&spec, asked)?;
     if let Some(family) = spec.needs_sizes.iter().find(|family| !asked.contains_key(*family)) {
         return Err(spec.missing_size(family).into());
