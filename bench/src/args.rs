@@ -12,64 +12,64 @@ use crate::strategies::args::BenchStrategies;
 /// `bench`
 #[derive(Subcommand, Debug)]
 pub enum Bench {
-    /// Crash one worker again and again, and measure from the crash to the resumed session
+    /// Measure recovery time by crashing one worker repeatedly
     Recovery {
-        /// How many crashes to measure
+        /// Number of crashes to measure
         #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         crashes: u32,
     },
-    /// Let two workers ask and answer, and measure the way of the messages, memory, disk, and recoveries on the way
+    /// Measure message throughput, latency, memory, disk usage and recovery time with two workers
     Messages(BenchMessages),
-    /// Crash workers while they play, and compare what that costs by who is restarted
+    /// Compare the cost of worker crashes under different recovery strategies
     Strategies(BenchStrategies),
-    /// The workers of `bench strategies`
+    /// Run a worker for `bench strategies`
     #[command(hide = true)]
     Part {
-        /// What they do
+        /// JSON file with the workload's steps and planned crashes
         #[arg(long)]
         plan: PathBuf,
     },
-    /// The workers of `bench messages`
+    /// Run a worker for `bench messages`
     #[command(hide = true)]
     Player {
-        /// Rounds to play
+        /// Number of request-response rounds
         #[arg(long)]
         rounds: u64,
-        /// Length of each message's payload
+        /// Payload size of each message, in bytes
         #[arg(long)]
         bytes: usize,
-        /// Kill itself each time that so many more events are done; 0 for never
+        /// Crash the responding worker at this interval, in events; 0 disables crashes
         #[arg(long)]
         crash_every: u64,
-        /// Questions at a time
+        /// Number of requests in flight
         #[arg(long)]
         under_way: u64,
-        /// File to which the times of rounds are appended
+        /// File to append round-trip times to
         #[arg(long)]
         times: PathBuf,
     },
-    /// Answers the plain calls of `bench messages`
+    /// Run the plain gRPC echo server for `bench messages`
     #[command(hide = true)]
     Echo,
-    /// Ask a cluster of three nodes for a lot, and say whether it stays calm: without elections, and with commits that are about as
-    /// fast as before. Exits with 1 if it does not
+    /// Check that a three-node cluster stays stable under heavy load. Exits with status 1 on an election, a failed
+    /// commit, or a p99 commit latency above three times both the idle p99 and the disk's own p99
     Load {
-        /// What to ask for; everything, one after the other, if nothing is named
+        /// Loads to apply, one at a time (default: all)
         #[arg(value_name = "LOAD")]
         kinds: Vec<Kind>,
-        /// For how long each
+        /// Duration of each load, in seconds
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=3_600))]
         seconds: u64,
     },
-    /// Measure writes, reads and the loss of the leader of a cluster of three nodes, beside etcd where it is installed
+    /// Measure writes, reads and leader failover on a three-node cluster, and compare with etcd if it is installed
     Cluster(BenchCluster),
-    /// The worker of `bench recovery`
+    /// Run a worker for `bench recovery`
     #[command(hide = true)]
     Worker {
-        /// Exit with an error after so many events of this process; 0 for never
+        /// Exit with an error after this many events (one more in odd incarnations); 0 disables crashes
         #[arg(long)]
         crash_every: u64,
-        /// File to which the times of crash, start and first event are appended
+        /// File to append the crash, start and first-event timestamps to
         #[arg(long)]
         times: PathBuf,
     },

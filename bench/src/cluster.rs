@@ -57,11 +57,11 @@ const REST: Duration = Duration::from_secs(4);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum What {
-    /// Writes, each a call of its own
+    /// Writes, one RPC each
     Write,
-    /// Writes over a stream for each connection, which etcd does not have
+    /// Writes over one stream per connection (Rekindle only)
     Stream,
-    /// Reads of the present state
+    /// Linearizable reads
     Read,
 }
 
@@ -126,7 +126,7 @@ pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, outpu
             Ok(etcd) => Some(etcd),
             Err(_) if scratch.go_on().is_err() => None,
             Err(error) => {
-                say(&format!("etcd is skipped: {error:#}"));
+                say(&format!("skipping etcd: {error:#}"));
                 None
             }
         };
@@ -157,7 +157,7 @@ impl Site {
             for (system, measured) in self.case(case, args).await? {
                 rows.push(Row::new(case, system, &measured)?);
             }
-            say(&format!("measured: {} by {} clients", name(case.what), case.clients));
+            say(&format!("measured: {} with {} clients", name(case.what), case.clients));
         }
         let elections = self.term().await?.saturating_sub(term);
         let mut gaps = Vec::new();
@@ -256,7 +256,7 @@ impl Site {
         let mut callers = (0..count).map(|_| connect()).collect::<Result<Vec<_>>>()?;
         let first = callers.iter_mut().map(|caller| caller.ask(What::Write, REQUEST_TIMEOUT));
         let first: Vec<Result<()>> = futures::stream::iter(first).buffer_unordered(SHARED).collect().await;
-        first.into_iter().collect::<Result<()>>().context("the cluster does not answer")?;
+        first.into_iter().collect::<Result<()>>().context("the cluster is not responding")?;
         Ok(callers)
     }
 
@@ -332,7 +332,7 @@ impl Site {
         }
         let metrics = self.leader().await?.0.get_metrics().await?;
         let count = metrics.lines().find_map(|line| line.strip_prefix("rekindle_fsync_seconds_count "));
-        Ok(count.context("the leader does not count its syncs")?.parse()?)
+        Ok(count.context("the leader's metrics have no fsync count")?.parse()?)
     }
 
     async fn hand_over(&self) -> Result<Instant> {

@@ -38,7 +38,7 @@ pub(super) fn echo() -> Result<u64> {
         Ok(here.read_exact(&mut message)?)
     });
     drop(here);
-    ensure!(answering.join().is_ok(), "the echo has panicked");
+    ensure!(answering.join().is_ok(), "the echo thread panicked");
     time
 }
 

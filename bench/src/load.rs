@@ -108,7 +108,7 @@ async fn under(site: &Site, load: &str, each: Duration, press: impl Future<Outpu
         measured = probe::measure(site, each) => measured?,
         ended = press => {
             ended.with_context(|| format!("the load `{load}` failed"))?;
-            bail!("the load `{load}` ended by itself")
+            bail!("the load `{load}` stopped unexpectedly")
         }
     };
     let took_ms = u64::try_from(begin.elapsed().as_millis())?.max(1);
@@ -267,7 +267,7 @@ fn written_by(process: i32) -> Result<u64> {
     let path = format!("/proc/{process}/io");
     let text = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
     let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
-    Ok(bytes.with_context(|| format!("{path} has no count of written bytes"))?.parse()?)
+    Ok(bytes.with_context(|| format!("{path} has no `write_bytes` field"))?.parse()?)
 }
 
 fn text(report: &Report) -> String {
@@ -282,9 +282,9 @@ fn text(report: &Report) -> String {
         "MEDIAN",
         "P99",
         "MAX",
-        "DISK'S P99",
+        "DISK P99",
         "WRITTEN",
-        "LEADER'S CPU",
+        "LEADER CPU",
     ];
     let row = |row: &Row| {
         let counts = [row.elections, row.entries_per_second, row.commits, row.failed].map(|count| count.to_string());

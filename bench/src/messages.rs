@@ -97,7 +97,7 @@ pub(super) fn run(args: &BenchMessages, scratch: &Scratch, global: &Global, outp
         args.bytes.iter().flat_map(|bytes| args.under_way.iter().map(move |count| (bytes, count)))
     {
         for &retention in &args.retention {
-            say(&format!("{} rounds of {bytes} bytes, {}, {under_way} at a time", args.rounds, retention.word()));
+            say(&format!("{} rounds of {bytes} bytes, {}, {under_way} in flight", args.rounds, retention.word()));
             rows.push(block_on_beside_workers(measure(args, &Case { retention, bytes, under_way }, scratch, global))?);
         }
         if args.apart {
@@ -169,11 +169,11 @@ async fn measure(args: &BenchMessages, case: &Case, scratch: &Scratch, global: &
     if let Some(out) = &args.out {
         let Case { retention, bytes, under_way } = case;
         let retention = retention.word();
-        let title = format!("{rounds} rounds of {bytes} bytes, {retention}, {under_way} at a time");
+        let title = format!("{rounds} rounds of {bytes} bytes, {retention}, {under_way} in flight");
         write_files(out, &format!("{retention}-{bytes}-{under_way}"), &title, &curve)?;
     }
     // By the cluster's clock: the last look is up to half a second late.
-    let started_at_ms = shown.summary.as_ref().context("a session without a summary")?.started_at_ms;
+    let started_at_ms = shown.summary.as_ref().context("the session status has no summary")?.started_at_ms;
     let seconds = Duration::from_millis(shown.ended_at_ms.saturating_sub(started_at_ms).max(1)).as_secs_f64();
     #[allow(clippy::cast_precision_loss, reason = "a rate for people")]
     let rounds_per_second = rounds as f64 / seconds;
@@ -212,7 +212,7 @@ async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, 
         };
         answered = Instant::now();
         curve.look(&shown, folder)?;
-        let summary = shown.summary.as_ref().context("a session without a summary")?;
+        let summary = shown.summary.as_ref().context("the session status has no summary")?;
         ensure!(summary.phase() != v1::SessionPhase::Paused, "the session is paused: {}", summary.reason);
         if shown.ended_at_ms > 0 {
             ensure!(summary.reason.is_empty(), "the session ended: {}", summary.reason);
@@ -223,7 +223,7 @@ async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, 
 
 /// The curve of a row as CSV and as a picture, and its recoveries.
 fn write_files(out: &Path, name: &str, title: &str, curve: &Curve) -> Result<()> {
-    std::fs::create_dir_all(out).with_context(|| format!("cannot make the directory {}", out.display()))?;
+    std::fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
     let files = [("csv", curve.to_csv()), ("recoveries.csv", curve.recoveries_to_csv()), ("svg", curve.to_svg(title))];
     for (end, text) in files {
         let path = out.join(format!("{name}.{end}"));
@@ -236,7 +236,8 @@ fn write_files(out: &Path, name: &str, title: &str, curve: &Curve) -> Result<()>
 fn rounds_of(times: &str) -> Result<(u64, u64)> {
     let mut rounds = Histogram::<u64>::new(3)?;
     for line in times.lines() {
-        let (micros, count) = line.split_once(' ').with_context(|| format!("not a measurement: {line}"))?;
+        let (micros, count) =
+            line.split_once(' ').with_context(|| format!("invalid line in the timing file: {line}"))?;
         rounds.record_n(micros.parse()?, count.parse()?)?;
     }
     ensure!(!rounds.is_empty(), "nothing was measured");
@@ -247,7 +248,7 @@ fn text(report: &Report) -> String {
     let heading = [
         "RETENTION",
         "BYTES",
-        "AT A TIME",
+        "IN FLIGHT",
         "ROUNDS",
         "ROUNDS/S",
         "MEDIAN",
@@ -262,7 +263,7 @@ fn text(report: &Report) -> String {
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     let time = |recovery: Option<u64>| recovery.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"));
     let us = |us: u64| format!("{us} µs");
-    let sizes = |[early, last, most]: [u64; 3]| format!("{early} → {last} MiB, most {most}");
+    let sizes = |[early, last, most]: [u64; 3]| format!("{early} → {last} MiB, peak {most}");
     rows.extend(report.rows.iter().map(|row| {
         vec![
             row.retention.word().to_owned(),
@@ -285,6 +286,6 @@ fn text(report: &Report) -> String {
         let times = [format!("{:.0}", plain.rounds_per_second), us(plain.median_us), us(plain.p99_us)];
         known.into_iter().chain(times).chain([(); 5].map(|()| String::new())).collect()
     }));
-    let floors = format!("floors: echo over a socket {} µs, synced write {} µs\n", report.echo_us, report.sync_us);
+    let floors = format!("lower bounds: socket echo {} µs, synced write {} µs\n", report.echo_us, report.sync_us);
     columns(&rows) + &floors
 }

@@ -56,7 +56,7 @@ fn own_start(folder: &Path) -> Result<Histogram<u64>> {
             .stderr(Stdio::null())
             .status()?;
         // Without input the worker ends at once, so its whole life is its start.
-        ensure!(!status.success(), "the worker must end without input");
+        ensure!(!status.success(), "the worker should have failed on empty input, but it succeeded");
         starts.record(micros(begin.elapsed()))?;
     }
     Ok(starts)
@@ -95,7 +95,7 @@ async fn enough(client: &Client, session: &str, crashes: u32) -> Result<()> {
     let mut last = (0, Instant::now());
     loop {
         let shown = client.get_session(session, true).await?;
-        let summary = shown.summary.context("a session without a summary")?;
+        let summary = shown.summary.context("the session status has no summary")?;
         if !summary.reason.is_empty() {
             bail!("the session ended: {}", summary.reason);
         }
@@ -106,7 +106,7 @@ async fn enough(client: &Client, session: &str, crashes: u32) -> Result<()> {
         if last.0 != summary.recoveries {
             last = (summary.recoveries, Instant::now());
         } else if last.1.elapsed() > RECOVERY_TIMEOUT * 10 {
-            bail!("recovery {} did not finish; {resumed} have", summary.recoveries);
+            bail!("recovery {} timed out; {resumed} recoveries finished", summary.recoveries);
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -157,7 +157,8 @@ impl Report {
         let (mut to_start, mut to_event) = (histogram()?, histogram()?);
         let mut crash = None;
         for line in times.lines() {
-            let (what, at) = line.split_once(' ').with_context(|| format!("not a mark: {line}"))?;
+            let (what, at) =
+                line.split_once(' ').with_context(|| format!("invalid line in the timing file: {line}"))?;
             let at: u64 = at.parse()?;
             match (what, crash) {
                 ("crash", _) => crash = Some(at),
@@ -189,8 +190,8 @@ fn text(report: &Report) -> String {
     let rows = [
         vec![format!("{} CRASHES", report.crashes), "MEDIAN".into(), "P90".into(), "P99".into(), "MAX".into()],
         row("crash to first event", &report.crash_to_first_event),
-        row("crash to start of worker", &report.crash_to_start),
-        row("worker's own start", &report.own_start),
+        row("crash to worker start", &report.crash_to_start),
+        row("worker startup alone", &report.own_start),
     ];
     columns(&rows)
 }

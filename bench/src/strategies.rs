@@ -142,7 +142,7 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
     let mut runs = block_on_beside_workers(on_a_cluster(&cases, scratch, global))?;
     match in_erlang {
         Some(playing) => runs.extend(playing.finish(scratch)?),
-        None => say("Erlang is skipped: `erlc` is not installed"),
+        None => say("skipping Erlang: `erlc` is not installed"),
     }
     let report = Report::new(args.seed, args.length, &runs, &pipes_ms);
     if let Some(out) = &args.out {
@@ -306,7 +306,7 @@ async fn play(client: &Client, case: &Case, by: (&str, Strategy, Mode), folder: 
     ensure!(
         outcome != Outcome::Done
             || (sent.min(received) >= case.workload.events() / 2 && hit == case.crashes.len() as u64),
-        "{:?} has ended under `{name}` with a part left out: {sent} messages sent, {received} received, {hit} crashes",
+        "{:?} ended under `{name}` with messages or crashes missing: {sent} messages sent, {received} received, {hit} crashes",
         case.kind
     );
     Ok(Run { launch_ms, ..case.result("rekindle", name, (outcome, ms), &counts) })

@@ -9,25 +9,25 @@ use super::What;
 /// `bench cluster`
 #[derive(Debug, Args)]
 pub struct BenchCluster {
-    /// What is asked; everything if nothing is named
+    /// Operations to measure (default: all)
     #[arg(value_name = "WHAT")]
     pub(crate) what: Vec<What>,
-    /// Clients that ask at the same time, each again as soon as it is answered; may be given several times
+    /// Number of concurrent clients, each with one request in flight; can be repeated
     #[arg(long, default_values_t = [1, 16, 64, 256, 1_024], value_parser = clients)]
     pub(crate) clients: Vec<usize>,
-    /// For how long each, in each round
+    /// Duration of each measurement in each round, in seconds
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub(crate) seconds: u64,
-    /// Rounds, in each of which the two take turns
+    /// Number of rounds; each round measures Rekindle, then etcd
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) rounds: u16,
-    /// How often the leader is killed at the end
+    /// Number of leader kills per system, and of Rekindle leadership transfers, in the final failover test
     #[arg(long, default_value_t = 5)]
     pub(crate) kills: u16,
-    /// The program of etcd
+    /// Name or path of the etcd executable
     #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
     pub(crate) etcd: PathBuf,
-    /// Folder for the figures as CSV and as text, and for a picture
+    /// Directory for the results as CSV, text and an SVG chart
     #[arg(long, value_name = "FOLDER")]
     pub(crate) out: Option<PathBuf>,
 }
@@ -35,6 +35,6 @@ pub struct BenchCluster {
 fn clients(text: &str) -> Result<usize, String> {
     match text.parse() {
         Ok(clients @ 1..=10_000) => Ok(clients),
-        _ => Err("a number from 1 to 10000".to_owned()),
+        _ => Err("expected a number from 1 to 10000".to_owned()),
     }
 }

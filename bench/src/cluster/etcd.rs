@@ -169,7 +169,7 @@ impl Client {
         within: Duration,
     ) -> Result<(), Status> {
         let answer = timeout(within, call::<Q, Nothing>(self.nodes[self.at].clone(), question, path)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
         if answer.is_err() {
             self.at = (self.at + 1) % self.nodes.len();
         }
@@ -178,7 +178,9 @@ impl Client {
 
     async fn status(&self, node: usize) -> Result<Known, Status> {
         let asked = call(self.nodes[node].clone(), Nothing {}, "/etcdserverpb.Maintenance/Status");
-        timeout(Duration::from_secs(1), asked).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
+        timeout(Duration::from_secs(1), asked)
+            .await
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")))
     }
 }
 

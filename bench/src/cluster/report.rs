@@ -57,7 +57,7 @@ impl Row {
 
     pub(super) fn new(case: Case, system: System, measured: &Measured) -> Result<Self> {
         let times = &measured.times;
-        ensure!(!times.is_empty(), "{} by {} clients: no request was answered", name(case.what), case.clients);
+        ensure!(!times.is_empty(), "{} with {} clients: no request succeeded", name(case.what), case.clients);
         Ok(Row {
             what: case.what,
             clients: case.clients,
@@ -155,7 +155,7 @@ pub(super) fn text(report: &Report) -> String {
 
 /// The rows as CSV, all of it as text, and a picture for each thing that is asked.
 pub(super) fn write_files(out: &Path, report: &Report) -> Result<()> {
-    std::fs::create_dir_all(out).with_context(|| format!("cannot make the directory {}", out.display()))?;
+    std::fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
     let write = |name: &str, text: &str| {
         let path = out.join(name);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))

@@ -27,7 +27,7 @@ pub(super) fn p99(folder: &Path, bytes_per_second: &[u64], each: Duration) -> Re
     };
     let threads: Vec<_> = bytes_per_second.iter().copied().map(syncing).collect();
     for thread in threads {
-        for time in thread.join().map_err(|_| anyhow!("a thread that measures the disk has panicked"))?? {
+        for time in thread.join().map_err(|_| anyhow!("a disk measurement thread panicked"))?? {
             all.record(u64::try_from(time.as_micros())?)?;
         }
     }

@@ -34,19 +34,19 @@ const CHECKPOINTS: u64 = 21_000;
 /// What to put on the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
-    /// A protocol of 200,000 interactions is registered, again and again
+    /// Repeatedly submit a protocol of 200,000 interactions for registration
     Protocol,
-    /// Six of them at once
+    /// Repeatedly submit six protocols of 200,000 interactions concurrently
     Protocols,
-    /// Sessions of a protocol of 9,000 interactions are started
+    /// Start and cancel sessions of a protocol of 9,000 interactions
     Sessions,
-    /// 60 MB of checkpoints in 21,000 entries, again and again
+    /// Repeatedly store 60 MB of checkpoints in 21,000 log entries
     Checkpoints,
-    /// Agents come and go beside 4,000 sessions that wait for them
+    /// Connect and disconnect agents while 4,000 sessions wait for an agent
     Agents,
-    /// 1,024 clients, each with a change at a time
+    /// Run 1,024 clients, each with one write in flight
     Clients,
-    /// 2,000 agents that do nothing but hold their leases
+    /// Connect 2,000 idle agents that only renew their leases
     Leases,
 }
 

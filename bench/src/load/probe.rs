@@ -33,7 +33,7 @@ pub(super) async fn measure(site: &Site, each: Duration) -> Result<Measured> {
         drop(tell.send(measured));
     };
     thread::Builder::new().name("probe".to_owned()).spawn(run)?;
-    told.await.context("the thread that measures has ended")?
+    told.await.context("the measurement thread exited unexpectedly")?
 }
 
 async fn commits(client: &Client, each: Duration) -> Result<Measured> {

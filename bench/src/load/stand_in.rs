@@ -59,7 +59,9 @@ impl StandIn {
                 }
             }
         };
-        let (say, hear) = timeout(COMMIT_TIMEOUT * 6, attached).await.context("no leader accepts the agent")?;
+        let (say, hear) = timeout(COMMIT_TIMEOUT * 6, attached)
+            .await
+            .context("timed out waiting for a leader to accept the agent")?;
         let (tell, running) = watch::channel(Running::new());
         let renewing = tokio::spawn(renew(say.clone()));
         let listening = tokio::spawn(listen(name.to_owned(), say.clone(), hear, tell));
@@ -77,7 +79,7 @@ impl StandIn {
         let mut running = self.running.clone();
         let known = timeout(COMMIT_TIMEOUT, running.wait_for(|running| running.contains_key(&session))).await;
         let known = known.context("the session was not assigned to the agent")??;
-        known.get(&session).copied().context("it was there a moment ago")
+        known.get(&session).copied().context("the session is no longer assigned to the agent")
     }
 
     /// Waits until it was given so many sessions.

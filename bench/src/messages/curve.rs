@@ -113,9 +113,9 @@ impl Curve {
             Line { label: label.to_owned(), is_dashed: false, points }
         };
         let lines = vec![
-            line("memory of the agent", |look| look.agent_mib),
-            line("memory of three nodes", |look| look.nodes_mib),
-            line("disk of all", |look| look.disk_mib),
+            line("agent memory", |look| look.agent_mib),
+            line("node memory (3 nodes)", |look| look.nodes_mib),
+            line("total disk usage", |look| look.disk_mib),
         ];
         let minutes = self.looks.last().map_or(0.0, |last| last.seconds / 60.0);
         let step = rounded_up((minutes / 6.0).max(0.1));

@@ -9,25 +9,25 @@ use super::Kind as Workload;
 /// `bench strategies`
 #[derive(Debug, Args)]
 pub struct BenchStrategies {
-    /// What is played; everything if nothing is named
+    /// Workloads to run (default: all)
     #[arg(value_name = "WORKLOAD")]
     pub(crate) workload: Vec<Workload>,
-    /// How many workers crash in a run; may be given several times; 0 to 8 without it
+    /// Number of worker crashes per run; can be repeated (default: 0 to 8)
     #[arg(long)]
     pub(crate) crashes: Vec<usize>,
-    /// Runs of each workload with as many crashes, under each strategy
+    /// Number of runs for each combination of workload, unit, crash count and strategy
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) runs: u16,
-    /// Which crashes: the same seed, the same crashes
+    /// Random seed; the same seed produces the same crashes
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Milliseconds of one unit of work, of which a workload has about thirty, one after the other; may be given several times
+    /// Duration of one unit of work in milliseconds (a workload's critical path is about 30 units); can be repeated
     #[arg(long, default_values_t = [10])]
     pub(crate) unit: Vec<u64>,
-    /// How often a workload is played in one session, one time after the other
+    /// Number of times the workload is repeated within one session
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) length: u16,
-    /// Folder for every run as CSV, and for the plots
+    /// Directory for the results as CSV (one row per run), text and SVG charts
     #[arg(long, value_name = "FOLDER")]
     pub(crate) out: Option<PathBuf>,
 }

@@ -37,7 +37,7 @@ impl<'a> Playing<'a> {
             compiled => compiled.context("cannot run `erlc`")?,
         };
         let complaint = String::from_utf8_lossy(&compiled.stdout).into_owned();
-        ensure!(compiled.status.success(), "the module does not compile: {complaint}");
+        ensure!(compiled.status.success(), "cannot compile the Erlang module: {complaint}");
         let asked: Vec<_> = cases.iter().flat_map(|case| STRATEGIES.map(|strategy| (case, strategy))).collect();
         let terms: String = asked.iter().map(|(case, strategy)| term(case, strategy)).collect();
         std::fs::write(folder.join("work.terms"), terms)?;
@@ -60,7 +60,12 @@ impl<'a> Playing<'a> {
         let text = std::fs::read_to_string(&self.results)?;
         let runs = text.lines().zip(&self.asked).map(|(line, (case, strategy))| read(line, case, strategy));
         let runs: Vec<Run> = runs.collect::<Result<_>>()?;
-        ensure!(runs.len() == self.asked.len(), "it ended after {} of {} runs: {text}", runs.len(), self.asked.len());
+        ensure!(
+            runs.len() == self.asked.len(),
+            "Erlang exited after {} of {} runs: {text}",
+            runs.len(),
+            self.asked.len()
+        );
         Ok(runs)
     }
 }
@@ -100,7 +105,9 @@ fn term(case: &Case, strategy: &str) -> String {
 /// `done|stuck MICROSECONDS STARTS SENT RECEIVED HIT`
 fn read(line: &str, case: &Case, strategy: &str) -> Result<Run> {
     let words: Vec<&str> = line.split(' ').collect();
-    let &[outcome, us, starts, sent, received, hit] = words.as_slice() else { anyhow::bail!("not a result: {line}") };
+    let &[outcome, us, starts, sent, received, hit] = words.as_slice() else {
+        anyhow::bail!("invalid result line from Erlang: {line}")
+    };
     // What nobody expects stays in a mailbox for ever.
     let outcome = if outcome == "done" { Outcome::Done } else { Outcome::Deadlock };
     let counts =

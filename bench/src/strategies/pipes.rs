@@ -43,7 +43,7 @@ pub(super) fn run(roles: &[String], plan: &Path) -> Result<Duration> {
     }
     for (mut child, thread) in workers {
         let ended: std::io::Result<_> = Child::wait(&mut child);
-        ensure!(ended?.success() && thread.join().is_ok(), "a worker failed without a fault");
+        ensure!(ended?.success() && thread.join().is_ok(), "a worker failed although no crash was injected");
     }
     Ok(begin.elapsed())
 }

@@ -133,14 +133,14 @@ impl Report {
         }
         if !self.gains.is_empty() {
             text.push_str(
-                "\nLess time than restarting all from the last common checkpoint, saved after every event\n\n",
+                "\nTime saved compared with restart-all from the last common checkpoint (one checkpoint per event)\n\n",
             );
             let rows = self.gains.iter().map(|it| {
                 vec![name(it.workload), unit(it.unit_ms), it.crashes.to_string(), percent(it.protocol_over_restart_all)]
             });
             text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL", rows));
             text.push_str(
-                "\nLess time than all-for-one from the start, without checkpoints; at most: if crashes and sessions cost nothing\n\n",
+                "\nTime saved compared with all-for-one without checkpoints; AT MOST assumes no crash or session overhead\n\n",
             );
             let rows = self.gains.iter().map(|it| {
                 let shares = [it.protocol, it.workers_start_over, it.at_most].map(percent);
@@ -153,7 +153,7 @@ impl Report {
 
     /// Every run as CSV, the tables as text, and a picture for each workload.
     pub(super) fn write(&self, out: &Path, runs: &[Run]) -> Result<()> {
-        std::fs::create_dir_all(out).with_context(|| format!("cannot make the directory {}", out.display()))?;
+        std::fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
         let write = |name: &str, text: &str| {
             let path = out.join(name);
             std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
@@ -190,8 +190,8 @@ impl Report {
             line(ALL_FOR_ONE, false, |_| Some(0.0)),
             line("work alone", true, |gain| gain.at_most),
         ];
-        let title = format!("{}: time as a share of all-for-one's", name(kind));
-        chart(&title, "milliseconds of one unit of work", "%", lines)
+        let title = format!("{}: time relative to all-for-one", name(kind));
+        chart(&title, "unit of work (ms)", "%", lines)
     }
 }
 

@@ -20,7 +20,8 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn start() -> Result<Self> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no port for the site of the crawler")?;
+        let listener =
+            TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("cannot bind a port for the crawler's HTTP server")?;
         listener.set_nonblocking(true)?;
         let port = listener.local_addr()?.port();
         let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;

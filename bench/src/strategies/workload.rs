@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
-    /// Four pairs that download pages over HTTP and parse them, and one who starts them and hears of them at the end
+    /// Four pairs of roles download pages over HTTP and parse them; a coordinator starts them and collects the results
     Crawler,
-    /// Six roles that pass a token around
+    /// Six roles pass a token around a ring
     Ring,
-    /// One who gives work to six, who give what they find to another one, who tells the first
+    /// A coordinator distributes work to six mappers; a reducer collects their results and reports back
     MapReduce,
-    /// A client that asks two servers in turn, and two roles that have nothing to do with them
+    /// A client calls two servers in turn, while two unrelated roles exchange messages
     Calculator,
 }
 
