@@ -1,13 +1,13 @@
 //! A library for Rekindle workers.
 //!
-//! A worker plays one role of a session. The agent starts it and talks to it in lines of JSON over standard
-//! input and output, as `docs/reference/worker-api.md` defines. This crate is a thin layer over those lines: no threads, no
-//! async runtime, no knowledge of the protocol (the supervisor checks every step).
+//! A worker implements one role of a session. The agent starts it and exchanges JSON lines with it over standard input
+//! and output, as defined in `docs/reference/worker-api.md`. This crate is a thin layer over that API: it has no
+//! threads, no async runtime and no knowledge of the protocol (the agent checks every send and receive).
 //!
 //! ```no_run
 //! use rekindle_worker::{Error, Worker};
 //!
-//! /// Plays the shop: answers each order with a price until the customer says `bye`.
+//! /// The shop role: replies to each order with a price until the customer sends `bye`.
 //! fn main() -> Result<(), Error> {
 //!     let mut worker = Worker::from_stdio()?;
 //!     loop {
@@ -21,12 +21,14 @@
 //! }
 //! ```
 //!
-//! Standard output belongs to the supervisor: a worker must not print to it. Standard error goes to the supervisor's log.
+//! Standard output is reserved for the worker API, so a worker must not print to it. Standard error goes to the agent's
+//! log.
 //!
-//! After [`Error::Closed`] the supervisor is gone, or does not want this worker any more: exit.
+//! [`Error::Closed`] means that the agent has exited or has disconnected this worker. The worker should then exit.
 //!
-//! Values travel as JSON. One that JSON would change is rejected with [`Error::Encode`] before anything is written: infinity, NaN,
-//! integers beyond 64 bits, `Some(None)`, and more than 126 levels of nesting. Outputs are only checked for infinity and NaN.
+//! Values are encoded as JSON. A value that would not survive a round trip is rejected with [`Error::Encode`] before
+//! anything is written: infinity, NaN, integers beyond 64 bits, `Some(None)`, and more than 126 levels of nesting.
+//! Outputs are only checked for infinity and NaN.
 //!
 //! [`Worker::new`] takes any reader and writer, so a worker's logic can be tested without a process.
 
@@ -51,14 +53,14 @@ pub use worker::{Attempt, Worker};
 #[doc = include_str!("../README.md")]
 struct Readme;
 
-/// Longest line, in bytes with its line end, that a worker may write whose supervisor does not say its [`Limits`].
+/// Maximum length of a line, in bytes including the newline, if the agent sends no [`Limits`].
 pub const LINE_LIMIT: usize = 1 << 20;
 
-/// Longest checkpoint, in bytes of its JSON text, where there is no blob store.
+/// Maximum size of a checkpoint, in bytes of JSON, if no blob store is configured.
 pub const CHECKPOINT_LIMIT: usize = 64 << 10;
 
-/// Longest [output](Worker::output), in bytes of its JSON text.
+/// Maximum size of an [output](Worker::output), in bytes of JSON.
 pub const OUTPUT_LIMIT: usize = 64 << 10;
 
-/// Longest result of a [step](Worker::step) or an [input](Worker::input), in bytes of its JSON text.
+/// Maximum size of the result of a [step](Worker::step) or an [input](Worker::input), in bytes of JSON.
 pub const RESULT_LIMIT: usize = 64 << 10;

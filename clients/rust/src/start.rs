@@ -8,21 +8,21 @@ use serde_json::Value;
 
 use crate::{CHECKPOINT_LIMIT, LINE_LIMIT};
 
-/// What a worker is told when it starts.
+/// The `start` line, which the agent sends to a worker at startup.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Start {
-    /// Id of the session, the same in every incarnation.
+    /// The session ID, which is the same in every incarnation.
     pub session: String,
-    /// The role that this worker plays.
+    /// The role that this worker implements.
     pub role: String,
-    /// 1 for the first process of the role, higher with each restart.
+    /// The incarnation number: 1 for the role's first process, increasing with each restart.
     pub incarnation: u64,
-    /// How many events (sends and receives) of this role stand.
+    /// The number of this role's events (sends and receives) that survive recovery.
     pub position: u64,
-    /// How many events are done for this process, which goes on from here. Below `position` only in mode `replay`.
+    /// The position from which this process executes. It is less than `position` only in mode `replay`.
     pub base: u64,
-    /// How many of the events before `base` are sends.
+    /// The number of sends among the events before `base`.
     #[serde(default)]
     pub sent: u64,
     /// The state at `base`: the numbers of the interactions that may come next, joined by `|`, or `end`.
@@ -33,29 +33,29 @@ pub struct Start {
     pub roles: Vec<String>,
     /// The recovery mode of this role.
     pub mode: Mode,
-    /// How much this worker may give at once.
+    /// The size limits for this worker.
     #[serde(default)]
     pub limits: Limits,
-    /// By when the work of the session is wanted, in milliseconds of Unix time, if somebody said so.
+    /// The session's deadline in Unix milliseconds, if one was set.
     #[serde(default)]
     pub wanted_by_ms: Option<u64>,
-    /// The state saved at `base`; `null` where none was saved.
+    /// The checkpoint saved at `base`, or `null` if there is none.
     #[serde(default)]
     pub checkpoint: Value,
-    /// The file saved at `base`, if the state was saved as one. It is there as long as this process.
+    /// The checkpoint file saved at `base`, if the checkpoint is a file. It exists until this process exits.
     #[serde(default)]
     pub checkpoint_path: Option<PathBuf>,
 }
 
-/// How much a worker may give at once, in bytes.
+/// A worker's size limits, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Limits {
-    /// A line, without its line end.
+    /// Maximum length of a line, excluding the newline.
     pub line: usize,
-    /// The JSON text of a checkpoint.
+    /// Maximum size of a JSON checkpoint.
     pub checkpoint: usize,
-    /// A checkpoint as a file; 0 if there is no blob store for it.
+    /// Maximum size of a checkpoint file; 0 if no blob store is configured.
     pub checkpoint_file: u64,
 }
 
@@ -65,17 +65,17 @@ impl Default for Limits {
     }
 }
 
-/// Where a role may resume after a crash.
+/// The recovery mode, which determines where a role can resume after a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// At its beginning.
+    /// The role restarts from the beginning.
     Restart,
-    /// At a checkpoint that it saved, or its beginning.
+    /// The role resumes from one of its checkpoints, or from the beginning.
     Checkpoint,
-    /// Anywhere: the worker acts from the state's name alone.
+    /// The role resumes at any position: the worker needs only the name of the protocol state.
     Stateless,
-    /// Anywhere, by running again from a checkpoint or its beginning on the same messages.
+    /// The role resumes at any position by replaying the same messages from a checkpoint or from the beginning.
     Replay,
 }
 

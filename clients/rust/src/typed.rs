@@ -1,7 +1,7 @@
-//! What generated code rests on (`rekindle protocol codegen`).
+//! Runtime support for the code that `rekindle protocol codegen` generates.
 //!
-//! There a state of a role is a struct around a [`Connection`]. Its events consume it and give the next state, so the compiler sees
-//! whether a worker keeps to the protocol.
+//! In generated code, each state of a role is a struct that wraps a [`Connection`]. Sending or receiving consumes the
+//! struct and returns the next state, so the compiler checks that the worker follows the protocol.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Write};
@@ -14,12 +14,12 @@ pub use serde_json::Value;
 use crate::{Attempt, Message, Worker};
 pub use crate::{Error, Mode, Start};
 
-/// What a handler may fail with: any error. It ends the process, and Rekindle starts the role again.
+/// The error type of a handler. Returning an error ends the process, and Rekindle restarts the role.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 type AnyWorker = Worker<Box<dyn BufRead + Send>, Box<dyn Write + Send>>;
 
-/// The connection to the supervisor, which whoever stands in a state has.
+/// The connection to the agent, owned by the current state.
 pub struct Connection(Box<AnyWorker>);
 
 impl fmt::Debug for Connection {
@@ -29,7 +29,7 @@ impl fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Connects to the supervisor that started this process.
+    /// Connects to the agent that started this process.
     pub fn from_stdio() -> Result<Self, Error> {
         Self::new(BufReader::new(io::stdin()), io::stdout())
     }
@@ -41,17 +41,17 @@ impl Connection {
         Ok(Connection(Box::new(Worker::new(reader, writer)?)))
     }
 
-    /// What the worker was told when it started.
+    /// Returns the `start` line that the agent sent.
     pub fn start(&self) -> &Start {
         self.0.start()
     }
 
-    /// The role that this worker plays.
+    /// Returns the role that this worker implements.
     pub fn role(&self) -> &str {
         self.0.role()
     }
 
-    /// Does something to the world outside, at most once for this key: see [`Worker::step`].
+    /// Runs a side effect and records its result under `key`. See [`Worker::step`].
     pub fn step<T, E>(&mut self, key: &str, act: impl FnOnce(Attempt) -> Result<T, E>) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
@@ -60,7 +60,7 @@ impl Connection {
         self.0.step(key, act)
     }
 
-    /// The same for what may be done twice: see [`Worker::idempotent_step`].
+    /// Runs a side effect that is safe to repeat. See [`Worker::idempotent_step`].
     pub fn idempotent_step<T, E>(&mut self, key: &str, act: impl FnOnce() -> Result<T, E>) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
@@ -69,7 +69,7 @@ impl Connection {
         self.0.idempotent_step(key, act)
     }
 
-    /// Takes something in from the world, which is the same if it is asked for again after a crash: see [`Worker::input`].
+    /// Reads an external value and records it, so that it is the same after a crash. See [`Worker::input`].
     pub fn input<T, E>(&mut self, key: &str, read: impl FnOnce() -> Result<T, E>) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
@@ -78,37 +78,38 @@ impl Connection {
         self.0.input(key, read)
     }
 
-    /// Waits for so long, crashes included: see [`Worker::sleep`].
+    /// Sleeps on a durable timer that survives crashes. See [`Worker::sleep`].
     pub fn sleep(&mut self, key: &str, time: Duration) -> Result<(), Error> {
         self.0.sleep(key, time)
     }
 
-    /// Gives something out to the world, once no failure can undo it: see [`Worker::output`].
+    /// Emits an output, which becomes visible once no failure can roll it back. See [`Worker::output`].
     pub fn output<T: Serialize + ?Sized>(&mut self, data: &T) -> Result<(), Error> {
         self.0.output(data)
     }
 
-    /// Says something of this role to whoever asks: see [`Worker::publish`].
+    /// Publishes a value that clients can query. See [`Worker::publish`].
     pub fn publish<T: Serialize + ?Sized>(&mut self, data: &T) -> Result<(), Error> {
         self.0.publish(data)
     }
 
-    /// Writes a line to the supervisor's log.
+    /// Writes a line to the agent's log.
     pub fn log(&mut self, text: &str) -> Result<(), Error> {
         self.0.log(text)
     }
 
-    /// Says that the worker gets on, though it has no event to do.
+    /// Sends a heartbeat. See [`Worker::alive`].
     pub fn alive(&mut self) -> Result<(), Error> {
         self.0.alive()
     }
 
-    /// The name of the state in which this process begins.
+    /// Returns the name of the state in which this process starts.
     pub fn state(&self) -> &str {
         self.0.state()
     }
 
-    /// Refuses code that has no handler for each state in which the role may begin.
+    /// Checks that code generated for mode `written_for` has a handler for every state in which the role can start.
+    /// Returns [`Error::Outdated`] otherwise.
     pub fn check_mode(&self, written_for: Mode) -> Result<(), Error> {
         let begins = |mode| match mode {
             Mode::Restart => 0,
@@ -117,13 +118,13 @@ impl Connection {
         };
         let runs_in = self.0.mode();
         if begins(runs_in) > begins(written_for) {
-            let why = format!("it is for recovery mode `{written_for}`, and the role runs in mode `{runs_in}`");
+            let why = format!("it targets recovery mode `{written_for}`, but the role runs in mode `{runs_in}`");
             return Err(Error::Outdated { why });
         }
         Ok(())
     }
 
-    /// Puts what was saved back to its place, if something was.
+    /// Overwrites `place` with the checkpoint, if there is one.
     pub fn restore<T: DeserializeOwned>(&self, place: &mut T) -> Result<(), Error> {
         if let Some(saved) = self.0.checkpoint()? {
             *place = saved;
@@ -131,7 +132,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Saves what the worker knows, if the other roles save their states here too.
+    /// Saves `saved` as a checkpoint if the other roles also checkpoint at this border. Does nothing unless the role's
+    /// mode is `checkpoint` or `replay`.
     pub fn at_border<T: Serialize>(mut self, saved: &T) -> Result<Self, Error> {
         if matches!(self.0.mode(), Mode::Checkpoint | Mode::Replay) {
             self.0.at_border(saved)?;
@@ -139,14 +141,14 @@ impl Connection {
         Ok(self)
     }
 
-    /// Sends a message. For generated code alone, which knows whether it is allowed.
+    /// Sends a message. Only for generated code, which ensures that the protocol allows it.
     #[doc(hidden)]
     pub fn send<T: Serialize + ?Sized>(mut self, to: &str, label: &str, payload: &T) -> Result<Self, Error> {
         self.0.send(to, label, payload)?;
         Ok(self)
     }
 
-    /// Waits for the next message. For generated code alone.
+    /// Waits for the next message. Only for generated code.
     #[doc(hidden)]
     pub fn receive(mut self) -> Result<(Received, Self), Error> {
         let message = self.0.receive()?;
@@ -154,13 +156,15 @@ impl Connection {
         Ok((Received { message, event }, self))
     }
 
-    /// The error where [`state`](Self::state) is none that the code knows.
+    /// Returns the error for a [`state`](Self::state) that the generated code does not define.
     pub fn unknown_state(&self) -> Error {
-        Error::Outdated { why: format!("it does not know the state `{}`, in which this process begins", self.state()) }
+        Error::Outdated {
+            why: format!("it does not define the state `{}`, in which this process starts", self.state()),
+        }
     }
 }
 
-/// A message that has come.
+/// A received message.
 #[derive(Debug)]
 pub struct Received {
     message: Message,
@@ -168,18 +172,18 @@ pub struct Received {
 }
 
 impl Received {
-    /// `peer?label`, as the protocol's machine has it.
+    /// Returns the event as `peer?label`, the notation of the protocol's state machine.
     pub fn event(&self) -> &str {
         &self.event
     }
 
-    /// The payload; that of a message with several is a tuple.
+    /// Deserializes the payload. A payload with several values is a tuple.
     pub fn decode<T: DeserializeOwned>(self) -> Result<T, Error> {
         self.message.decode()
     }
 
-    /// The error for a message that the protocol does not have here.
+    /// Returns the error for a message that the generated code does not expect in this state.
     pub fn unexpected(&self) -> Error {
-        Error::Outdated { why: format!("it does not know the message `{}` here", self.event) }
+        Error::Outdated { why: format!("it does not expect the message `{}` in this state", self.event) }
     }
 }

@@ -1,13 +1,13 @@
-//! Steps that are undone where a failure has undone what led to them.
+//! Compensation for steps whose preceding events were rolled back.
 //!
-//! After a failure a role may take another way than before, and never come again to a step that it had done. So a step can say
-//! beforehand what it is about. All that is written down with ordinary steps, whose results outlive every failure: `undoable 1`,
-//! `undoable 2` and so on are a journal of what was begun, and of what was undone. A process reads what was written after the state
-//! that it goes on from.
+//! After a failure, a role may take a different path and never reach a step that it had already run. A compensable step
+//! therefore records in advance the data needed to compensate it. The records are ordinary steps, whose results survive
+//! every failure: `undoable 1`, `undoable 2` and so on form a journal of started and compensated steps. A new process
+//! reads the entries written after the checkpoint from which it resumes.
 //!
 //! Invariants
-//! * a step is in the journal before it begins, and so is the decision to undo it;
-//! * what is undone stays undone: if the role comes to that key again, it is another step.
+//! * a step is journaled before it starts, and so is the decision to compensate it;
+//! * compensation is final: if the role reaches the same key again, it runs a new step.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
@@ -19,24 +19,25 @@ use serde_json::Value;
 use crate::worker::{Attempt, Worker};
 use crate::{Error, json};
 
-/// A step that is to be undone.
+/// A step to compensate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undone {
-    /// Its key.
+    /// The step's key.
     pub key: String,
-    /// What was given with it, to know what there is to undo.
+    /// The `about` value passed to [`Undoing::step`], which identifies the effect to compensate.
     pub about: Value,
-    /// What came of it; `None` if nobody knows, because its process died in it: find out whether there is anything to undo.
+    /// The step's result, or `None` if none was recorded, for example after a crash during the step. In that case,
+    /// check whether the side effect happened.
     pub result: Option<Value>,
-    /// Whether an earlier process has begun to undo it, and died before it could say so.
+    /// [`Attempt::Unknown`] if an earlier attempt to compensate this step started but did not record its completion.
     pub attempt: Attempt,
 }
 
-/// What a process has to know of the steps before the state that it goes on from; to be saved with that.
+/// The journal position and the unsettled steps at a checkpoint. Save it as part of that checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark(u64, Vec<(u64, String, Value, u64)>);
 
-/// The steps of a role that can be undone, since it saved its state last.
+/// Tracks a role's compensable steps since its last checkpoint.
 #[derive(Debug, Default)]
 pub struct Undoing {
     /// The last entry of the journal.
@@ -75,8 +76,8 @@ impl From<Error> for Unseen {
 }
 
 impl Undoing {
-    /// Reads what was done since the state was saved that has this mark; the one of no state is the default. What was to be undone
-    /// then is undone now, by `undo`.
+    /// Reads the journal from the mark saved in the checkpoint; pass the default mark if there is no checkpoint. Calls
+    /// `undo` to finish any compensation that an earlier process left incomplete.
     pub fn begin<R: BufRead, W: Write, E: From<Error>>(
         worker: &mut Worker<R, W>,
         Mark(last, left): Mark,
@@ -96,8 +97,9 @@ impl Undoing {
         Ok(undoing)
     }
 
-    /// As [`Worker::step`], but what is done is undone if a failure takes the role back before it, and the role does not come to it again
-    /// when it has done as much as then. `about` is for whoever undoes it.
+    /// Runs a step like [`Worker::step`], with compensation. If a failure rolls the role back to before the step, and
+    /// the role then passes the same position without reaching the step again, [`settle`](Self::settle) compensates it.
+    /// `about` is passed to the `undo` callback.
     pub fn step<R: BufRead, W: Write, T, E>(
         &mut self,
         worker: &mut Worker<R, W>,
@@ -114,7 +116,7 @@ impl Undoing {
             step.stands = true;
             *number
         } else {
-            let failed = |source| Error::Encode { what: format!("what step `{key}` is about"), source };
+            let failed = |source| Error::Encode { what: format!("the `about` value of step `{key}`"), source };
             json::check_readable(about).map_err(failed)?;
             let (about, at) = (serde_json::to_value(about).map_err(failed)?, worker.done());
             self.write(worker, &Entry::Step { key: key.to_owned(), about: about.clone(), at })?;
@@ -126,9 +128,9 @@ impl Undoing {
         Ok(result)
     }
 
-    /// Undoes what earlier processes have done and this one has not come to again, though it has done more than they had then. To be
-    /// called before the state is saved, and with `at_end` at the end of the role, where it comes to nothing any more. Gives the mark
-    /// of the state.
+    /// Calls `undo` for each step of an earlier process whose position this process has passed without reaching the
+    /// step again. Call it before saving a checkpoint, and with `at_end` set when the role ends, which compensates all
+    /// steps not reached again. Returns the mark to save in the checkpoint.
     pub fn settle<R: BufRead, W: Write, E: From<Error>>(
         &mut self,
         worker: &mut Worker<R, W>,
@@ -149,7 +151,7 @@ impl Undoing {
         self.last += 1;
         // The last question of a process that read the journal has begun this entry, and nothing else.
         worker.step(&format!("undoable {}", self.last), |_| {
-            serde_json::to_value(entry).map_err(|source| Error::Encode { what: "an entry".into(), source })
+            serde_json::to_value(entry).map_err(|source| Error::Encode { what: "a journal entry".into(), source })
         })?;
         Ok(())
     }

@@ -41,19 +41,19 @@ const AROUND_OUTPUT: usize = r#"{"type":"output","data":}"#.len() + 1;
 /// Between two signs of life of a worker that sleeps.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What is known of a [step](Worker::step) that is to be done.
+/// Indicates whether a [step](Worker::step) has been attempted before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
-    /// Nobody has begun it.
+    /// This is the first attempt.
     First,
-    /// It was begun before, and nobody knows what came of it: find that out, and do what is left to do. What does no harm if it is
-    /// done twice may simply be done again.
+    /// An earlier attempt started, but its outcome is unknown. Check the external system and complete the remaining
+    /// work. An idempotent action can simply be repeated.
     Unknown,
 }
 
-/// The connection to the supervisor.
+/// A worker's connection to the agent.
 ///
-/// `R` and `W` are standard input and output, unless [`Worker::new`] was given others.
+/// `R` and `W` are standard input and output by default. Use [`Worker::new`] for other streams.
 #[derive(Debug)]
 pub struct Worker<R = BufReader<Stdin>, W = Stdout> {
     reader: R,
@@ -66,14 +66,14 @@ pub struct Worker<R = BufReader<Stdin>, W = Stdout> {
 }
 
 impl Worker {
-    /// Connects to the supervisor that started this process: reads its `start` line from standard input.
+    /// Connects to the agent that started this process, and reads the `start` line from standard input.
     pub fn from_stdio() -> Result<Self, Error> {
         Self::new(BufReader::new(io::stdin()), io::stdout())
     }
 }
 
 impl<R: BufRead, W: Write> Worker<R, W> {
-    /// Connects over any reader and writer: reads the `start` line.
+    /// Connects over any reader and writer, and reads the `start` line.
     pub fn new(mut reader: R, writer: W) -> Result<Self, Error> {
         match line::read(&mut reader)? {
             Incoming::Start(start) => {
@@ -85,67 +85,69 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         }
     }
 
-    /// All that the worker was told when it started.
+    /// Returns the `start` line that the agent sent.
     pub fn start(&self) -> &Start {
         &self.start
     }
 
-    /// Id of the session.
+    /// Returns the session ID.
     pub fn session(&self) -> &str {
         &self.start.session
     }
 
-    /// Which session of that name: a name may be given again once a session is deleted.
+    /// Returns the generation, which distinguishes sessions that reuse the name of a deleted session. The value comes
+    /// from `REKINDLE_GENERATION`, and is 0 if that variable is unset or invalid.
     pub fn generation(&self) -> u64 {
         std::env::var("REKINDLE_GENERATION").ok().and_then(|text| text.parse().ok()).unwrap_or_default()
     }
 
-    /// The role that this worker plays.
+    /// Returns the role that this worker implements.
     pub fn role(&self) -> &str {
         &self.start.role
     }
 
-    /// 1 for the first process of the role, higher with each restart.
+    /// Returns the incarnation number: 1 for the role's first process, increasing with each restart.
     pub fn incarnation(&self) -> u64 {
         self.start.incarnation
     }
 
-    /// How many events of this role stood when the process was started.
+    /// Returns the number of this role's events that had survived recovery when this process started.
     pub fn position(&self) -> u64 {
         self.start.position
     }
 
-    /// How many events were done for this process when it was started.
+    /// Returns the position from which this process started executing.
     pub fn base(&self) -> u64 {
         self.start.base
     }
 
-    /// How many of the events before [`base`](Self::base) are sends.
+    /// Returns the number of sends among the events before [`base`](Self::base).
     pub fn sent(&self) -> u64 {
         self.start.sent
     }
 
-    /// How many events of this role are done now, seen from this process: [`base`](Self::base) and its own.
+    /// Returns the current position: [`base`](Self::base) plus the sends and receives of this process.
     pub fn done(&self) -> u64 {
         self.done
     }
 
-    /// The name of the state at [`base`](Self::base).
+    /// Returns the name of the protocol state at [`base`](Self::base).
     pub fn state(&self) -> &str {
         &self.start.state
     }
 
-    /// The events that may come next at [`base`](Self::base), as `peer!label` or `peer?label`.
+    /// Returns the events that the protocol allows at [`base`](Self::base), as `peer!label` or `peer?label`.
     pub fn next(&self) -> &[String] {
         &self.start.next
     }
 
-    /// The recovery mode of this role.
+    /// Returns the recovery mode of this role.
     pub fn mode(&self) -> Mode {
         self.start.mode
     }
 
-    /// The state that was saved at [`base`](Self::base), if there is one.
+    /// Returns the checkpoint saved at [`base`](Self::base), if there is one. Fails with [`Error::Decode`] if it cannot
+    /// be deserialized as a `T`.
     pub fn checkpoint<T: DeserializeOwned>(&self) -> Result<Option<T>, Error> {
         if self.start.checkpoint.get(SAVED_NONE).is_some() {
             // A program that saved an `Option<T>` may ask for a `T`.
@@ -155,23 +157,25 @@ impl<R: BufRead, W: Write> Worker<R, W> {
             .map_err(|source| Error::Decode { what: "the checkpoint".into(), source })
     }
 
-    /// The file that was saved at [`base`](Self::base), if [the state was saved as one](Self::save_checkpoint_file). This process
-    /// may read it, change it, or move it away; it is gone with the process.
+    /// Returns the path of the [checkpoint file](Self::save_checkpoint_file) saved at [`base`](Self::base), if there is
+    /// one. This process may read, modify or move the file. It is deleted when the process exits.
     pub fn checkpoint_path(&self) -> Option<&Path> {
         self.start.checkpoint_path.as_deref()
     }
 
-    /// How much this worker may give at once.
+    /// Returns the size limits for this worker.
     pub fn limits(&self) -> Limits {
         self.start.limits
     }
 
-    /// Position of the last checkpoint of this process that the supervisor called stored, as far as was read.
+    /// Returns the position of this process's latest checkpoint that the agent has confirmed as stored. The value is
+    /// updated only when a call, such as [`receive`](Self::receive), reads from the agent.
     pub fn stored(&self) -> Option<u64> {
         self.stored
     }
 
-    /// Position of the last one that the supervisor is not going to store: a failure takes the role back to the one before.
+    /// Returns the position of the latest checkpoint that the agent has refused to store. A failure rolls the role back
+    /// to an earlier checkpoint instead.
     pub fn refused(&self) -> Option<u64> {
         self.refused
     }
@@ -190,17 +194,17 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         Ok(())
     }
 
-    /// Waits for the next message, from whichever peer the state allows.
+    /// Waits for the next message from any peer that the protocol state allows.
     pub fn receive(&mut self) -> Result<Message, Error> {
         self.request(None)
     }
 
-    /// Waits for the next message of one peer.
+    /// Waits for the next message from `peer`.
     pub fn receive_from(&mut self, peer: &str) -> Result<Message, Error> {
         self.request(Some(peer))
     }
 
-    /// Saves the worker's state as it is after the last send or receive. Does not wait until it is stored.
+    /// Saves a checkpoint of the worker's state after the last send or receive. Does not wait until it is stored.
     pub fn save_checkpoint<T: Serialize + ?Sized>(&mut self, data: &T) -> Result<(), Error> {
         let (line, bytes) = checkpoint_line(data)?;
         let limits = self.start.limits;
@@ -212,11 +216,11 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         self.wait_if_moving()
     }
 
-    /// Saves the worker's state as it is after the last send or receive, which this file has: for states that are too large for
-    /// a line. Needs a blob store.
+    /// Saves the file at `path` as a checkpoint of the worker's state after the last send or receive. Use it for state
+    /// that exceeds the line limit. Requires a blob store.
     ///
-    /// The file has to stay as it is until the checkpoint is [stored](Self::stored) or [refused](Self::refused): write a new one each
-    /// time.
+    /// The file must not change until the checkpoint is [stored](Self::stored) or [refused](Self::refused), so write a
+    /// new file each time.
     pub fn save_checkpoint_file(&mut self, path: &Path) -> Result<(), Error> {
         let (bytes, limit) = (std::fs::metadata(path).map_err(Error::Io)?.len(), self.start.limits.checkpoint_file);
         if bytes > limit {
@@ -234,11 +238,11 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         Ok(())
     }
 
-    /// To be called at a border of the protocol, between two of its statements or at the head of a loop: saves the state if
-    /// the other roles save theirs at this border too. Whether it did.
+    /// Saves `state` as a checkpoint if the other roles also checkpoint at this border, and returns whether it was
+    /// saved. Call it at a border of the protocol: between two statements or at the start of a loop.
     ///
-    /// Where the next event can only be a receive, this waits until its message is there. A state that is too large is not saved,
-    /// which whoever looks after the session is told, and the worker goes on.
+    /// If the next event can only be a receive, this call blocks until that message arrives. A state that exceeds the
+    /// size limit is not saved: the problem is reported to the operator, and the worker continues.
     pub fn at_border<T: Serialize + ?Sized>(&mut self, state: &T) -> Result<bool, Error> {
         if !self.ask_at_border()? {
             return Ok(false);
@@ -246,9 +250,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         let (line, bytes) = checkpoint_line(state)?;
         let Limits { line: longest, checkpoint, .. } = self.start.limits;
         if bytes + AROUND_CHECKPOINT > longest {
-            self.log(&format!(
-                "the state is not saved: it takes {bytes} bytes, more than a line may have (`max_line`)"
-            ))?;
+            self.log(&format!("checkpoint not saved: it is {bytes} bytes, which exceeds the line limit (`max_line`)"))?;
             return Ok(false);
         }
         line::write(&mut self.writer, &line)?;
@@ -257,7 +259,8 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         Ok(bytes <= checkpoint)
     }
 
-    /// The same for workers that save their state in another way: whether to do so here.
+    /// Returns whether to save a checkpoint at this border. Use it instead of [`at_border`](Self::at_border) if the
+    /// worker saves its checkpoints in another way, for example as files.
     pub fn ask_at_border(&mut self) -> Result<bool, Error> {
         self.write(&Outgoing::Border)?;
         let (save, again) = self.answer(|line| match line {
@@ -268,10 +271,11 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         Ok(save)
     }
 
-    /// Does something to the world outside, at most once for this key: `act` is called, and what it returns is remembered. Asked again
-    /// after a crash, the step gives the same result and does nothing. The key is a name among the steps of this role.
+    /// Runs a side effect: calls `act` and records its result under `key`. Once a result is recorded, later calls with
+    /// that key return it without calling `act`, even after a crash. The key identifies the step within this role.
     ///
-    /// An error of `act` leaves open what came of the step: return what can be said.
+    /// If `act` returns an error or the process crashes during it, no result is recorded, and the next call passes
+    /// [`Attempt::Unknown`] to `act`. To record a known failure, return it inside `Ok`.
     pub fn step<T, E>(&mut self, key: &str, act: impl FnOnce(Attempt) -> Result<T, E>) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
@@ -280,7 +284,8 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         self.step_as(key, false, act)
     }
 
-    /// The same for what does no harm if it is done twice: where nobody knows what came of it, `act` is just called again.
+    /// Like [`step`](Self::step), for an action that is safe to repeat. If the outcome of an earlier attempt is
+    /// unknown, `act` is called again.
     pub fn idempotent_step<T, E>(&mut self, key: &str, act: impl FnOnce() -> Result<T, E>) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
@@ -289,12 +294,12 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         self.step_as(key, true, |_| act())
     }
 
-    /// Takes something in from the world: `read` is called, which asks for the time, the answer of a service or the words of a file,
-    /// and what it returns is stored before the program sees it. Asked again after a crash, it is the same, whatever the world says
-    /// by then. So workers that depend on it may run in mode `replay`.
+    /// Reads an external value, such as the time, a service response or the contents of a file. Calls `read` and
+    /// records its result before returning it. After a crash, the same key returns the recorded value, so a worker that
+    /// depends on it can run in mode `replay`.
     ///
-    /// It may be called again if a process dies in the middle, so let it only read. The key is one among those of
-    /// [`step`](Self::step).
+    /// `read` may run again if the process crashes during the call, so it must have no side effects. The key shares a
+    /// namespace with the keys of [`step`](Self::step).
     pub fn input<T, E>(&mut self, key: &str, read: impl FnOnce() -> Result<T, E>) -> Result<T, E>
     where
         T: Serialize + DeserializeOwned,
@@ -303,8 +308,9 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         self.idempotent_step(key, read)
     }
 
-    /// Waits for so long, crashes included: a process that comes to it again waits only for what is left. The key is one among those of
-    /// [`step`](Self::step). No `stall_timeout` ends a worker that sleeps.
+    /// Sleeps for `time` on a durable timer: after a crash, the same call waits only for the remaining time. The key
+    /// shares a namespace with the keys of [`step`](Self::step). A sleeping worker sends heartbeats, so `stall_timeout`
+    /// does not stop it.
     pub fn sleep(&mut self, key: &str, time: Duration) -> Result<(), Error> {
         let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let end = self.input(key, || Ok::<f64, Error>(now() + time.as_secs_f64()))?;
@@ -358,8 +364,8 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         })
     }
 
-    /// Gives something out to the world, at most 64 KiB of JSON. Whoever reads it with `rekindle session output` gets it once no
-    /// failure can undo it, and only once.
+    /// Emits an output of at most 64 KiB of JSON. `rekindle session output` shows it exactly once, as soon as no
+    /// failure can roll it back.
     pub fn output<T: Serialize + ?Sized>(&mut self, data: &T) -> Result<(), Error> {
         self.give("the output", &Outgoing::Output { data }, AROUND_OUTPUT)
     }
@@ -374,20 +380,20 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         line::write(&mut self.writer, &line)
     }
 
-    /// Says something of this role to whoever asks with `rekindle session query`, in place of what it said before: how far it is, for
-    /// example. At most 64 KiB of JSON.
+    /// Publishes a value, such as the role's progress, for `rekindle session query`. It replaces the previously
+    /// published value. The limit is 64 KiB of JSON.
     pub fn publish<T: Serialize + ?Sized>(&mut self, data: &T) -> Result<(), Error> {
-        self.give("what is published", &Outgoing::Publish { data }, AROUND_OUTPUT + 1)
+        self.give("the published value", &Outgoing::Publish { data }, AROUND_OUTPUT + 1)
     }
 
-    /// Writes a line to the supervisor's log. What does not fit into a line is cut off.
+    /// Writes a line to the agent's log. Text longer than one eighth of the line limit is truncated.
     pub fn log(&mut self, text: &str) -> Result<(), Error> {
         // In JSON a byte takes at most six.
         let text = &text[..text.floor_char_boundary(self.start.limits.line / 8)];
         self.write(&Outgoing::Log { text })
     }
 
-    /// Says that the worker gets on, though it has no event to do: for roles with a `stall_timeout` and long steps.
+    /// Sends a heartbeat. In a role with a `stall_timeout`, call it during long work between events.
     pub fn alive(&mut self) -> Result<(), Error> {
         self.write(&Outgoing::Alive)
     }
@@ -412,7 +418,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
                 ControlFlow::Continue(Incoming::Stop { why }) => return Err(Error::Stopped { why }),
                 ControlFlow::Continue(Incoming::Unknown) => {}
                 ControlFlow::Continue(other) => {
-                    let reason = "it answers nothing that was asked".to_owned();
+                    let reason = "it is not a response to the pending request".to_owned();
                     return Err(Error::BadLine { line: format!("{other:?}"), reason });
                 }
             }

@@ -127,9 +127,9 @@ fn code_that_does_not_fit_is_named() {
         assert!(written.is_empty());
         result.expect_err("it does not fit").to_string()
     };
-    assert!(fails(Mode::Checkpoint, "17").contains("does not know the state `17`"));
+    assert!(fails(Mode::Checkpoint, "17").contains("does not define the state `17`"));
     let text = fails(Mode::Stateless, "1|4");
-    assert!(text.contains("recovery mode `checkpoint`, and the role runs in mode `stateless`"), "{text}");
+    assert!(text.contains("recovery mode `checkpoint`, but the role runs in mode `stateless`"), "{text}");
     let input = [start(Mode::Restart, "1|4", &Value::Null), message("Seller", "weather", &Value::Null)];
     let (result, _) = play(&input, |at| shop_customer::play(Customer::default(), at));
     let error = result.expect_err("there is no weather").downcast::<Error>().expect("ours");
