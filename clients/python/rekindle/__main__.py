@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator
 
 from . import codecs
+from .codecs.plain import JsonText
 from .errors import PayloadError, RekindleError, UsageError
 from .loader import load
 from .tracebacks import user_traceback
@@ -117,7 +118,7 @@ def _json(option: str, text: str | None) -> object:
         if text and text.startswith("@"):
             with open(text[1:], encoding="utf-8") as file:
                 text = file.read()
-        return json.loads(text) if text else None
+        return JsonText(text) if text and json.loads(text) is not None else None
     except (OSError, ValueError) as error:
         raise PayloadError(f"{option} is neither JSON nor a readable @FILE with JSON: {error}") from None
 

@@ -11,14 +11,14 @@ import types
 import typing
 from collections import abc
 from collections.abc import Callable
-from contextvars import ContextVar
 from datetime import date, time, timedelta
 from enum import Enum
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from typing import Any, get_args, get_origin
 
 from ..durations import seconds
 from ..errors import PayloadError, summary
+from . import digits
 from .envelope import Body
 from .plain import TEXT_TYPES, lineage
 
@@ -42,42 +42,12 @@ class _Mismatch(Exception):
         self.path = ""
 
 
-class _NeedsDigits(Exception):
-    """A JSON number is to become a `Decimal`, and the parser has rounded it to a float."""
-
-
-_digits: ContextVar[dict[int, tuple[float, str]] | None] = ContextVar("rekindle_digits", default=None)
-"""The floats of the value that is being converted, by identity, with their text. Empty if there is no text."""
-
-
 def convert(value: Any, annotation: Any, source: Body | None = None) -> Any:
     """Converts parsed JSON to `annotation`, or raises a `PayloadError` that names the offending field.
 
-    `source` is the JSON text. It is parsed a second time only if the digits of a number are needed.
+    `source` is the JSON text, which has the exact digits of numbers.
     """
-    try:
-        return _convert(value, annotation)
-    except _NeedsDigits:
-        digits: dict[int, tuple[float, str]] = {}
-
-    def parse_float(text: str) -> float:
-        number = float(text)
-        digits[id(number)] = (number, text)
-        return number
-
-    token = _digits.set(digits)
-    try:
-        return _convert(value if source is None else json.loads(source, parse_float=parse_float), annotation)
-    finally:
-        _digits.reset(token)
-
-
-def _as_written(value: Any) -> str:
-    if type(value) is not float:
-        return str(value)
-    if (digits := _digits.get()) is None:
-        raise _NeedsDigits
-    return digits[id(value)][1] if id(value) in digits else str(value)
+    return digits.convert(_convert, value, annotation, source)
 
 
 def _convert(value: Any, annotation: Any) -> Any:
@@ -175,7 +145,7 @@ def _scalar(cls: Any, strict: bool) -> Decoder:
         accepted, build = (int, float, str), lambda value: timedelta(seconds=seconds(value))
     elif names & TEXT_TYPES:
         numeric = not strict and hasattr(cls, "__abs__")
-        accepted, build = (str, int, float) if numeric else (str,), lambda value: cls(_as_written(value))
+        accepted, build = (str, int, float) if numeric else (str,), lambda value: cls(digits.as_written(value))
     elif issubclass(cls, bytes | bytearray):
         accepted, build = (
             (bytes,) if strict else (bytes, str),
@@ -359,10 +329,13 @@ def _pydantic(annotation: Any) -> Decoder:
     # A field whose aliases differ is written under its name. pydantic reads that from version 2.11 on.
     reads_names = "by_name" in inspect.signature(adapter.validate_python).parameters
     options: dict[str, Any] = {"by_name": True} if reads_names else {}
+    validate: Decoder = partial(adapter.validate_python, strict=False, **options)
+    if digits.has_decimal(adapter.core_schema):
+        validate = partial(digits.validate, validate)
 
     def decode(value: Any) -> Any:
         try:
-            return adapter.validate_python(value, strict=False, **options)
+            return validate(value)
         except ValidationError as error:
             problems = (
                 f"`{'.'.join(map(str, e['loc'])) or _name(annotation)}`: {e['msg']}" for e in error.errors()[:5]

@@ -28,6 +28,10 @@ _NO_VALUE: Encoded = ("", ())
 _JSON_TYPES = frozenset({dict, list, tuple, str})
 
 
+class JsonText(str):
+    """A whole payload that is already JSON. Parsing and encoding it again would round its numbers."""
+
+
 def _refuse(value: Any) -> Any:
     raise TypeError
 
@@ -56,6 +60,8 @@ def encode(value: Any) -> Encoded:
             return JSON, ("".join(_dump_json(value, 0)).encode(),)
         except (TypeError, ValueError, RecursionError):
             pass
+    if type(value) is JsonText:
+        return JSON, (value.encode(errors="backslashreplace"),)
     try:
         try:
             writer = Writer()
