@@ -115,11 +115,14 @@ class Context:
         Raises:
             PayloadError: The payload cannot be encoded or exceeds 256 MiB.
         """
-        instance = self._enter("send", while_cancelled=False)
         encoded = codecs.check_size(codecs.encode(payload), "the message", codecs.MESSAGE_BYTES)
+        await self._send_encoded(to, label, encoded)
+
+    def _send_encoded(self, to: str, label: str, encoded: codecs.Encoded) -> Awaitable[None]:
+        instance = self._enter("send", while_cancelled=False)
         fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
         instance.progress.note_call()
-        await instance.emit(fields, encoded)
+        return instance.emit(fields, encoded)
 
     @overload
     async def receive(self, from_: str | None, type: type[T], *, timeout: Duration | None = None) -> Message[T]: ...
@@ -177,7 +180,8 @@ class Context:
 
         Args:
             family: The pool. The protocol supplies the labels.
-            items: Must yield the same items on replay. After a checkpoint, those already sent are skipped.
+            items: Must yield the same items on replay. After a checkpoint, those already sent are skipped. A
+                synchronous generator is read one item ahead, while all members are busy.
             type: Decodes the replies.
             state: `dispatch` checkpoints by itself if it is the role's first call. Otherwise pass the state with which
                 the role returns to this call, as to `checkpoint`.

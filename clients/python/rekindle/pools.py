@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import AsyncIterable, AsyncIterator, Iterable
+from collections.abc import AsyncIterable, Iterable
 from dataclasses import dataclass, field
-from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from .errors import UsageError
 from .message import Message
 from .worker import batches
+from .worker.sources import Source
 
 if TYPE_CHECKING:
     from .context import Context
     from .worker.instance import Instance
-
-_END = object()
 
 
 @dataclass
@@ -43,32 +41,39 @@ async def dispatch(
         )
     progress = instance.progress
     # A role resumes from its first line, so it may save here only if it knows how to come back.
-    is_first = not progress.has_called_agent and (progress.dispatching is not None or not progress.checkpoint_calls)
+    is_first = not progress.calls and (progress.dispatching is not None or not progress.checkpoint_calls)
     may_save = state is not ... or is_first
-    saved = progress.resume_dispatch() or ((), 0)
+    saved = progress.begin_dispatch() or ((), 0)
     position = _Position(deque(saved[0]), *saved[1:])
     if position.size != size:
         # At the start and after a resize, every lane is at the head of its loop.
         members = () if pool["asks_first"] else (f"{family}[{index}]" for index in range(1, size + 1))
         position = _Position(deque(members), size, position.taken, size=size)
-    source = _from(items, position.taken)
+    source = Source(items)
+    if position.taken:
+        await source.skip(position.taken)
+        # The role that saved the checkpoint had come this far.
+        source.read_ahead()
     replies: list[tuple[int, Message[Any]]] = []
     while True:
         while position.free:
-            requests = instance.requests_made
-            member, item = position.free.popleft(), await anext(source, _END)
-            # A source that runs steps cannot be skipped forward, because that would run them again.
-            may_save &= instance.requests_made == requests
-            if item is _END:
+            calls = progress.calls
+            member, item = position.free.popleft(), await source.take()
+            # A source that runs steps or emits outputs cannot be skipped forward, because that would repeat them.
+            may_save &= progress.calls == calls
+            if item is None:
                 await ctx.send(member, pool["stop"])
                 position.holding.pop(member, None)
                 position.active -= 1
             else:
-                await ctx.send(member, pool["item"], item)
+                await ctx._send_encoded(member, pool["item"], item)
                 position.holding[member] = position.taken
                 position.taken += 1
         if not position.active:
             return [message for _, message in sorted(replies, key=lambda reply: reply[0])]
+        if source.reads_ahead:
+            # This runs after the frames have been written, and before any answer is read.
+            instance.loop.call_soon(source.read_ahead)
         for header, body in await batches.receive(instance, family, "available"):
             sender = header["from"]
             if header.get("content_type") and sender in position.holding:
@@ -84,15 +89,3 @@ async def dispatch(
                 await ctx.checkpoint(None if state is ... else state)
             finally:
                 progress.dispatching = None
-
-
-async def _from(items: Iterable[Any] | AsyncIterable[Any], skipped: int) -> AsyncIterator[Any]:
-    if isinstance(items, AsyncIterable):
-        async for item in items:
-            if skipped:
-                skipped -= 1
-            else:
-                yield item
-    else:
-        for item in islice(items, skipped, None):
-            yield item

@@ -92,11 +92,6 @@ class Instance:
         self.write(f'{{"type":"{kind}","request":{self.next_request()}{fields}}}', parts)
         return self._requests
 
-    @property
-    def requests_made(self) -> int:
-        """How many requests this instance has sent."""
-        return self._requests
-
     def next_request(self) -> int:
         """Returns the number of a request that the caller is about to send."""
         self._requests += 1

@@ -28,6 +28,8 @@ class Progress:
     """What the SDK knows of a role's position."""
 
     def __init__(self, start: Header) -> None:
+        self.calls = 0
+        """This incarnation's calls that the agent records."""
         self.checkpoint_calls = 0
         self.taken = 0
         """Branches that the runtime has taken for the role. The rounds that they ended are hidden from it."""
@@ -38,9 +40,9 @@ class Progress:
         self._uuids = 0
         self._tasks = 0
         self._random: Random | None = None
-        self._called_agent = False
-        self._loop_comes_first = False
-        """The role did not call the agent before its first `ctx.checkpoint`."""
+        self._loop_comes_first: bool | None = None
+        """The role did not call the agent before its first `ctx.checkpoint` or `ctx.dispatch`. None until then."""
+        self._dispatch_draws: tuple[int, Any] = (0, None)
         self._saved_draws: tuple[int, Any] | None = None
         self._directory: SavedDirectory | None = None
 
@@ -61,16 +63,11 @@ class Progress:
         owner = crc32(f"{self._start['session']}/{self._start['role']}".encode())
         return hash((owner, self.checkpoint_calls, self._tasks))
 
-    @property
-    def has_called_agent(self) -> bool:
-        """Whether this incarnation has made a call that the agent records."""
-        return self._called_agent
-
     def note_call(self) -> None:
         """Notes a call that the agent records."""
-        if not self._called_agent:
-            self._called_agent = True
-            if self._saved_draws is not None and self._loop_comes_first:
+        self.calls += 1
+        if self._saved_draws is not None:
+            if self._loop_comes_first:
                 self._load_draws(*self._saved_draws)
             self._saved_draws = None
 
@@ -104,21 +101,26 @@ class Progress:
             self._load_draws(*self._saved_draws)
             self._saved_draws = None
             return False
-        if not self.checkpoint_calls:
-            self._loop_comes_first = not self._called_agent
+        self._enter_loop()
         self.checkpoint_calls += 1
         self._occurrences.clear()
         return True
 
-    def resume_dispatch(self) -> tuple[Any, ...] | None:
-        """Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once."""
+    def begin_dispatch(self) -> tuple[Any, ...] | None:
+        """Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once.
+
+        Its checkpoints save the draws as they are now, because a restored role reads the items again from the first.
+        """
         position, self.dispatching = self.dispatching, None
         if position is not None and self._saved_draws is not None:
             self.pass_checkpoint()
+        self._enter_loop()
+        self._dispatch_draws = self._draws()
         return position
 
     def save(self, state: Any, directory: bytes | None, compensations: list[Compensation]) -> Encoded:
         """Encodes a checkpoint."""
+        uuids, random = self._draws() if self.dispatching is None else self._dispatch_draws
         record = {
             "state": state,
             "directory": directory,
@@ -126,8 +128,8 @@ class Progress:
             "loop_comes_first": self._loop_comes_first,
             "taken": self.taken,
             "dispatching": self.dispatching,
-            "uuids": self._uuids,
-            "random": self._random and self._random.getstate(),
+            "uuids": uuids,
+            "random": random,
             "compensations": [compensation.for_checkpoint() for compensation in compensations],
         }
         return codecs.check_size(exact.encode(record), "the checkpoint")
@@ -162,6 +164,13 @@ class Progress:
         """Deletes the restored directory."""
         if self._directory is not None:
             self._directory.delete()
+
+    def _enter_loop(self) -> None:
+        if self._loop_comes_first is None:
+            self._loop_comes_first = not self.calls
+
+    def _draws(self) -> tuple[int, Any]:
+        return self._uuids, self._random and self._random.getstate()
 
     def _load_draws(self, uuids: int, random: Any) -> None:
         self._uuids = uuids
