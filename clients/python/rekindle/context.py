@@ -15,7 +15,7 @@ from .errors import Aborted, Timeout, UsageError, printable
 from .message import Message, member_index
 from .retry import Retry
 from .worker import batches
-from .worker.compensations import Compensation
+from .worker.compensations import Compensation, needed_keywords
 from .worker.introspection import Answer
 from .worker.scope import current_step
 from .worker.steps import Step
@@ -120,7 +120,13 @@ class Context:
 
     def _send_encoded(self, to: str, label: str, encoded: codecs.Encoded) -> Awaitable[None]:
         instance = self._enter("send", while_cancelled=False)
-        fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
+        try:
+            fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
+        except TypeError:
+            raise UsageError(
+                "the receiver and the label must be strings, as in `ctx.send(to, label, payload)`, "
+                f"but have the types `{type(to).__name__}` and `{type(label).__name__}`"
+            ) from None
         instance.progress.note_call()
         return instance.emit(fields, encoded)
 
@@ -326,19 +332,23 @@ class Context:
             idempotent: If a crash interrupts the step, run it again.
             unknown: If a crash interrupts the step, call this with the same arguments and use its result.
             compensate: Undoes the step if the session is cancelled, times out or fails. It receives the step's result,
-                followed by `args` if it requires them, and must be idempotent.
+                followed by `args` and `kwargs` if it requires them, and must be idempotent.
 
         Raises:
             OutcomeUnknown: A crash interrupted the step, and neither `idempotent` nor `unknown` is given.
             StepError: `fn` raised an exception that cannot be recorded as it is.
             PayloadError: The result cannot be saved.
+            UsageError: `compensate` does not accept those arguments. The step has not run.
         """
         instance = self._enter("step")
         if not callable(fn):
             raise UsageError(f'step {key!r} needs a function, not {fn!r}: write `ctx.step("name", function, argument)`')
         if not (unknown is None or callable(unknown)) or not (compensate is None or callable(compensate)):
             raise UsageError(f"step {key!r}: `unknown` and `compensate` must be functions")
+        if not (retry is None or isinstance(retry, Retry | int | float)):
+            raise UsageError(f"step {key!r}: `retry` must be a `rekindle.Retry(...)` or a number, but is {retry!r}")
         name = printable(str(key)[:200])
+        undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
         step = Step(instance, instance.progress.key(f"step/{key}"), name, fn, args)
         step.keywords, step.idempotent, step.unknown = kwargs, idempotent, unknown
         if retry:
@@ -348,7 +358,7 @@ class Context:
         if compensate is not None:
             undo = (step.key, name, compensate, args)
             step.on_success = lambda order, content_type, body: instance.compensations.append(
-                Compensation(*undo, order, content_type, bytes(body))
+                Compensation(*undo, order, content_type, bytes(body), undo_keywords)
             )
         step.begin_attempt()
         try:

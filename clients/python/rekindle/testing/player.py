@@ -89,7 +89,11 @@ class Player:
 
     def describe_waits(self) -> str:
         """Completes "it waits for"."""
-        return " and ".join(map(_describe_request, self.requests.values())) or "something outside the session"
+        waits = list(map(_describe_request, self.requests.values()))
+        instance = self.host.instances.get(self.instance)
+        if instance is not None and instance in introspection.instances_with_timers(self.host.loop):
+            waits.append("a timer of asyncio, which is neither durable nor skipped (use `ctx.sleep`)")
+        return " and ".join(waits) or "something outside the session"
 
 
 def _describe_request(header: Header) -> str:

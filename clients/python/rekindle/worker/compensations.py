@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..codecs import Encoded, exact
-from ..errors import PayloadError
+from ..errors import PayloadError, UsageError
 from .steps import Step
 
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ class Compensation(NamedTuple):
     order: int
     content_type: str
     body: bytes
+    keywords: dict[str, Any] = {}
 
     async def run(self, instance: Instance) -> None:
         """Runs the function as an idempotent step."""
@@ -31,7 +32,7 @@ class Compensation(NamedTuple):
         result = (exact.decode(self.content_type, self.body),) if takes_result else ()
         arguments = result + (self.arguments if takes_arguments else ())
         step = _CompensatingStep(instance, f"undo/{self.key}", f"compensate {self.name}", self.function, arguments)
-        step.compensates = self.order
+        step.keywords, step.compensates = self.keywords, self.order
         step.begin_attempt()
         await step.answer
 
@@ -43,7 +44,7 @@ class Compensation(NamedTuple):
         """
         fields = tuple(self if self._parameters()[1] else self._replace(arguments=(None,) * len(self.arguments)))
         try:
-            exact.encode(fields[2:4])
+            exact.encode((*fields[2:4], self.keywords))
         except PayloadError as error:
             raise PayloadError(
                 f"the compensation of step `{self.name}` cannot be saved in a checkpoint: {error}; "
@@ -52,24 +53,48 @@ class Compensation(NamedTuple):
         return fields
 
     def _parameters(self) -> tuple[bool, bool]:
-        """Whether the function takes the step's result, and whether it takes the step's arguments."""
-        try:
-            signature = inspect.signature(self.function)
-        except (TypeError, ValueError):
-            return True, False
-        count = len(self.arguments)
-        for choice, needed in (
-            ((True, False), 1),
-            ((True, True), 1 + count),
-            ((False, False), 0),
-            ((False, True), count),
-        ):
-            try:
-                signature.bind(*[None] * needed)
-            except TypeError:
-                continue
-            return choice
+        return _parameters(self.function, len(self.arguments), self.keywords) or (True, False)
+
+
+def needed_keywords(
+    step: str, function: Callable[..., Any], arguments: tuple[Any, ...], keywords: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Returns the step's keyword arguments without which `function` cannot be called.
+
+    Raises:
+        UsageError: It cannot undo the step. That would otherwise show only when the session is already failing.
+    """
+    name = getattr(function, "__name__", "compensate")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise UsageError(f"step `{step}`: `{name}` is a generator function, so calling it would undo nothing")
+    if _parameters(function, len(arguments), ()) is not None:
+        return {}
+    signature = inspect.signature(function)
+    needed = {key: value for key, value in keywords.items() if key in signature.parameters}
+    if _parameters(function, len(arguments), needed) is not None:
+        return needed
+    # A decorator may supply the missing arguments.
+    if inspect.signature(function, follow_wrapped=False) != signature:
+        return {}
+    raise UsageError(
+        f"step `{step}`: the compensation `{name}{signature}` cannot be called as `{name}(result, *args)` with the "
+        f"step's {len(arguments)} positional arguments; bind its other parameters with `functools.partial`"
+    )
+
+
+def _parameters(function: Callable[..., Any], count: int, keywords: Iterable[str]) -> tuple[bool, bool] | None:
+    """Whether the function takes the step's result, and whether it takes its `count` arguments. None if nothing fits."""
+    try:
+        signature = inspect.signature(function)
+    except (TypeError, ValueError):
         return True, False
+    for takes_result, takes_arguments in ((True, False), (True, True), (False, False), (False, True)):
+        try:
+            signature.bind(*[None] * (takes_result + takes_arguments * count), **dict.fromkeys(keywords))
+        except TypeError:
+            continue
+        return takes_result, takes_arguments
+    return None
 
 
 class _CompensatingStep(Step):

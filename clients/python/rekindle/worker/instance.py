@@ -15,7 +15,7 @@ from ..codecs import failures
 from ..codecs.envelope import Body, Encoded, Part
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary
-from . import introspection
+from . import introspection, mistakes
 from .compensations import Compensation
 from .connection import Header
 from .introspection import Answer
@@ -299,6 +299,8 @@ class Instance:
         self.closed = failure is not None and terminal is None and not self._stopping()
         if self.cancelled:
             await self._finish_cleanup()
+        elif self._tasks and failure is None:
+            mistakes.report_unstarted_tasks(self, self._tasks)
         if self._tasks or self.steps:
             await self._finish_tasks()
             for step in list(self.steps.values()):

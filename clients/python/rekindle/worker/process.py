@@ -13,7 +13,7 @@ import threading
 
 from ..errors import UsageError
 from ..loader import load
-from . import buffers, debugger, logs, tasks
+from . import buffers, debugger, logs, mistakes, tasks
 from .connection import Connection
 from .host import Host
 
@@ -27,12 +27,13 @@ def serve(file: str) -> None:
         sys.stdout.reconfigure(line_buffering=True)
     debugger.install()
     # The runtime inspects the standard loop, so an event loop policy of the app does not apply.
-    loop = asyncio.SelectorEventLoop()
+    loop = mistakes.WorkerLoop()
     asyncio.set_event_loop(loop)
     # The app may import the function by name.
     tasks.order_as_completed()
     app = load(file)
     logs.install(loop)
+    mistakes.report_missing_awaits()
     connection = Connection(stream, loop)
     host = Host(app, loop, connection.write)
     if role := os.environ.get("REKINDLE_WORKER_ROLE"):

@@ -1,0 +1,82 @@
+"""Warns in the session's log of code that runs without an error, but loses work or is not durable."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import os
+import re
+import warnings
+from collections.abc import Callable, Iterable
+from contextvars import Context
+from functools import partial
+from typing import TYPE_CHECKING, Any
+from weakref import WeakSet, ref
+
+from ..errors import printable
+from .scope import current_instance
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVarTuple, Unpack
+
+    from .instance import Instance
+
+    Ts = TypeVarTuple("Ts")
+
+_NEVER_AWAITED = r"coroutine 'Context\.(\w+)' was never awaited"
+_LONG_TIMER_SECONDS = 60
+
+
+class WorkerLoop(asyncio.SelectorEventLoop):
+    """Warns once per instance that stays in `asyncio.sleep`, `wait_for` or `timeout` for long, outside a step."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._warned: WeakSet[Instance] = WeakSet()
+
+    def call_at(
+        self, when: float, callback: Callable[[Unpack[Ts]], object], *args: Unpack[Ts], context: Context | None = None
+    ) -> asyncio.TimerHandle:
+        """Every timer of asyncio is set here."""
+        timer = super().call_at(when, callback, *args, context=context)
+        instance = current_instance.get() if context is None else context.get(current_instance)
+        if instance is not None and (delay := when - self.time()) > _LONG_TIMER_SECONDS:
+            check = partial(self._warn, ref(timer), ref(instance), delay)
+            super().call_at(self.time() + _LONG_TIMER_SECONDS, check, context=Context())
+        return timer
+
+    def _warn(self, timer_ref: ref[asyncio.TimerHandle], instance_ref: ref[Instance], delay: float) -> None:
+        timer, instance = timer_ref(), instance_ref()
+        if timer is not None and not timer.cancelled() and instance is not None and instance not in self._warned:
+            self._warned.add(instance)
+            instance.log(
+                "warning",
+                f"the role waits on a timer of asyncio ({delay:.0f} s), which starts again after each crash; "
+                "use `ctx.sleep`, or the `timeout=` of `ctx.receive` or `ctx.step`",
+            )
+
+
+def report_missing_awaits() -> None:
+    """Copies Python's warning about a call of the context without `await` to the session's log."""
+    original = warnings.showwarning
+
+    def show(message: Any, category: Any, filename: str, lineno: int, file: Any = None, line: Any = None) -> None:
+        instance = current_instance.get()
+        if instance is not None and (call := re.match(_NEVER_AWAITED, str(message))):
+            place = printable(f"{os.path.basename(filename)}:{lineno}")
+            instance.log("warning", f"{place}: `ctx.{call[1]}` did nothing, because it lacks `await`")
+        original(message, category, filename, lineno, file, line)
+
+    warnings.showwarning = show
+    # By default only the first session in each process would get the warning.
+    warnings.filterwarnings("always", _NEVER_AWAITED, RuntimeWarning, append=True)
+
+
+def report_unstarted_tasks(instance: Instance, tasks: Iterable[asyncio.Task[Any]]) -> None:
+    """Warns of the tasks that a returning role has created, but has given no chance to start."""
+    for task in tasks:
+        coroutine = task.get_coro()
+        if inspect.iscoroutine(coroutine) and inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+            instance.log(
+                "warning", f"the task `{coroutine.__qualname__}` never ran, because the role returned; await it first"
+            )
