@@ -10,7 +10,7 @@ from functools import cached_property
 
 from ..app import App
 from ..codecs.envelope import Body, Part
-from . import introspection, tasks
+from . import introspection, primitives, tasks
 from .connection import Header
 from .idle import IdleSweeper
 from .instance import Instance
@@ -41,6 +41,7 @@ class Host:
         self._settling: dict[Instance, int] = {}
         loop.set_task_factory(tasks.create)
         tasks.order_as_completed()
+        primitives.track()
 
     @cached_property
     def threads(self) -> Executor:

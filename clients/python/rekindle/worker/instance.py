@@ -61,6 +61,8 @@ class Instance:
         """While positive, the role is at a place to which it could not return from a checkpoint."""
         self.stops_at_checkpoint = False
         """The role continues in another process after its next checkpoint."""
+        self.awaits_foreign_futures = False
+        """It has passed `asyncio.as_completed` a future that is not a task, and that a thread may resolve."""
         self.cancelled = False
         self.closed = False
         """The role's code may no longer call the agent, because the instance has failed or ended."""
@@ -219,7 +221,9 @@ class Instance:
     def is_blocked(self) -> bool:
         """Whether every task waits for the agent, directly or through other tasks of the instance."""
         tasks = self._tasks
-        return not self._answers and all(introspection.waits_for_agent(task, tasks) for task in (self._main, *tasks))
+        if self._answers:
+            return False
+        return all(introspection.waits_for_agent(task, self, tasks) for task in (self._main, *tasks))
 
     def notify(self) -> None:
         """Wakes the main task if it waits for steps, tasks or `cancel`."""

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Any
 
+from . import primitives
 from .scope import current_instance
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ def instances_with_timers(loop: Any) -> set[Instance | None]:
     return {handle._context.get(current_instance) for handle in loop._scheduled if not handle.cancelled()}
 
 
-def waits_for_agent(task: Any, siblings: Collection[Any]) -> bool:
+def waits_for_agent(task: Any, instance: Instance, siblings: Collection[Any]) -> bool:
     """Whether `task` waits only for the agent or for `siblings`. False if that cannot be established."""
 
     def internal(future: Any) -> bool:
@@ -58,6 +59,8 @@ def waits_for_agent(task: Any, siblings: Collection[Any]) -> bool:
     frame, coroutine = None, task.get_coro()
     while hasattr(coroutine, "cr_frame"):
         frame, coroutine = coroutine.cr_frame, coroutine.cr_await
+        if frame is not None and frame.f_globals.get("__name__") in ("asyncio.locks", "asyncio.queues"):
+            return primitives.is_owned_by(frame.f_locals.get("self"), instance)
     if frame is None:
         return False
     module = frame.f_globals.get("__name__")

@@ -44,8 +44,10 @@ def order_as_completed() -> None:
 
     @functools.wraps(original)
     def as_completed(fs: Any, **options: Any) -> Any:
-        if current_instance.get() is not None and not asyncio.isfuture(fs) and not asyncio.iscoroutine(fs):
+        instance = current_instance.get()
+        if instance is not None and not asyncio.isfuture(fs) and not asyncio.iscoroutine(fs):
             fs = [asyncio.ensure_future(awaitable) for awaitable in dict.fromkeys(fs)]
+            instance.awaits_foreign_futures |= not all(isinstance(future, RoleTask) for future in fs)
         return original(fs, **options)
 
     vars(asyncio)["as_completed"] = as_completed

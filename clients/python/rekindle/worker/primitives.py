@@ -1,0 +1,57 @@
+"""Records which instance created each of asyncio's locks and queues.
+
+Only the role's own tasks can release a primitive that its code created, so a task that waits for one does not keep the
+session in memory. That does not hold for a global primitive, or for one of a library, which may stand for a socket.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import os
+import sys
+from typing import TYPE_CHECKING, Any
+
+from .scope import current_instance
+
+if TYPE_CHECKING:
+    from .instance import Instance
+
+_CLASSES = (asyncio.Event, asyncio.Lock, asyncio.Condition, asyncio.Semaphore, asyncio.BoundedSemaphore, asyncio.Queue)
+_OWNER = "_rekindle_instance"
+
+
+@functools.cache
+def track() -> None:
+    """Wraps the constructors. Code outside roles is not affected."""
+    for cls in _CLASSES:
+        _track(cls)
+
+
+def is_owned_by(primitive: object, instance: Instance) -> bool:
+    """Whether only the tasks of `instance` can release `primitive`."""
+    return getattr(primitive, _OWNER, None) == instance.id and not instance.awaits_foreign_futures
+
+
+def _track(cls: Any) -> None:
+    original = cls.__init__
+
+    @functools.wraps(original)
+    def initialise(self: Any, *arguments: Any, **keywords: Any) -> None:
+        original(self, *arguments, **keywords)
+        instance = current_instance.get()
+        if instance is not None and _is_role_code(sys._getframe(1).f_globals, instance):
+            setattr(self, _OWNER, instance.id)
+
+    cls.__init__ = initialise
+
+
+def _is_role_code(module: dict[str, Any], instance: Instance) -> bool:
+    # `as_completed` waits on a queue.
+    if module.get("__name__") == "asyncio.tasks":
+        return True
+    source, file = instance.host.app.source, module.get("__file__")
+    if source is None or file is None:
+        return False
+    directory = os.path.join(os.path.dirname(source), "")
+    return bool(file.startswith(directory) and "-packages" + os.sep not in file[len(directory) :])
