@@ -11,14 +11,14 @@ import types
 import typing
 from collections import abc
 from collections.abc import Callable
-from datetime import date, time, timedelta
+from datetime import date, datetime, time, timedelta
 from enum import Enum
 from functools import cache, lru_cache, partial
 from typing import Any, get_args, get_origin
 
 from ..durations import seconds
 from ..errors import PayloadError, summary
-from . import digits
+from . import digits, plain
 from .envelope import Body
 from .plain import TEXT_TYPES, lineage
 
@@ -140,7 +140,7 @@ def _scalar(cls: Any, strict: bool) -> Decoder:
     if issubclass(cls, Enum):
         accepted, build = (str, int, float, bool, list), lambda value: _member(cls, value)
     elif issubclass(cls, date | time):
-        accepted, build = (str,), lambda text: cls.fromisoformat(text.replace("Z", "+00:00"))
+        accepted, build = (str,), lambda text: _moment(cls, text, strict)
     elif issubclass(cls, timedelta):
         accepted, build = (int, float, str), lambda value: timedelta(seconds=seconds(value))
     elif names & TEXT_TYPES:
@@ -176,7 +176,20 @@ def _scalar(cls: Any, strict: bool) -> Decoder:
 
 
 def _member(cls: type[Enum], value: Any) -> Enum:
-    return cls(tuple(value) if type(value) is list else value)
+    try:
+        return cls(tuple(value) if type(value) is list else value)
+    except ValueError:
+        # JSON has another type for values such as a `Decimal`.
+        for member in cls:
+            if plain.encode(member) == plain.encode(value):
+                return member
+        raise
+
+
+def _moment(cls: Any, text: str, strict: bool) -> Any:
+    if strict and issubclass(cls, datetime) and len(text) <= len("2000-01-01"):
+        raise ValueError("it is a date")
+    return cls.fromisoformat(text.replace("Z", "+00:00"))
 
 
 def _literal(annotation: Any) -> Decoder:

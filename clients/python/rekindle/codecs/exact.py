@@ -17,7 +17,7 @@ from functools import lru_cache, partial
 from typing import Any
 
 from ..errors import PayloadError, summary
-from . import envelope
+from . import envelope, generics, responses
 from .envelope import JSON, TAG, Body, Encoded, Writer
 from .plain import TEXT_TYPES, lineage, unsupported
 from .references import name_of, resolve, variable_of
@@ -73,6 +73,13 @@ def _walk(value: Any, writer: Writer) -> Any:
     return _encoder(cls)(value, writer)
 
 
+@dataclasses.dataclass
+class _Rebuilt:
+    """Stands for the value that `call` returns."""
+
+    call: Callable[[], Any]
+
+
 def _call(arguments: Callable[[Any], Iterable[Any]]) -> Encoder:
     """Encodes a value as a call of its class."""
     return lambda value, writer: writer.tag("call", name_of(type(value)), _walk(list(arguments(value)), writer))
@@ -116,13 +123,21 @@ def _exception(error: BaseException, writer: Writer) -> Any:
     if hasattr(error, "exceptions") and "builtins.BaseExceptionGroup" in lineage(type(error)):
         arguments = (arguments[0], list(error.exceptions))
     attributes = {}
-    for name, value in vars(error).items():
+    for name, value in (_slots(error) | vars(error)).items():
+        if call := responses.describe(value):
+            value = _Rebuilt(call)
         try:
             encode(value)
         except PayloadError:
             continue
         attributes[name] = value
     return writer.tag("exception", name_of(type(error)), _walk(list(arguments), writer), _walk(attributes, writer))
+
+
+def _slots(error: BaseException) -> dict[str, Any]:
+    members = (item for base in type(error).__mro__ if "__slots__" in vars(base) for item in vars(base).items())
+    names = [name for name, member in members if isinstance(member, types.MemberDescriptorType)]
+    return {name: getattr(error, name) for name in names if hasattr(error, name)}
 
 
 def _validation_fields(error: Any) -> Iterable[Any]:
@@ -161,6 +176,7 @@ _ENCODERS: dict[type, Encoder] = {
     types.BuiltinFunctionType: _reference,
     types.MethodType: _method,
     partial: _tagged("partial", lambda value: (value.func, list(value.args), value.keywords)),
+    _Rebuilt: _tagged("rebuilt", lambda value: [value.call]),
 }
 
 
@@ -179,7 +195,7 @@ def _encoder(cls: type) -> Encoder:
     if issubclass(cls, BaseException):
         return _exception
     if "pydantic.BaseModel" in names:
-        return _tagged("state", lambda value: (name_of(cls), value.__getstate__()))
+        return _tagged("state", lambda value: (generics.describe(cls), value.__getstate__()))
     if dataclasses.is_dataclass(cls) and not issubclass(cls, dict | list | set | tuple | str | int | float):
         return _tagged("object", lambda value: (name_of(cls), _attributes(value)))
     if issubclass(cls, tuple) and hasattr(cls, "_fields"):
@@ -210,8 +226,8 @@ def _object(name: str, attributes: dict[str, Any]) -> Any:
     return value
 
 
-def _state(name: str, state: Any) -> Any:
-    cls = resolve(name)
+def _state(description: Any, state: Any) -> Any:
+    cls = generics.build(description)
     value = cls.__new__(cls)
     value.__setstate__(state)
     return value
@@ -238,7 +254,11 @@ def _build_exception(name: str, arguments: list[Any], attributes: dict[str, Any]
     except TypeError:
         error = cls.__new__(cls, *arguments)
     base.__init__(error, *arguments)
-    vars(error).update(attributes)
+    for attribute, value in attributes.items():
+        if isinstance(getattr(cls, attribute, None), types.MemberDescriptorType):
+            BaseException.__setattr__(error, attribute, value)
+        else:
+            vars(error)[attribute] = value
     if "urllib.HTTPError" in lineage(cls):
         # It is also a file, and without one it raises KeyError for any missing attribute. The body is not recorded.
         fields = (attributes.get(field) for field in ("url", "code", "msg", "hdrs"))
@@ -266,6 +286,7 @@ _KINDS: dict[str, Callable[..., Any]] = {
     "namedtuple": lambda name, items: tuple.__new__(resolve(name), items),
     "object": _object,
     "partial": lambda function, arguments, keywords: partial(function, *arguments, **keywords),
+    "rebuilt": lambda call: call(),
     "state": _state,
     "tuple": lambda *items: items,
     "validate": _validate,

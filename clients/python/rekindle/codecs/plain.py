@@ -146,7 +146,7 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
         return lambda value, _: {name: getattr(value, name) for name in fields}
     if "pydantic.BaseModel" in names:
         by_alias = not _has_write_only_alias(getattr(cls, "__pydantic_core_schema__", None))
-        return lambda value, _: value.model_dump(by_alias=by_alias, round_trip=True)
+        return lambda value, _: _dump_model(value, by_alias)
     if issubclass(cls, bytes | bytearray | memoryview):
         return lambda value, writer: writer.buffer("bytes", bytes(value))
     if "numpy.ndarray" in names and "numpy.MaskedArray" not in names:
@@ -171,6 +171,13 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
 
         return lambda value, _: to_jsonable_python(value)
     raise unsupported(cls)
+
+
+def _dump_model(model: Any, by_alias: bool) -> Any:
+    try:
+        return model.model_dump(by_alias=by_alias, round_trip=True)
+    except (TypeError, ValueError) as error:
+        raise PayloadError(f"cannot encode a value of type `{type(model).__qualname__}`: {summary(error)}") from None
 
 
 def _has_write_only_alias(schema: Any) -> bool:
