@@ -67,7 +67,7 @@ class AsyncClient:
         id: object = None,
         sizes: Mapping[str, int] | None = None,
         timeout: Duration | None = None,
-        delay: Duration | None = None,
+        delay: Duration | datetime | None = None,
         labels: Mapping[str, object] | None = None,
     ) -> AsyncHandle:
         """Starts a session, or returns the one that already has this id, running or finished."""
@@ -137,13 +137,24 @@ class AsyncHandle:
         return messages.session_info(await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id)))
 
     async def signal(
-        self, role: str, label: str, payload: Any = None, *, question: Question | int | None = None
+        self,
+        role: str,
+        label: str,
+        payload: Any = None,
+        *,
+        question: Question | int | None = None,
+        idempotency_key: object = None,
     ) -> None:
         """Sends a message as an external role.
 
-        It is buffered until the protocol allows it, unless it answers a `question`.
+        It is buffered until the protocol allows it, unless it answers a `question`. For up to ten minutes, the cluster
+        ignores further signals with the same role, label and `idempotency_key`.
         """
-        await _call(Attempts(self._router), "Signal", messages.signal(self.id, role, label, payload, question))
+        request = messages.signal(self.id, role, label, payload, question)
+        if idempotency_key is not None:
+            session = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
+            request.request_id = messages.keyed_request_id(request, session, idempotency_key)
+        await _call(Attempts(self._router), "Signal", request)
 
     def outputs(self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0) -> Items[Any]:
         """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import os
 import uuid
 from collections.abc import Iterable, Mapping
@@ -20,6 +22,7 @@ from ..errors import (
     SessionTerminated,
     SessionTimedOut,
     Unavailable,
+    printable,
 )
 from . import apps_pb2 as pb
 from .models import Question, Recovery, SessionInfo, Status, StepInfo
@@ -41,13 +44,17 @@ def start(
     id: object,
     sizes: Mapping[str, int] | None,
     timeout: Duration | None,
-    delay: Duration | None,
+    delay: Duration | datetime | None,
     labels: Mapping[str, object] | None,
 ) -> pb.AppStartRequest:
     """Builds the request of `start`."""
+    if isinstance(delay, datetime):
+        if delay.utcoffset() is None:
+            raise InvalidRequest(f"`delay` needs a time zone for {delay}: set `tzinfo`")
+        delay = delay - datetime.now(timezone.utc)
     return pb.AppStartRequest(
-        app=app.name if isinstance(app, App) else app,
-        id=str(uuid.uuid4() if id is None else id),
+        app=app.name if isinstance(app, App) else _text(app, "the app"),
+        id=_text(str(uuid.uuid4() if id is None else id), "the id"),
         input=_payload(input, "the input"),
         timeout_ms=0 if timeout is None else max(1, milliseconds(timeout, "timeout")),
         delay_ms=0 if delay is None else milliseconds(max(0, seconds(delay)), "delay"),
@@ -88,15 +95,26 @@ def signal(id: str, role: str, label: str, payload: Any, question: Question | in
     return pb.AppSignalRequest(
         request_id=os.urandom(16),
         id=id,
-        role=role,
-        label=label,
+        role=_text(role, "the role"),
+        label=_text(label, "the label"),
         payload=_payload(payload, "the signal"),
         question=number,
     )
 
 
+def keyed_request_id(request: pb.AppSignalRequest, session: pb.AppSession, key: object) -> bytes:
+    """Returns the same id for each repetition of a signal.
+
+    The cluster repeats its first reply to an id, even a rejection. The id therefore belongs to one run of a session
+    that exists: a signal that came before the session can be sent again.
+    """
+    identity = [session.id, session.started_ms, request.role, request.label, str(key)]
+    return hashlib.blake2b(json.dumps(identity).encode(), digest_size=16).digest()
+
+
 def control(id: str, action: str, reason: str = "") -> pb.AppControlRequest:
     """Builds the request of `cancel`, `pause` and the like."""
+    reason = _text(reason or "", "the reason")
     return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=f"APP_ACTION_{action}", reason=reason)
 
 
@@ -183,4 +201,13 @@ def _payload(value: Any, what: str) -> pb.Payload:
 
 
 def _labels(labels: Mapping[str, object] | None) -> dict[str, str]:
-    return {key: str(text) for key, text in (labels or {}).items()}
+    return {_text(key, "a label's name"): _text(str(text), "a label") for key, text in (labels or {}).items()}
+
+
+def _text(value: object, what: str) -> str:
+    """protobuf's own errors do not name the argument."""
+    if not isinstance(value, str):
+        raise InvalidRequest(f"{what} must be a string, but has the type `{type(value).__name__}`")
+    if printable(value) != value:
+        raise InvalidRequest(f"{what} is not valid Unicode: {value!a}")
+    return value

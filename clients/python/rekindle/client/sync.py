@@ -53,7 +53,7 @@ class Client:
         id: object = None,
         sizes: Mapping[str, int] | None = None,
         timeout: Duration | None = None,
-        delay: Duration | None = None,
+        delay: Duration | datetime | None = None,
         labels: Mapping[str, object] | None = None,
     ) -> Handle:
         """Starts a session, or returns the one that already has this id, running or finished.
@@ -64,7 +64,7 @@ class Client:
             id: Up to 256 bytes. Default: a random UUID.
             sizes: The sizes of role families. Default: each role's `count`.
             timeout: Cancels the session if it has not finished in this time after the delay.
-            delay: The session starts after this time.
+            delay: The session starts after this duration, or at this aware `datetime`.
             labels: For filtering in `list`.
 
         Raises:
@@ -145,17 +145,30 @@ class Handle:
         """Returns the session's state, with its steps, recoveries and open questions."""
         return messages.session_info(_call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id)))
 
-    def signal(self, role: str, label: str, payload: Any = None, *, question: Question | int | None = None) -> None:
+    def signal(
+        self,
+        role: str,
+        label: str,
+        payload: Any = None,
+        *,
+        question: Question | int | None = None,
+        idempotency_key: object = None,
+    ) -> None:
         """Sends a message as an external role.
 
-        It is buffered until the protocol allows it, unless it answers a `question`.
+        It is buffered until the protocol allows it, unless it answers a `question`. For up to ten minutes, the cluster
+        ignores further signals with the same role, label and `idempotency_key`, such as a webhook's event id.
 
         Raises:
             StaleQuestion: `question` is no longer open.
             InvalidRequest: The role never sends this label.
             SessionEnded: The session has finished.
         """
-        _call(Attempts(self._router), "Signal", messages.signal(self.id, role, label, payload, question))
+        request = messages.signal(self.id, role, label, payload, question)
+        if idempotency_key is not None:
+            session = _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
+            request.request_id = messages.keyed_request_id(request, session, idempotency_key)
+        _call(Attempts(self._router), "Signal", request)
 
     def outputs(
         self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0
