@@ -156,6 +156,11 @@ class Context:
             raise UsageError(
                 f"the first argument of `ctx.receive` is the sender's name, not {from_!r}; pass a type as `type=`"
             )
+        if isinstance(type, str):
+            raise UsageError(
+                f"`ctx.receive` cannot wait for the label {type!r}: its second argument is the payload's type; "
+                "check the `label` of the message that it returns"
+            )
         timer = None if timeout is None else self._start_timer(timeout)
         try:
             delivery = instance.mailbox.take(from_) if instance.mailbox.unclaimed else None

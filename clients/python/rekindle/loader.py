@@ -35,7 +35,14 @@ def load(file: str) -> App:
     except RekindleError:
         raise
     except Exception as error:
-        if isinstance(error, ImportError) and "no known parent package" in str(error):
+        root, parts = _package_path(directory)
+        is_relative = isinstance(error, ImportError) and "no known parent package" in str(error)
+        if parts and (is_relative or (isinstance(error, ModuleNotFoundError) and error.name == parts[0])):
+            raise AppError(
+                f"cannot import {file}: it needs the package `{parts[0]}`, but only its own directory is uploaded\n"
+                f"hint: use a file in {root}, with `from {'.'.join(parts)}.{os.path.splitext(filename)[0]} import app`"
+            ) from None
+        if is_relative:
             raise AppError(
                 f"cannot import {file}: it uses a relative import, but is loaded as a top-level module\n"
                 "hint: import its neighbours by name, as in `import models`"
@@ -50,3 +57,12 @@ def load(file: str) -> App:
     if len(apps) > 1:
         raise AppError(f"{file} has several apps ({', '.join(apps.values())}): put each in its own file")
     return next(iter(apps))
+
+
+def _package_path(directory: str) -> tuple[str, list[str]]:
+    """The directory from which `directory` can be imported, and the packages on the way."""
+    parts: list[str] = []
+    while os.path.isfile(os.path.join(directory, "__init__.py")) and os.path.basename(directory):
+        directory, name = os.path.split(directory)
+        parts.insert(0, name)
+    return directory, parts

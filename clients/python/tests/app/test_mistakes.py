@@ -42,6 +42,7 @@ def no_calls():
         (lambda ctx: ctx.step("s", reserve, compensate=async_tokens), "`async_tokens` is a generator function"),
         (lambda ctx: ctx.step("s", reserve, retry=rekindle.Retry), r"`retry` must be a `rekindle.Retry\(...\)`"),
         (lambda ctx: ctx.send("b", {"id": 1}), r"ctx.send\(to, label, payload\)"),
+        (lambda ctx: ctx.receive("b", "approve"), "cannot wait for the label 'approve'"),
     ],
 )
 def test_a_wrong_call_is_rejected_before_it_has_an_effect(solo, call, message):
@@ -82,6 +83,23 @@ def test_a_test_names_a_sleep_that_it_cannot_skip(solo, monkeypatch):
     monkeypatch.setattr(session, "_POLLS_BEFORE_DEADLOCK", 1)
     with pytest.raises(Deadlock, match="a timer of asyncio.*`ctx.sleep`"):
         run(solo(lambda ctx: asyncio.sleep(3600)))
+
+
+@pytest.mark.parametrize("statement", ["from service.models import X", "from ..models import X"])
+def test_an_app_inside_a_package_is_told_how_to_load_it(tmp_path, statement):
+    flows = tmp_path / "service" / "flows"
+    flows.mkdir(parents=True)
+    for name in ("__init__.py", "flows/__init__.py", "models.py"):
+        (tmp_path / "service" / name).write_text("X = 1")
+    (flows / "order.scr").write_text("global protocol P(role a, role b) { go() from a to b; }")
+    (flows / "order.py").write_text(
+        f"{statement}\nimport rekindle\napp = rekindle.App('order')\napp.external('b')\n"
+        "@app.role()\nasync def a(ctx):\n    await ctx.send('b', 'go')\n    return X\n"
+    )
+    stderr = cli("run", flows / "order.py", status=1).stderr
+    assert f"in {tmp_path}, with `from service.flows.order import app`" in stderr and "requirements" not in stderr
+    (tmp_path / "main.py").write_text("from service.flows.order import app")
+    assert cli("run", tmp_path / "main.py").stdout == "1\n"
 
 
 CARELESS = """
