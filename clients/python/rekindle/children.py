@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Generator
 from typing import TYPE_CHECKING, Any
 
 from . import codecs
@@ -23,7 +24,7 @@ _ERRORS: dict[str, tuple[type[SessionError], str]] = {
 
 
 class Child:
-    """A session that `ctx.start` has started.
+    """A session that `ctx.start` has started. Awaiting it is the same as awaiting `result()`.
 
     Attributes:
         id: Its id, which begins with the parent's.
@@ -47,6 +48,9 @@ class Child:
             end.add_done_callback(lambda _: None if waiter.done() else waiter.set_result(None))
             await waiter
         return decode(end.result(), self._type)
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self.result().__await__()
 
     def __repr__(self) -> str:
         return f"Child({self.id!r})"

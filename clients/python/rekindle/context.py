@@ -131,22 +131,24 @@ class Context:
         return instance.emit(fields, encoded)
 
     @overload
-    async def receive(self, from_: str | None, type: type[T], *, timeout: Duration | None = None) -> Message[T]: ...
+    async def receive(
+        self, from_: str | None, type: type[T], *, timeout: Duration | datetime | None = None
+    ) -> Message[T]: ...
     @overload
-    async def receive(self, *, type: type[T], timeout: Duration | None = None) -> Message[T]: ...
+    async def receive(self, *, type: type[T], timeout: Duration | datetime | None = None) -> Message[T]: ...
     @overload
     async def receive(
-        self, from_: str | None = None, type: Any = None, *, timeout: Duration | None = None
+        self, from_: str | None = None, type: Any = None, *, timeout: Duration | datetime | None = None
     ) -> Message[Any]: ...
     async def receive(
-        self, from_: str | None = None, type: Any = None, *, timeout: Duration | None = None
+        self, from_: str | None = None, type: Any = None, *, timeout: Duration | datetime | None = None
     ) -> Message[Any]:
         """Returns the next message. A call that is cancelled or times out loses no message.
 
         Args:
             from_: The sender, or a family as `trainer[*]`. Default: any role that the protocol allows.
             type: The annotation that decodes the payload, or a dict of annotations by label.
-            timeout: A durable limit on the wait.
+            timeout: A durable limit on the wait: a duration, or an aware `datetime`.
 
         Raises:
             Timeout: No message arrived within `timeout`.
@@ -161,7 +163,7 @@ class Context:
                 f"`ctx.receive` cannot wait for the label {type!r}: its second argument is the payload's type; "
                 "check the `label` of the message that it returns"
             )
-        timer = None if timeout is None else self._start_timer(timeout)
+        timer = None if timeout is None else self._start_timer("receive", timeout)
         try:
             delivery = instance.mailbox.take(from_) if instance.mailbox.unclaimed else None
             header, body = delivery or await self._next_message(from_, timer)
@@ -376,10 +378,8 @@ class Context:
     async def sleep(self, duration: Duration | datetime) -> None:
         """Waits for a duration, or until an aware `datetime`. The cluster holds the timer, so it survives crashes."""
         instance = self._enter("sleep")
-        if isinstance(duration, datetime) and duration.utcoffset() is None:
-            raise UsageError(f"`ctx.sleep` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
         try:
-            await self._start_timer(duration - self.now() if isinstance(duration, datetime) else duration)
+            await self._start_timer("sleep", duration)
         except asyncio.CancelledError:
             instance.expect_races()
             raise
@@ -484,7 +484,11 @@ class Context:
             raise asyncio.CancelledError(f"`ctx.{call}` is not possible because the role is stopping")
         return instance
 
-    def _start_timer(self, duration: Duration) -> Answer:
+    def _start_timer(self, call: str, duration: Duration | datetime) -> Answer:
+        if isinstance(duration, datetime):
+            if duration.utcoffset() is None:
+                raise UsageError(f"`ctx.{call}` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
+            duration = duration - self.now()
         instance = self._instance
         ms = min(max(0, math.ceil(round(seconds(duration) * 1000, 6))), _MAX_SLEEP_MS)
         timer = Answer(loop=instance.loop)
