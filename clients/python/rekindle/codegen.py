@@ -13,6 +13,9 @@ _BUILT_IN = {
     **{name: name for name in ("bool", "bytes", "float", "int", "str")},
     **{"boolean": "bool", "double": "float", "integer": "int", "string": "str"},
 }
+# These are case-sensitive, so that an app may define its own `List`.
+_CONTAINERS = {"list": "list[typing.Any]", "dict": "dict[str, typing.Any]"}
+_RESERVED = ("collections", "dataclasses", "rekindle", "typing", *_BUILT_IN, *_CONTAINERS)
 _MEMBER = re.compile(r"(.+)\[(\d+)\]")
 _NEIGHBOUR = re.compile(r"(.+)\[([+-]\d)\]")
 _HEADER = '''\
@@ -78,7 +81,7 @@ class _RoleWriter:
             yield "\n\n".join([f"@typing.final\nclass {name}(rekindle.typed.{base}):\n{summary}", *methods])
         start = self._states[self._machine.initial]
         function = _identifier(self._role.removesuffix("]"))
-        if keyword.iskeyword(function) or function in ("collections", "dataclasses", "rekindle", "typing", *_BUILT_IN):
+        if keyword.iskeyword(function) or function in _RESERVED:
             function += "_"
         yield (
             f"def {function}(\n"
@@ -110,8 +113,13 @@ class _RoleWriter:
 
     def _type(self, edge: Edge) -> str:
         names = [part.rpartition(":")[2].strip() for part in edge.payload.split(",") if part.strip()]
-        types = [_BUILT_IN.get(name.lower(), f"_types.{name}" if self._types else "typing.Any") for name in names]
+        types = list(map(self._named_type, names))
         return "None" if not types else types[0] if len(types) == 1 else f"tuple[{', '.join(types)}]"
+
+    def _named_type(self, name: str) -> str:
+        if not self._types:
+            return _BUILT_IN.get(name.lower(), "typing.Any")
+        return _BUILT_IN.get(name.lower()) or _CONTAINERS.get(name) or f"_types.{name}"
 
     def _message(self, edge: Edge, name: str) -> str:
         gathers = edge.peer.endswith("[*]")
