@@ -42,7 +42,10 @@ class Progress:
         self._random: Random | None = None
         self._loop_comes_first: bool | None = None
         """The role did not call the agent before its first `ctx.checkpoint` or `ctx.dispatch`. None until then."""
+        self._head_draws: tuple[int, Any] = (0, None)
+        """At the role's last own call of `ctx.checkpoint`."""
         self._dispatch_draws: tuple[int, Any] = (0, None)
+        """At its last call of `ctx.dispatch`."""
         self._saved_draws: tuple[int, Any] | None = None
         self._directory: SavedDirectory | None = None
 
@@ -102,6 +105,8 @@ class Progress:
             self._saved_draws = None
             return False
         self._enter_loop()
+        if self.dispatching is None:
+            self._head_draws = self._draws()
         self.checkpoint_calls += 1
         self._occurrences.clear()
         return True
@@ -109,18 +114,21 @@ class Progress:
     def begin_dispatch(self) -> tuple[Any, ...] | None:
         """Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once.
 
-        Its checkpoints save the draws as they are now, because a restored role reads the items again from the first.
+        A restored role computes the items again, and reads them from the first. The checkpoints of `ctx.dispatch`
+        therefore save the draws at the head of the role's loop and at this call, and not the current ones.
         """
         position, self.dispatching = self.dispatching, None
-        if position is not None and self._saved_draws is not None:
-            self.pass_checkpoint()
+        if position is not None:
+            if self._saved_draws is not None:
+                self.pass_checkpoint()
+            self._load_draws(*self._dispatch_draws)
         self._enter_loop()
         self._dispatch_draws = self._draws()
         return position
 
     def save(self, state: Any, directory: bytes | None, compensations: list[Compensation]) -> Encoded:
         """Encodes a checkpoint."""
-        uuids, random = self._draws() if self.dispatching is None else self._dispatch_draws
+        uuids, random = self._draws() if self.dispatching is None else self._head_draws
         record = {
             "state": state,
             "directory": directory,
@@ -128,6 +136,7 @@ class Progress:
             "loop_comes_first": self._loop_comes_first,
             "taken": self.taken,
             "dispatching": self.dispatching,
+            "dispatch_draws": self.dispatching and self._dispatch_draws,
             "uuids": uuids,
             "random": random,
             "compensations": [compensation.for_checkpoint() for compensation in compensations],
@@ -140,7 +149,8 @@ class Progress:
         self.checkpoint_calls = record["calls"]
         self._loop_comes_first = record["loop_comes_first"]
         self.taken, self.dispatching = record["taken"], record["dispatching"]
-        self._saved_draws = (record["uuids"], record["random"])
+        self._saved_draws = self._head_draws = (record["uuids"], record["random"])
+        self._dispatch_draws = record.get("dispatch_draws") or self._saved_draws
         # If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
         if not self._loop_comes_first:
             self._load_draws(*self._saved_draws)

@@ -92,3 +92,14 @@ def test_a_faulty_item_is_reported_when_its_turn_comes(pool, second, error):
     with pytest.raises(rekindle.SessionPaused, match=error):
         run(pool(reader, handled.append))
     assert handled == [0]
+
+
+def test_items_drawn_after_the_roles_own_checkpoint_are_the_same(pool):
+    async def reader(ctx):
+        salt = ctx.restored or await ctx.step("salt", str, ctx.uuid(), idempotent=True)
+        await ctx.checkpoint(salt)
+        items = ctx.random.sample(range(1000), 3)
+        await ctx.dispatch("worker", ((salt, item, ctx.uuid()) for item in items), state=salt)
+        return ctx.uuid(), ctx.random.random()
+
+    assert len(simulate(pool(reader), crash="reader").outputs["worker[1]"]) == 3
