@@ -15,7 +15,7 @@ from .errors import Aborted, Timeout, UsageError, printable
 from .message import Message, member_index
 from .retry import Retry
 from .worker import batches
-from .worker.compensations import Compensation
+from .worker.compensations import Compensation, needed_keywords
 from .worker.introspection import Answer
 from .worker.scope import current_step
 from .worker.steps import Step
@@ -115,29 +115,40 @@ class Context:
         Raises:
             PayloadError: The payload cannot be encoded or exceeds 256 MiB.
         """
-        instance = self._enter("send", while_cancelled=False)
         encoded = codecs.check_size(codecs.encode(payload), "the message", codecs.MESSAGE_BYTES)
-        fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
+        await self._send_encoded(to, label, encoded)
+
+    def _send_encoded(self, to: str, label: str, encoded: codecs.Encoded) -> Awaitable[None]:
+        instance = self._enter("send", while_cancelled=False)
+        try:
+            fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
+        except TypeError:
+            raise UsageError(
+                "the receiver and the label must be strings, as in `ctx.send(to, label, payload)`, "
+                f"but have the types `{type(to).__name__}` and `{type(label).__name__}`"
+            ) from None
         instance.progress.note_call()
-        await instance.emit(fields, encoded)
+        return instance.emit(fields, encoded)
 
     @overload
-    async def receive(self, from_: str | None, type: type[T], *, timeout: Duration | None = None) -> Message[T]: ...
+    async def receive(
+        self, from_: str | None, type: type[T], *, timeout: Duration | datetime | None = None
+    ) -> Message[T]: ...
     @overload
-    async def receive(self, *, type: type[T], timeout: Duration | None = None) -> Message[T]: ...
+    async def receive(self, *, type: type[T], timeout: Duration | datetime | None = None) -> Message[T]: ...
     @overload
     async def receive(
-        self, from_: str | None = None, type: Any = None, *, timeout: Duration | None = None
+        self, from_: str | None = None, type: Any = None, *, timeout: Duration | datetime | None = None
     ) -> Message[Any]: ...
     async def receive(
-        self, from_: str | None = None, type: Any = None, *, timeout: Duration | None = None
+        self, from_: str | None = None, type: Any = None, *, timeout: Duration | datetime | None = None
     ) -> Message[Any]:
         """Returns the next message. A call that is cancelled or times out loses no message.
 
         Args:
             from_: The sender, or a family as `trainer[*]`. Default: any role that the protocol allows.
             type: The annotation that decodes the payload, or a dict of annotations by label.
-            timeout: A durable limit on the wait.
+            timeout: A durable limit on the wait: a duration, or an aware `datetime`.
 
         Raises:
             Timeout: No message arrived within `timeout`.
@@ -147,7 +158,12 @@ class Context:
             raise UsageError(
                 f"the first argument of `ctx.receive` is the sender's name, not {from_!r}; pass a type as `type=`"
             )
-        timer = None if timeout is None else self._start_timer(timeout)
+        if isinstance(type, str):
+            raise UsageError(
+                f"`ctx.receive` cannot wait for the label {type!r}: its second argument is the payload's type; "
+                "check the `label` of the message that it returns"
+            )
+        timer = None if timeout is None else self._start_timer("receive", timeout)
         try:
             delivery = instance.mailbox.take(from_) if instance.mailbox.unclaimed else None
             header, body = delivery or await self._next_message(from_, timer)
@@ -177,7 +193,8 @@ class Context:
 
         Args:
             family: The pool. The protocol supplies the labels.
-            items: Must yield the same items on replay. After a checkpoint, those already sent are skipped.
+            items: Must yield the same items on replay. After a checkpoint, those already sent are skipped. A
+                synchronous generator is read one item ahead, while all members are busy.
             type: Decodes the replies.
             state: `dispatch` checkpoints by itself if it is the role's first call. Otherwise pass the state with which
                 the role returns to this call, as to `checkpoint`.
@@ -322,19 +339,23 @@ class Context:
             idempotent: If a crash interrupts the step, run it again.
             unknown: If a crash interrupts the step, call this with the same arguments and use its result.
             compensate: Undoes the step if the session is cancelled, times out or fails. It receives the step's result,
-                followed by `args` if it requires them, and must be idempotent.
+                followed by `args` and `kwargs` if it requires them, and must be idempotent.
 
         Raises:
             OutcomeUnknown: A crash interrupted the step, and neither `idempotent` nor `unknown` is given.
             StepError: `fn` raised an exception that cannot be recorded as it is.
             PayloadError: The result cannot be saved.
+            UsageError: `compensate` does not accept those arguments. The step has not run.
         """
         instance = self._enter("step")
         if not callable(fn):
             raise UsageError(f'step {key!r} needs a function, not {fn!r}: write `ctx.step("name", function, argument)`')
         if not (unknown is None or callable(unknown)) or not (compensate is None or callable(compensate)):
             raise UsageError(f"step {key!r}: `unknown` and `compensate` must be functions")
+        if not (retry is None or isinstance(retry, Retry | int | float)):
+            raise UsageError(f"step {key!r}: `retry` must be a `rekindle.Retry(...)` or a number, but is {retry!r}")
         name = printable(str(key)[:200])
+        undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
         step = Step(instance, instance.progress.key(f"step/{key}"), name, fn, args)
         step.keywords, step.idempotent, step.unknown = kwargs, idempotent, unknown
         if retry:
@@ -344,7 +365,7 @@ class Context:
         if compensate is not None:
             undo = (step.key, name, compensate, args)
             step.on_success = lambda order, content_type, body: instance.compensations.append(
-                Compensation(*undo, order, content_type, bytes(body))
+                Compensation(*undo, order, content_type, bytes(body), undo_keywords)
             )
         step.begin_attempt()
         try:
@@ -357,10 +378,8 @@ class Context:
     async def sleep(self, duration: Duration | datetime) -> None:
         """Waits for a duration, or until an aware `datetime`. The cluster holds the timer, so it survives crashes."""
         instance = self._enter("sleep")
-        if isinstance(duration, datetime) and duration.utcoffset() is None:
-            raise UsageError(f"`ctx.sleep` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
         try:
-            await self._start_timer(duration - self.now() if isinstance(duration, datetime) else duration)
+            await self._start_timer("sleep", duration)
         except asyncio.CancelledError:
             instance.expect_races()
             raise
@@ -465,7 +484,11 @@ class Context:
             raise asyncio.CancelledError(f"`ctx.{call}` is not possible because the role is stopping")
         return instance
 
-    def _start_timer(self, duration: Duration) -> Answer:
+    def _start_timer(self, call: str, duration: Duration | datetime) -> Answer:
+        if isinstance(duration, datetime):
+            if duration.utcoffset() is None:
+                raise UsageError(f"`ctx.{call}` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
+            duration = duration - self.now()
         instance = self._instance
         ms = min(max(0, math.ceil(round(seconds(duration) * 1000, 6))), _MAX_SLEEP_MS)
         timer = Answer(loop=instance.loop)

@@ -15,7 +15,7 @@ from ..codecs import failures
 from ..codecs.envelope import Body, Encoded, Part
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary
-from . import introspection
+from . import introspection, mistakes
 from .compensations import Compensation
 from .connection import Header
 from .introspection import Answer
@@ -61,6 +61,8 @@ class Instance:
         """While positive, the role is at a place to which it could not return from a checkpoint."""
         self.stops_at_checkpoint = False
         """The role continues in another process after its next checkpoint."""
+        self.awaits_foreign_futures = False
+        """It has passed `asyncio.as_completed` a future that is not a task, and that a thread may resolve."""
         self.cancelled = False
         self.closed = False
         """The role's code may no longer call the agent, because the instance has failed or ended."""
@@ -90,11 +92,6 @@ class Instance:
     def request(self, kind: str, fields: str, parts: Sequence[Part] = ()) -> int:
         """Sends a request and returns its number. `fields` is empty or starts with a comma."""
         self.write(f'{{"type":"{kind}","request":{self.next_request()}{fields}}}', parts)
-        return self._requests
-
-    @property
-    def requests_made(self) -> int:
-        """How many requests this instance has sent."""
         return self._requests
 
     def next_request(self) -> int:
@@ -224,7 +221,9 @@ class Instance:
     def is_blocked(self) -> bool:
         """Whether every task waits for the agent, directly or through other tasks of the instance."""
         tasks = self._tasks
-        return not self._answers and all(introspection.waits_for_agent(task, tasks) for task in (self._main, *tasks))
+        if self._answers:
+            return False
+        return all(introspection.waits_for_agent(task, self, tasks) for task in (self._main, *tasks))
 
     def notify(self) -> None:
         """Wakes the main task if it waits for steps, tasks or `cancel`."""
@@ -304,6 +303,8 @@ class Instance:
         self.closed = failure is not None and terminal is None and not self._stopping()
         if self.cancelled:
             await self._finish_cleanup()
+        elif self._tasks and failure is None:
+            mistakes.report_unstarted_tasks(self, self._tasks)
         if self._tasks or self.steps:
             await self._finish_tasks()
             for step in list(self.steps.values()):
