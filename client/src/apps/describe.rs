@@ -123,7 +123,7 @@ async fn describe_alone(file: &Path) -> Result<Description> {
     };
     written.with_context(|| format!("cannot load {name}"))?;
     let manifest = serde_json::from_slice(&std::fs::read(out.path())?);
-    let manifest = manifest.with_context(|| format!("{name} exited while it was imported\nhint: {hint}"))?;
+    let manifest = manifest.ok().with_context(|| format!("{name} exited while it was imported\nhint: {hint}"))?;
     let mut manifest = Manifest(manifest);
     let files = manifest.take("files")?;
     let mut app = Description { directory, manifest, entries: Vec::new(), files, executables: Vec::new() };

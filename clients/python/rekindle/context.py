@@ -187,7 +187,13 @@ class Context:
         return sorted(messages, key=lambda message: message.index or 0)
 
     async def dispatch(
-        self, family: str, items: Iterable[Any] | AsyncIterable[Any], type: Any = None, *, state: Any = ...
+        self,
+        family: str,
+        items: Iterable[Any] | AsyncIterable[Any],
+        type: Any = None,
+        *,
+        state: Any = ...,
+        label: str | None = None,
     ) -> list[Message[Any]]:
         """Sends each item to whichever member of a pool is free, then tells all members to stop.
 
@@ -198,12 +204,17 @@ class Context:
             type: Decodes the replies.
             state: `dispatch` checkpoints by itself if it is the role's first call. Otherwise pass the state with which
                 the role returns to this call, as to `checkpoint`.
+            label: The label of the items, if the role feeds several pools of this family.
 
         Returns:
-            The members' replies that have a payload, in the order of the items. It saves no checkpoint once it has one.
+            The members' replies that have a payload, in the order of the items, each with the index of its `item`. It
+            saves no checkpoint once it has one.
+
+        Raises:
+            UsageError: The items differ from those before a restart, or every member has ended and items remain.
         """
         instance = self._enter("dispatch", while_cancelled=False)
-        return await pools.dispatch(self, instance, family.partition("[")[0], items, type, state)
+        return await pools.dispatch(self, instance, family.partition("[")[0], items, type=type, state=state, label=label)
 
     async def collect(self, family: str, type: Any = None) -> AsyncIterator[Message[Any]]:
         """Yields the messages of a family's members as they arrive, up to and including the last one of each lane."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar
 
 from . import codecs
@@ -24,14 +24,16 @@ class Message(Generic[T]):
     Attributes:
         sender: The role that sent it.
         label: Its label in the protocol.
+        item: For a reply that `ctx.dispatch` returns, the index of the item that it answers, from 0.
     """
 
-    __slots__ = ("_encoded", "_payload", "_type", "label", "sender")
+    __slots__ = ("_encoded", "_payload", "_type", "item", "label", "sender")
     __match_args__ = ("label", "payload")
 
     def __init__(self, sender: str, label: str, content_type: str, body: codecs.Body, type: Any = None) -> None:
         self.sender = sender
         self.label = label
+        self.item: int | None = None
         self._encoded = (content_type, body) if content_type else None
         self._type = type
         self._payload: Any = _UNDECODED
@@ -70,11 +72,28 @@ class Message(Generic[T]):
 
 @dataclass(frozen=True)
 class FailedMessage:
-    """The message that a role was handling when it failed. `payload` is None unless it was JSON of at most 1 MiB."""
+    """The message that a role was handling when it failed.
+
+    Attributes:
+        number: Its place among the sender's messages to that role, from 1.
+        omitted: The payload exceeded 1 MiB, so `payload` is None.
+        encoded: How a payload that is not JSON arrives. It is None once `payload` has been decoded from it.
+    """
 
     sender: str
     label: str
     payload: Any
+    number: int = 0
+    omitted: bool = False
+    encoded: dict[str, str] | None = field(default=None, repr=False)
+
+    def __post_init__(self) -> None:
+        if self.encoded is not None:
+            from base64 import b64decode
+
+            body = b64decode(self.encoded["base64"])
+            object.__setattr__(self, "payload", codecs.decode(self.encoded["content_type"], body, None))
+            object.__setattr__(self, "encoded", None)
 
 
 @dataclass(frozen=True)

@@ -8,59 +8,75 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from .errors import UsageError
-from .message import Message
+from .message import Message, member_index
 from .worker import batches
 from .worker.sources import Source
 
 if TYPE_CHECKING:
     from .context import Context
+    from .worker.connection import Header
     from .worker.instance import Instance
 
 
 @dataclass
 class _Position:
-    """What a checkpoint inside `dispatch` saves."""
+    """What a checkpoint inside `dispatch` saves, with the digest of the items taken."""
 
     free: deque[str]
-    active: int
+    label: str
+    active: int = 0
     taken: int = 0
     holding: dict[str, int] = field(default_factory=dict)
     """The number of the item that each busy member has."""
     size: int = 0
 
+    def start_at_head(self, family: str, size: int, asks_first: bool) -> None:
+        """At the start and after a resize, every lane is at the head of its loop."""
+        self.free = deque(() if asks_first else (f"{family}[{index}]" for index in range(1, size + 1)))
+        # A member's next request may carry its reply to the item that it got before the resize.
+        held = self.holding.items() if asks_first else ()
+        self.holding = {member: item for member, item in held if (member_index(member) or 0) <= size}
+        self.active = self.size = size
+
 
 async def dispatch(
-    ctx: Context, instance: Instance, family: str, items: Iterable[Any] | AsyncIterable[Any], type: Any, state: Any
+    ctx: Context,
+    instance: Instance,
+    family: str,
+    items: Iterable[Any] | AsyncIterable[Any],
+    *,
+    type: Any,
+    state: Any,
+    label: str | None,
 ) -> list[Message[Any]]:
     """See `Context.dispatch`. `state` is `...` if the caller gave none."""
-    size, pool = ctx.size(family), instance.start["families"][family].get("pool")
-    if pool is None:
-        raise UsageError(
-            f"`ctx.dispatch` needs a loop in which `{ctx.role}` chooses between an item and a stop message for each "
-            f"`{family}[i]`; the protocol has none"
-        )
-    progress = instance.progress
+    size, progress = ctx.size(family), instance.progress
+    pool = _select(instance.start, family, label)
     # A role resumes from its first line, so it may save here only if it knows how to come back.
     is_first = not progress.calls and (progress.dispatching is not None or not progress.checkpoint_calls)
     may_save = state is not ... or is_first
-    saved = progress.begin_dispatch() or ((), 0)
-    position = _Position(deque(saved[0]), *saved[1:])
+    digest, free, *saved = progress.begin_dispatch() or (0, (), pool["item"])
+    position = _Position(deque(free), *saved)
+    if position.label != pool["item"]:
+        raise UsageError(
+            f"the role resumes inside the `ctx.dispatch` of `{position.label}`, but called that of `{pool['item']}`; "
+            "pass a `state` with which it skips the pools that have finished"
+        )
     if position.size != size:
-        # At the start and after a resize, every lane is at the head of its loop.
-        members = () if pool["asks_first"] else (f"{family}[{index}]" for index in range(1, size + 1))
-        position = _Position(deque(members), size, position.taken, size=size)
-    source = Source(items)
+        position.start_at_head(family, size, pool["asks_first"])
+    # A restored role would repeat the calls of the source or of another task, so those end the checkpoints.
+    own_calls, source = progress.calls, Source(items)
     if position.taken:
-        await source.skip(position.taken)
+        await source.skip(position.taken, digest)
         # The role that saved the checkpoint had come this far.
         source.read_ahead()
-    replies: list[tuple[int, Message[Any]]] = []
-    while True:
+    replies: list[Message[Any]] = []
+
+    async def feed_free_members() -> None:
+        nonlocal own_calls
         while position.free:
-            calls = progress.calls
             member, item = position.free.popleft(), await source.take()
-            # A source that runs steps or emits outputs cannot be skipped forward, because that would repeat them.
-            may_save &= progress.calls == calls
+            own_calls += 1
             if item is None:
                 await ctx.send(member, pool["stop"])
                 position.holding.pop(member, None)
@@ -69,23 +85,49 @@ async def dispatch(
                 await ctx._send_encoded(member, pool["item"], item)
                 position.holding[member] = position.taken
                 position.taken += 1
-        if not position.active:
-            return [message for _, message in sorted(replies, key=lambda reply: reply[0])]
+
+    await feed_free_members()
+    while position.active:
         if source.reads_ahead:
             # This runs after the frames have been written, and before any answer is read.
             instance.loop.call_soon(source.read_ahead)
+        own_calls += 1
         for header, body in await batches.receive(instance, family, "available"):
             sender = header["from"]
             if header.get("content_type") and sender in position.holding:
-                message: Message[Any] = Message(sender, header["label"], header["content_type"], body, type)
-                replies.append((position.holding[sender], message))
+                replies.append(Message(sender, header["label"], header["content_type"], body, type))
+                replies[-1].item = position.holding[sender]
             if header.get("ready"):
                 position.free.append(sender)
             elif header.get("ended") and position.holding.pop(sender, None) is not None:
                 position.active -= 1
-        if may_save and not replies:
-            progress.dispatching = (list(position.free), position.active, position.taken, position.holding, size)
+        if pool["asks_first"]:
+            # A resize needs a checkpoint with every lane at the head of its loop, which here is after the sends.
+            await feed_free_members()
+        if may_save and progress.calls == own_calls and position.active and not replies:
+            counts = (position.active, position.taken, position.holding, size)
+            progress.dispatching = (source.digest, list(position.free), position.label, *counts)
             try:
                 await ctx.checkpoint(None if state is ... else state)
             finally:
                 progress.dispatching = None
+        await feed_free_members()
+    if await source.take() is not None:
+        raise UsageError(f"every member of `{family}` has ended after {position.taken} items, and more remain")
+    return sorted(replies, key=lambda reply: reply.item or 0)
+
+
+def _select(start: Header, family: str, label: str | None) -> dict[str, Any]:
+    info, role = start["families"][family], start["role"]
+    pools: list[dict[str, Any]] = [info["pool"]] if "pool" in info else info.get("pools", [])
+    if not pools:
+        raise UsageError(
+            f"`ctx.dispatch` needs a loop in which `{role}` chooses between an item and a stop message for each "
+            f"`{family}[i]`; the protocol has none"
+        )
+    selected = [pool for pool in pools if label in (None, pool["item"])]
+    if len(selected) != 1:
+        problem = "several pools" if selected else f"no pool with the item label `{label}`"
+        labels = ", ".join(f"`{pool['item']}`" for pool in pools)
+        raise UsageError(f"`{role}` has {problem} over `{family}`; set `label=` to one of: {labels}")
+    return selected[0]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use futures::TryStreamExt;
 use rekindle_client::apps::{payload, random_id, views};
 use rekindle_proto::client::Client;
 use rekindle_proto::v1::{self, AppAction};
@@ -18,6 +19,7 @@ use super::events;
 use super::extract::{Body, Caller, Parameters, Segments};
 
 const DEFAULT_WAIT_MS: u64 = 30_000;
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -165,8 +167,13 @@ pub(super) async fn signal(
     headers: HeaderMap,
     Body(signal): Body<Signal>,
 ) -> Reply {
+    // The cluster remembers rejections too, so a key must not be spent on a session that has yet to start, or on an earlier one.
+    let mut started_ms = 0;
+    if headers.contains_key(IDEMPOTENCY_KEY) {
+        started_ms = client.watch_app_session(&id).await?.try_next().await?.map_or(0, |session| session.started_ms);
+    }
     let request = v1::AppSignalRequest {
-        request_id: request_id(&headers, "signal", &id),
+        request_id: request_id(&headers, &format!("signal {started_ms}"), &id),
         id,
         role: signal.role,
         label: signal.label,
@@ -217,6 +224,6 @@ fn no_content() -> Response {
 
 /// The same id for each request with the same `Idempotency-Key`, so that the cluster applies only one. Empty without that header.
 fn request_id(headers: &HeaderMap, operation: &str, session: &str) -> Vec<u8> {
-    let Some(key) = headers.get("idempotency-key") else { return Vec::new() };
+    let Some(key) = headers.get(IDEMPOTENCY_KEY) else { return Vec::new() };
     blake3::hash(&[operation.as_bytes(), session.as_bytes(), key.as_bytes()].join(&0_u8)).as_bytes()[..16].to_vec()
 }

@@ -96,8 +96,8 @@ impl Steps {
             return Err("uses `undo`, which an app never calls, because it rolls nothing back; remove it".to_owned());
         }
         let first = self.first.as_ref().filter(|_| !self.has_passed_border);
-        let mut results = self.open.iter().map(|open| &open.inner).chain([&self.known]).chain(first);
-        if let Some(result) = results.find_map(|results| results.get(&key)) {
+        let results = [self.open.as_ref().map(|open| &open.inner), Some(&self.known), first];
+        if let Some(result) = results.iter().flatten().find_map(|results| results.get(&key)) {
             out.line(&SupervisorLine::Step { key: &key, state: StepState::Done, result: Some(result) });
             return Ok(false);
         }

@@ -166,7 +166,7 @@ class Instance:
             self.checkpoint_due = True
             self.stops_at_checkpoint |= bool(header.get("stop"))
         elif kind == "abort":
-            self._abort()
+            self._abort(header.get("abandoned", False))
         elif self._answers or kind == "cancel" or (self._concurrent and kind != "run"):
             self._answers.append((kind, header, body))
             self.host.deliver_when_blocked(self)
@@ -388,26 +388,29 @@ class Instance:
             answer.cancel()
         self.notify()
 
-    def _abort(self) -> None:
+    def _abort(self, is_abandoned: bool) -> None:
         self.closed = self.aborted = True
         self._answers.clear()
         for answer in self._forget_requests():
             answer.set_exception(Aborted())
             answer.exception()  # Marks it as retrieved, because not every future has a waiter.
         # The loop holds only a weak reference to a task.
-        self._aborting = self.host.context.copy().run(asyncio.Task, self._confirm_abort(), loop=self.loop)
+        self._aborting = self.host.context.copy().run(asyncio.Task, self._confirm_abort(is_abandoned), loop=self.loop)
 
     def _cancel_tasks(self) -> list[asyncio.Task[Any]]:
         steps = (step.task for step in self.running_steps if step.task is not None)
         return [task for task in (self._main, *self._tasks, *steps) if task.cancel()]
 
-    async def _confirm_abort(self) -> None:
-        """Lets `Aborted` unwind the tasks, and cancels the others until they end. Threads can only be waited for."""
+    async def _confirm_abort(self, is_abandoned: bool) -> None:
+        """Lets `Aborted` unwind the tasks, and cancels the others until they end.
+
+        Threads cannot be stopped. They are waited for, unless the runtime has abandoned their round.
+        """
         for _ in range(_UNWIND_ITERATIONS):
             if not self._in_role and not self._tasks:
                 break
             await asyncio.sleep(0)
-        while (remaining := self._cancel_tasks()) or self.running_steps:
+        while (remaining := self._cancel_tasks()) or (self.running_steps and not is_abandoned):
             if remaining:
                 await asyncio.wait(remaining, timeout=_RECANCEL_INTERVAL)
             else:

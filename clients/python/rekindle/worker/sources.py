@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Iterator
-from itertools import islice
 from typing import Any
+from zlib import crc32
 
 from .. import codecs
 from ..codecs import Encoded
+from ..codecs.envelope import Part
+from ..errors import UsageError
 
 _END = object()
+_SAMPLE_BYTES = 32 << 10
+"""The digest covers so much of each end of a buffer, which bounds its cost for large items."""
 
 
 class Source:
@@ -20,6 +24,8 @@ class Source:
     """
 
     def __init__(self, items: Iterable[Any] | AsyncIterable[Any]) -> None:
+        self.digest = 0
+        """Identifies the items taken so far, and their order."""
         self._sync: Iterator[Any] = iter(() if isinstance(items, AsyncIterable) else items)
         self._async: AsyncIterator[Any] | None = aiter(items) if isinstance(items, AsyncIterable) else None
         self._ahead: list[Encoded | BaseException | None] = []
@@ -27,13 +33,19 @@ class Source:
         # in memory.
         self.reads_ahead = not isinstance(items, AsyncIterable | Collection)
 
-    async def skip(self, count: int) -> None:
-        """Passes over the items that were sent before a checkpoint."""
-        if self._async is None:
-            next(islice(self._sync, count, count), None)
-            return
+    async def skip(self, count: int, digest: int) -> None:
+        """Passes over the items that were sent before a checkpoint.
+
+        Raises:
+            UsageError: They do not have this digest.
+        """
         for _ in range(count):
-            await anext(self._async, None)
+            await self.take()
+        if self.digest != digest:
+            raise UsageError(
+                f"`items` must yield the same items on replay, but they differ from the {count} that `ctx.dispatch` "
+                "sent before its checkpoint; fix their order, for example by sorting them, or produce them in a step"
+            )
 
     def read_ahead(self) -> None:
         """Prepares the next item. An exception is kept until that item is taken."""
@@ -45,12 +57,19 @@ class Source:
 
     async def take(self) -> Encoded | None:
         """Returns the next item, or None at the end."""
-        if not self._ahead:
-            return _encode(next(self._sync, _END) if self._async is None else await anext(self._async, _END))
-        item = self._ahead.pop()
+        if self._ahead:
+            item = self._ahead.pop()
+        else:
+            item = _encode(next(self._sync, _END) if self._async is None else await anext(self._async, _END))
         if isinstance(item, BaseException):
             raise item
+        for part in item[1] if item else ():
+            self.digest = crc32(part if len(part) <= 2 * _SAMPLE_BYTES else _sample(part), self.digest ^ len(part))
         return item
+
+
+def _sample(part: Part) -> bytes:
+    return b"".join((part[:_SAMPLE_BYTES], part[-_SAMPLE_BYTES:]))
 
 
 def _encode(item: Any) -> Encoded | None:

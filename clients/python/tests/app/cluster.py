@@ -25,6 +25,19 @@ def until(condition):
     return value
 
 
+def finish_pool(handle, limit_file):
+    """Lets the pool of `jobs/score.py` end soon. Returns the number of its items."""
+    handle.pause()
+    until(lambda: handle.status().status == "paused")
+    items = [output["item"] for output in handle.outputs("writer", follow=False)]
+    # The reader is ahead of the outputs by the messages that the writer has yet to receive.
+    limit = max(items) + 2_000
+    limit_file.write_text(str(limit))
+    handle.resume()
+    handle.result(TIMEOUT)
+    return limit
+
+
 def free_endpoints(count):
     with contextlib.ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]

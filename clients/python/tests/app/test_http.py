@@ -78,6 +78,18 @@ def test_binary_payloads_are_base64(api):
     assert base64.b64decode(session["result"]) == b"\x01\xff\x00"
 
 
+def test_an_idempotency_key_is_not_spent_on_a_session_that_has_not_started(api):
+    def approve():
+        answer = {"role": "manager", "label": "approve", "payload": "fine"}
+        return api.post("/sessions/late/signal", json=answer, headers={"Idempotency-Key": "event-1"})
+
+    assert approve().status_code == 404
+    start(api, "late", {"review": True})
+    assert approve().status_code == 204
+    eventually(lambda: api.get("/sessions/late").json()["status"] == "completed")
+    assert approve().status_code == 204
+
+
 def test_signals_and_events(api):
     assert start(api, "review", {"review": True}, {"wait_ms": 10}).status_code == 202
     (question,) = eventually(lambda: api.get("/sessions/review").json()["questions"])

@@ -7,7 +7,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from cluster import TIMEOUT, Cluster
+from cluster import TIMEOUT, Cluster, finish_pool
 
 import rekindle
 from rekindle import testing
@@ -240,13 +240,12 @@ def test_a_running_session_is_resized_and_upgraded_without_losing_a_step(tmp_pat
 def test_a_running_pool_is_resized_without_losing_an_item(tmp_path):
     with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
         cluster.deploy(JOBS / "score.py")
-        handle = client.start("score", 3)
+        handle = client.start("score", str(tmp_path / "limit"))
         outputs, seen = handle.outputs("writer"), []
         for size in (5, 1, 4):
             cluster.cli("session", "resize", handle.id, f"worker={size}")
             while not seen or (seen[-1]["size"], seen[-1]["member"]) != (size, size):
                 seen.append(next(outputs))
-        handle.resize(worker=3)
-        handle.result(TIMEOUT)
+        count = finish_pool(handle, tmp_path / "limit")
         seen.extend(outputs)
-        assert sorted(row["item"] for row in seen) == list(range(len(seen)))
+        assert sorted(row["item"] for row in seen) == list(range(count))

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
-from cluster import TIMEOUT, Cluster, until
+from cluster import TIMEOUT, Cluster, finish_pool, until
 
 import rekindle
 
@@ -47,7 +47,7 @@ def test_a_running_pool_is_copied_and_a_wrong_file_is_rejected(tmp_path):
     file, job = tmp_path / "saved.json", shutil.copytree(JOBS, tmp_path / "job")
     with cluster_in(tmp_path / "cluster") as cluster, cluster.client() as client:
         cluster.deploy(job / "score.py")
-        original = client.start("score", 1, id="original", sizes={"worker": 3})
+        original = client.start("score", str(tmp_path / "limit"), id="original", sizes={"worker": 3})
         next(output for output in original.outputs("writer") if output["item"] > 50)
         cluster.cli("session", "snapshot", "original", file)
         original.terminate()
@@ -57,13 +57,12 @@ def test_a_running_pool_is_copied_and_a_wrong_file_is_rejected(tmp_path):
         cluster.cli("session", "start", "--app", "score", "--session", "copy", "--from", file)
         copy = client.session("copy")
         next(iter(copy.outputs("writer")))
-        copy.resize(worker=1)
-        copy.result(timeout=TIMEOUT)
+        count = finish_pool(copy, tmp_path / "limit")
         later = [output["item"] for output in copy.outputs("writer")]
         earlier = {output["item"] for output in original.outputs("writer")}
         assert len(set(later)) == len(later)
         assert 0 not in later
-        assert earlier.union(later) >= set(range(max(later) + 1))
+        assert earlier.union(later) == set(range(count))
 
         def start(app="score", **changes):
             (tmp_path / "other.json").write_text(json.dumps(saved | changes))

@@ -116,7 +116,7 @@ impl<'a> Family<'a> {
     async fn feed<T: Encode, S: Encode>(
         self,
         items: impl IntoIterator<Item = T>,
-        mut state: Option<&S>,
+        state: Option<&S>,
     ) -> Result<Vec<Message>, Error> {
         let (Family { context, info, .. }, pool) = (self, self.selected_pool()?);
         let mut position = context.instance.enter_protocol("dispatch")?.requests.progress.begin_dispatch();
@@ -138,16 +138,15 @@ impl<'a> Family<'a> {
         let mut source = Source::resume(items.into_iter(), position.sent, position.digest.as_deref())?;
         let mut replies: Vec<(usize, Message)> = Vec::new();
         let calls = || context.instance.state().requests.progress.calls();
+        // A restored role would repeat the calls of the source or of another task, so those end the checkpoints.
+        let mut own_calls = calls();
         // A resize needs a checkpoint with every lane at the head of its loop. If members ask, that is after the sends.
         // The first round has none there, because a restored role would count its checkpoint a second time.
         let mut saves_after_sends = false;
         loop {
             while let Some(member) = position.free.pop_front() {
-                let calls_before = calls();
-                let item = source.take()?;
-                // A source that emits outputs cannot be skipped forward, because that would repeat them.
-                state = state.filter(|_| calls() == calls_before);
-                let Some(item) = item else {
+                own_calls += 1;
+                let Some(item) = source.take()? else {
                     context.send(&member, &pool.stop, &()).await?;
                     position.holding.remove(&member);
                     position.active -= 1;
@@ -158,14 +157,21 @@ impl<'a> Family<'a> {
                 position.sent += 1;
             }
             if position.active == 0 {
+                if source.take()?.is_some() {
+                    let message = format!(
+                        "every member of `{}` has ended after {} items, and more remain",
+                        self.name, position.sent
+                    );
+                    return Err(Error::new(ErrorKind::Usage, message));
+                }
                 replies.sort_by_key(|(item, _)| *item);
                 return Ok(replies.into_iter().map(|(_, reply)| reply).collect());
             }
-            if let Some(state) = state.filter(|_| saves_after_sends && replies.is_empty()) {
+            if let Some(state) = state.filter(|_| saves_after_sends && replies.is_empty() && calls() == own_calls) {
                 position.digest = Some(source.digest());
                 context.save(state, Some(&position)).await?;
             }
-            saves_after_sends = pool.asks_first;
+            (saves_after_sends, own_calls) = (pool.asks_first, own_calls + 1);
             for message in self.batch("dispatch", Take::Available).await? {
                 position.free.extend(message.ready.then(|| message.sender.clone()));
                 let item = position.holding.get(&message.sender).copied();
@@ -174,7 +180,7 @@ impl<'a> Family<'a> {
                 }
                 replies.extend(item.filter(|_| !message.payload.content_type.is_empty()).map(|item| (item, message)));
             }
-            if let Some(state) = state.filter(|_| !saves_after_sends && replies.is_empty()) {
+            if let Some(state) = state.filter(|_| !saves_after_sends && replies.is_empty() && calls() == own_calls) {
                 position.digest = Some(source.digest());
                 context.save(state, Some(&position)).await?;
             }

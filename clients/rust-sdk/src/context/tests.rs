@@ -42,7 +42,12 @@ fn one_pool() -> Value {
 
 /// Runs a role that saves at every opportunity, optionally from the last checkpoint of `earlier`. Its first `rounds`
 /// requests are answered with a message that makes `w[1]` free.
-fn run(family: &Value, earlier: Option<&Run>, rounds: u64, role: impl AsyncFn(&Context) -> Result<(), Error>) -> Run {
+fn run(
+    family: &Value,
+    earlier: Option<&Run>,
+    rounds: u64,
+    role: impl AsyncFn(&Context) -> Result<(), Error> + Copy,
+) -> Run {
     let mut written = Vec::new();
     let (outbox, writer) = Outbox::new(&mut written);
     let start = json!({"session": "s", "role": "a", "incarnation": 1, "seed": "ab", "families": {"w": family}});
@@ -85,13 +90,13 @@ fn parse(mut bytes: Bytes) -> Vec<(Value, Payload)> {
 }
 
 /// Compares a role that hands out three items and then emits an output with one that is restored twice.
-fn assert_restores_exactly(role: impl AsyncFn(&Context) -> Result<(), Error>) {
-    let first = run(&one_pool(), None, 1, &role);
-    let second = run(&one_pool(), Some(&first), 1, &role);
-    assert_eq!(second.last("send"), run(&one_pool(), None, 2, &role).last("send"));
-    let third = run(&one_pool(), Some(&second), 1, &role);
+fn assert_restores_exactly(role: impl AsyncFn(&Context) -> Result<(), Error> + Copy) {
+    let first = run(&one_pool(), None, 1, role);
+    let second = run(&one_pool(), Some(&first), 1, role);
+    assert_eq!(second.last("send"), run(&one_pool(), None, 2, role).last("send"));
+    let third = run(&one_pool(), Some(&second), 1, role);
     assert_eq!(third.result, Some(Ok(())));
-    assert_eq!(third.last("output"), run(&one_pool(), None, 3, &role).last("output"));
+    assert_eq!(third.last("output"), run(&one_pool(), None, 3, role).last("output"));
 }
 
 #[test]

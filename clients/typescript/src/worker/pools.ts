@@ -46,7 +46,7 @@ export async function dispatch(
   const { progress } = instance;
   // A role resumes from its first line, so it may save here only if it knows how to come back.
   const { dispatching, checkpointCalls } = progress.position;
-  let maySave = "state" in options || (progress.calls === 0 && (dispatching !== undefined || checkpointCalls === 0));
+  const maySave = "state" in options || (progress.calls === 0 && (dispatching !== undefined || checkpointCalls === 0));
   const resumed = progress.resumeDispatch();
   if (resumed?.label !== undefined && resumed.label !== pool.item) {
     throw new UsageError(
@@ -57,15 +57,15 @@ export async function dispatch(
   const position = resumed?.size === size ? resumed : atHead(pool, family, size, resumed);
   position.draws = progress.position.draws;
   position.label = pool.item;
+  // A restored role would repeat the calls of the source or of another task, so those end the checkpoints.
+  let ownCalls = progress.calls;
   const source = new Source(items);
   if (resumed !== undefined) await source.skip(resumed.sent, resumed.digest);
   const replies: { item: number; delivery: Delivery }[] = [];
   const feedFreeMembers = async (): Promise<void> => {
     for (const member of position.free.splice(0)) {
-      const { calls } = progress;
       const item = await source.take();
-      // A source that runs steps or emits outputs cannot be skipped forward, because that would repeat them.
-      maySave &&= progress.calls === calls;
+      ownCalls += 1;
       await feeder.send(member, item === undefined ? pool.stop : pool.item, item ?? NO_VALUE);
       position.holding.delete(member);
       if (item === undefined) position.active -= 1;
@@ -74,6 +74,7 @@ export async function dispatch(
   };
   await feedFreeMembers();
   while (position.active > 0) {
+    ownCalls += 1;
     for (const delivery of await instance.receiveBatch(family, "available")) {
       const item = position.holding.get(delivery.sender);
       if (item !== undefined && delivery.payload.contentType !== "") replies.push({ item, delivery });
@@ -82,10 +83,13 @@ export async function dispatch(
     }
     // A resize needs a checkpoint with every lane at the head of its loop. If members ask, that is after the sends.
     if (pool.asks_first) await feedFreeMembers();
-    if (maySave && replies.length === 0 && position.active > 0) {
+    if (maySave && progress.calls === ownCalls && replies.length === 0 && position.active > 0) {
       await feeder.checkpoint({ ...position, digest: source.digest });
     }
     await feedFreeMembers();
+  }
+  if ((await source.take()) !== undefined) {
+    throw new UsageError(`every member of \`${family}\` has ended after ${position.sent} items, and more remain`);
   }
   return replies.sort((a, b) => a.item - b.item).map(({ delivery }) => delivery);
 }

@@ -1,6 +1,6 @@
-"""Passes numbers through a pool, until it has the size that the input names."""
+"""Passes numbers through a pool, up to the limit in the file that the input names, once that exists."""
 
-import itertools
+from pathlib import Path
 
 import rekindle
 
@@ -16,8 +16,9 @@ async def writer(ctx):
 
 
 @app.role("reader")
-async def reader(ctx, last_size: int):
-    await ctx.dispatch("worker", () if ctx.size("worker") == last_size else itertools.count())
+async def reader(ctx, limit_file: str):
+    limit = Path(limit_file)
+    await ctx.dispatch("worker", range(int(limit.read_text()) if limit.exists() else 10**9))
 
 
 @app.role("worker", count=2, processes=1)
