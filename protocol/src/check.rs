@@ -28,7 +28,7 @@ use crate::global::inline::{self, CallBudget};
 use crate::global::sizes::Sizing;
 use crate::global::{Feature, Global, Role, RoleInfo};
 use crate::local::Local;
-use crate::local::determinise::determinise;
+use crate::local::determinise::{determinise, must_guess};
 use crate::local::minimise::minimise;
 use crate::local::project::{Presence, project};
 use crate::network::Network;
@@ -257,7 +257,7 @@ impl Program {
             Err(findings) => findings,
         };
         if options.complete && global.uses(Feature::Crash) && !global.uses(Feature::Par) {
-            return self.merged(global, locals, findings, options);
+            return self.merged(global, &locals, findings, options);
         }
         self.implemented(global, findings, options)
     }
@@ -267,13 +267,17 @@ impl Program {
     fn merged(
         &self,
         global: &Global,
-        locals: Vec<Local>,
+        locals: &[Local],
         findings: Vec<Diagnostic>,
         options: CheckOptions,
     ) -> Result<(Vec<Local>, Method), Vec<Diagnostic>> {
-        let Ok(merged) = locals.into_iter().map(determinise).collect::<Result<Vec<Local>, _>>() else {
+        let Ok(merged) = locals.iter().cloned().map(determinise).collect::<Result<Vec<Local>, _>>() else {
             return Err(findings);
         };
+        // Such machines can be safe together by always guessing the same branch, which is not the protocol.
+        if locals.iter().any(must_guess) {
+            return Err(findings);
+        }
         match self.behaviour(global, &merged, options) {
             Ok(()) => Ok((merged, Method::Projection)),
             Err(_) => Err(findings),

@@ -1,9 +1,9 @@
 //! Determinisation by the subset construction.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::minimise::minimise;
-use super::{Alphabet, Local, LocalState, Move};
+use super::{ActKind, Alphabet, Local, LocalState, Move};
 
 /// How many states a determinised machine may have.
 pub(crate) const MAX_STATES: usize = 1_000_000;
@@ -60,4 +60,27 @@ pub(crate) fn determinise<A: Alphabet>(machine: Local<A>) -> Result<Local<A>, To
         next += 1;
     }
     Ok(Local { initial: 0, states })
+}
+
+/// Whether the same events can lead to a state that sends and to one that does not, so that the role cannot know whether to send.
+///
+/// Takes as long as [`determinise`].
+pub(crate) fn must_guess(machine: &Local) -> bool {
+    let machine = minimise(machine);
+    let moves = |state: &u32| &machine.states[*state as usize].moves;
+    let sends = |state: &u32| moves(state).iter().any(|step| step.act.kind == ActKind::Send);
+    let mut open = vec![vec![machine.initial]];
+    let mut seen: HashSet<Vec<u32>> = open.iter().cloned().collect();
+    while let Some(subset) = open.pop() {
+        if subset.iter().any(sends) && !subset.iter().all(sends) {
+            return true;
+        }
+        let mut steps: Vec<Move> = subset.iter().flat_map(moves).copied().collect();
+        steps.sort_unstable();
+        steps.dedup();
+        let subsets = steps.chunk_by(|left, right| left.act == right.act);
+        let subsets = subsets.map(|group| group.iter().map(|step| step.to).collect::<Vec<_>>());
+        open.extend(subsets.filter(|subset| seen.insert(subset.clone())));
+    }
+    false
 }

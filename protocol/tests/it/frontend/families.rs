@@ -268,3 +268,13 @@ fn members_ask_first_only_if_their_lanes_begin_with_a_request() {
         }
     }
 }
+
+#[test]
+fn a_crash_branch_does_not_excuse_a_role_that_cannot_know_whether_to_send() {
+    let text = "global protocol P(reliable role A, role B, reliable role W) {
+      choice at A { b() from A to W; } or { b() from A to W; b() from W to B; }
+      a() from A to B;
+      choice at B { a() from B to W; } or { crash() from B to W; }
+    }";
+    assert_eq!(refusals(text, &[]), [Code::Deadlock]);
+}
