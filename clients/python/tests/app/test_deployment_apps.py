@@ -98,3 +98,16 @@ def test_a_missing_program_pauses_the_session_with_its_name(job):
     run = rekindle(job, text, "run")
     assert run.returncode == 1
     assert "`./absent` is not found" in run.stderr
+
+
+def test_a_snapshot_file_of_format_1_still_starts(job, tmp_path):
+    (job / "pay.toml").write_text(f"env.PYTHONPATH = {json.dumps(str(JOBS.parents[2]))}\n{PAY}")
+    # The recorded session waits for the manager, with a deadline of a century.
+    (job / "jobs.scr").write_text((JOBS / "jobs.scr").read_text().replace("24h", "876000h"))
+    with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+        cluster.cli("session", "start", job / "pay.toml", "--session", "copy", "--from", JOBS / "pay-snapshot-1.json")
+        handle = client.session("copy")
+        (question,) = handle.status().questions
+        assert question.payload == 7
+        handle.signal("manager", "approve")
+        assert list(handle.outputs("shop")) == ["approve"]
