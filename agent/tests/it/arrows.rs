@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::layers::{check, uses};
 
 /// From the bottom to the top. Submodules that are not listed belong to the layer of their parent.
-const LAYERS: [&str; 27] = [
+const LAYERS: [&str; 28] = [
     "blocking",
     "inbox",
     "session::shutdown",
@@ -26,6 +26,7 @@ const LAYERS: [&str; 27] = [
     "cache",
     "python",
     "apps",
+    "json_lines",
     "session::host",
     "session::routes",
     "session::actor",

@@ -12,11 +12,15 @@ use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::Reshape;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
+use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Shared;
 
 use super::channels::Channels;
 use super::reporter::{Reporter, Ticket};
 use super::track::Track;
+
+/// With this much waiting for the log, further lines of workers are dropped.
+const LOG_BACKLOG_BYTES: usize = 4 << 20;
 
 /// Why a role is asked for a checkpoint ahead of its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -157,6 +161,12 @@ impl Context {
     pub(super) fn log(&mut self, role: RoleId, level: &str, text: String) {
         let line = LogLine { time: self.now, role, level: level.to_owned(), text: truncated(text) };
         self.reporter.push_soon(Record::Log(line), self.now);
+    }
+
+    pub(super) fn log_for_worker(&mut self, role: RoleId, level: &str, text: String) {
+        if self.reporter.queued_bytes() < LOG_BACKLOG_BYTES {
+            self.log(role, &excerpt(level, 16), text);
+        }
     }
 
     pub(super) fn report_recovery(&mut self, role: RoleId, cause: String) {

@@ -111,7 +111,9 @@ fn is_at(slot: &Slot, network: &Network, reshape: &Reshape, (border, result_role
     slot.track.progress.down || (stands_at(slot, slot.track.machine(network), border) && can_change())
 }
 
-/// Whether a role needs no checkpoint: the change removes it, or leaves its machine as it is while it may wait for many rounds.
+/// Whether a role needs no checkpoint: the change leaves its machine as it is, and it may wait for many rounds.
+///
+/// A member that the change removes does need one, because a later request may replace the change before it is applied.
 fn stands_aside(slot: &Slot, network: &Network, reshape: &Reshape, border: &str) -> bool {
     let machine = slot.track.machine(network);
     let waits = slot.role.as_ref().is_some_and(|role| role.instance.only_receives())
@@ -119,9 +121,6 @@ fn stands_aside(slot: &Slot, network: &Network, reshape: &Reshape, border: &str)
     let Some(&head) = machine.loops.get(border).filter(|_| waits && stands_at(slot, machine, border)) else {
         return false;
     };
-    if reshape.network.roles.get(slot.track.role.index()).is_some_and(|new| !new.loops.contains_key(border)) {
-        return true;
-    }
     let node = machine.node(head);
     let mut next = node.edges.iter().map(|edge| edge.to).chain(node.forks.iter().map(|fork| fork.join));
     (machine.on_demand || !next.any(|next| machine.reaches(next, head, None))) && is_unchanged(slot, network, reshape)

@@ -2,7 +2,7 @@
 
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition};
-use rekindle_statemachine::apps::journal::{Checkpoint, ChildOutcome, Event, FiredTimer, LogLine, Record};
+use rekindle_statemachine::apps::journal::{Checkpoint, ChildOutcome, Event, FiredTimer, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
@@ -16,8 +16,6 @@ use super::steps::StepLog;
 use super::track::{Track, describe};
 use crate::frames::ToWorker;
 
-/// With this much waiting for the log, further log lines are dropped.
-const LOG_BACKLOG_BYTES: usize = 4 << 20;
 const NONDETERMINISM: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
 
 /// How the instance broke the protocol or differs from its journal, as the end of a sentence about the role.
@@ -119,7 +117,7 @@ impl Runner<'_> {
 
     /// Performs the next action, which is not a recorded one.
     fn act(&mut self, network: &Network) -> Result<bool, Violation> {
-        let (role, now) = (self.track.role, self.context.now);
+        let role = self.track.role;
         let is_live = self.track.recorded().is_none();
         match self.instance.actions.pop_front() {
             Some(Action::Send { to, label, payload, digest, copies }) => {
@@ -162,9 +160,8 @@ impl Runner<'_> {
                 }
             }
             Some(Action::Log { level, text }) => {
-                if is_live && self.context.reporter.queued_bytes() < LOG_BACKLOG_BYTES {
-                    let line = LogLine { time: now, role, level: excerpt(&level, 16), text: truncated(text) };
-                    self.context.reporter.push_soon(Record::Log(line), now);
+                if is_live {
+                    self.context.log_for_worker(role, &level, text);
                 }
             }
             Some(Action::Done { .. }) | None => return Ok(false),

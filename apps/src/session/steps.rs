@@ -5,7 +5,7 @@ use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, 
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 
 use super::context::Context;
-use super::instance::{Cancel, FailedStep, Grant, Instance, Step};
+use super::instance::{Action, Cancel, FailedStep, Grant, Instance, Step};
 use super::reporter::Ticket;
 use super::track::Track;
 use crate::frames::ToWorker;
@@ -85,6 +85,12 @@ impl StepLog {
         self.begun.retain(|begun| begun.key != step.attempt.key);
         context.steps += 1;
         let (error, order, time) = (truncated(error), context.steps, context.now);
+        // What the step has logged comes before the line about its outcome.
+        while let Some(Action::Log { level, text }) =
+            instance.actions.pop_front_if(|it| matches!(it, Action::Log { .. }))
+        {
+            context.log_for_worker(track.role, &level, text);
+        }
         let Attempt { name, number, .. } = &step.attempt;
         if verdict != Verdict::Ok {
             context.log(track.role, "warning", format!("step `{name}` failed in attempt {number}: {error}"));

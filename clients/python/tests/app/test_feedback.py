@@ -54,3 +54,9 @@ def test_run_prints_a_repeated_traceback_once(tmp_path):
     broken = APP.replace("    await ctx.step", "    1 / 0\n    await ctx.step")
     stderr = cli("run", write_quote(tmp_path, broken), status=1).stderr
     assert stderr.count("Traceback") == 1 and "buyer: error: the same traceback as above" in stderr
+
+
+def test_the_lines_of_a_step_precede_that_of_its_outcome(tmp_path):
+    source = "import logging\n" + APP.replace("def fetch():", "async def fetch():\n    logging.warning('calling')")
+    lines = cli("run", write_quote(tmp_path, source)).stderr.splitlines()
+    assert ["calling" in line for line in lines if line.startswith("buyer: ")] == [True, False] * 3

@@ -215,7 +215,7 @@ fn an_image_has_the_members_in_order_and_refuses_what_only_apps_run() {
     assert_eq!(image(lanes, ("W", 3)).unwrap().machines[0].states.len(), 27);
     assert!(load(SCORE).unwrap().with_sizes(sizes(&[("K", 2)])).compile_for_analysis(None).is_ok());
     for refused in [image(lanes, ("W", 64)), image(SCORE, ("K", 2))] {
-        assert!(refused.unwrap_err().to_string().contains("hint: an app"));
+        assert!(refused.unwrap_err().to_string().contains("hint: only an app"));
     }
 }
 
