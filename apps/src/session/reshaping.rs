@@ -83,12 +83,18 @@ pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Cont
     if !slots.iter().all(|slot| slot.track.progress.down || (is_delivered(slot) && !is_saving(slot))) {
         return None;
     }
+    let mut leaving = Vec::new();
     for slot in slots.iter_mut().filter(|slot| slot.track.len() > 0 && !is_unchanged(slot, network, &reshape)) {
+        if stands_aside(slot, network, &reshape, &border) {
+            context.store_sent(slot.track.role, &slot.track.progress);
+            leaving.push((slot.track.role, slot.track.progress.clone()));
+            continue;
+        }
         // Roles that are not held: an external one, which has no state, or one that has returned.
         slot.track.progress.down = slot.role.is_some();
         checkpoints::commit_stateless(&mut slot.track, context);
     }
-    Some(Release::Reshaped { number: reshape.number, border })
+    Some(Release::Reshaped { number: reshape.number, border, leaving })
 }
 
 fn is_unchanged(slot: &Slot, network: &Network, reshape: &Reshape) -> bool {
@@ -111,9 +117,11 @@ fn is_at(slot: &Slot, network: &Network, reshape: &Reshape, (border, result_role
     slot.track.progress.down || (stands_at(slot, slot.track.machine(network), border) && can_change())
 }
 
-/// Whether a role needs no checkpoint: the change leaves its machine as it is, and it may wait for many rounds.
-///
-/// A member that the change removes does need one, because a later request may replace the change before it is applied.
+fn is_removed(slot: &Slot, reshape: &Reshape, border: &str) -> bool {
+    reshape.network.roles.get(slot.track.role.index()).is_some_and(|new| !new.loops.contains_key(border))
+}
+
+/// Whether a role needs no checkpoint: the change removes it, or leaves its machine as it is while it may wait for many rounds.
 fn stands_aside(slot: &Slot, network: &Network, reshape: &Reshape, border: &str) -> bool {
     let machine = slot.track.machine(network);
     let waits = slot.role.as_ref().is_some_and(|role| role.instance.only_receives())
@@ -123,5 +131,6 @@ fn stands_aside(slot: &Slot, network: &Network, reshape: &Reshape, border: &str)
     };
     let node = machine.node(head);
     let mut next = node.edges.iter().map(|edge| edge.to).chain(node.forks.iter().map(|fork| fork.join));
-    (machine.on_demand || !next.any(|next| machine.reaches(next, head, None))) && is_unchanged(slot, network, reshape)
+    let is_rarely_needed = machine.on_demand || !next.any(|next| machine.reaches(next, head, None));
+    is_removed(slot, reshape, border) || (is_rarely_needed && is_unchanged(slot, network, reshape))
 }

@@ -397,5 +397,8 @@ pub enum Release {
     /// It cannot continue without an operator.
     Paused { reason: String, retry: Option<Retry> },
     /// Every role is at the head of the loop `border`, as the pending change with this number requires.
-    Reshaped { number: u64, border: String },
+    ///
+    /// `leaving` are the members that it removes and that have no checkpoint there. If a later request has replaced the change, they
+    /// continue from their journals.
+    Reshaped { number: u64, border: String, leaving: Vec<(RoleId, Progress)> },
 }

@@ -130,10 +130,10 @@ fn apply_record(
                 session.host().map(|host| AppEffect::Direct { host: host.clone(), session: session.generation }),
             );
             session.end_delegations(effects);
-            if let Release::Reshaped { number, border } = release
+            if let Release::Reshaped { number, border, leaving } = release
                 && session.stop.is_none()
             {
-                reshaping::complete(session, spec, *number, border);
+                reshaping::complete(session, spec, (*number, border), leaving);
             }
             session.phase = phase_after(session, release);
         }

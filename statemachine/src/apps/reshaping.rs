@@ -5,6 +5,7 @@
 //!
 //! Invariant: a role keeps its id for the life of the session. A member that is removed stays, with nothing to do.
 
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Cursor, Network};
 
 use super::command::{AppReply, Refusal};
@@ -74,7 +75,12 @@ pub fn borders<'a>(from: &'a Network, to: &'a Network) -> impl Iterator<Item = &
 }
 
 /// The agent has released the session with every role at the head of the loop `border`.
-pub(super) fn complete(session: &mut AppSession, spec: &RevisionSpec, number: u64, border: &str) {
+pub(super) fn complete(
+    session: &mut AppSession,
+    spec: &RevisionSpec,
+    (number, border): (u64, &str),
+    leaving: &[(RoleId, Progress)],
+) {
     let Some(reshape) = session.reshape.take_if(|reshape| reshape.number == number) else { return };
     let old = session.network(spec).clone();
     let checkpoints = session.roles.iter().filter_map(|role| role.journal.checkpoint.as_ref());
@@ -92,7 +98,8 @@ pub(super) fn complete(session: &mut AppSession, spec: &RevisionSpec, number: u6
             continue;
         }
         let fresh = || Progress::start(cursor.clone(), now);
-        let mut progress = journal.checkpoint.take().map_or_else(fresh, |checkpoint| checkpoint.progress);
+        let reached = leaving.iter().find(|(role, _)| role.index() == at).map(|(_, progress)| progress.clone());
+        let mut progress = reached.or(journal.checkpoint.take().map(|it| it.progress)).unwrap_or_else(fresh);
         (progress.cursor, progress.now, progress.down) = (cursor, now, !new.loops.contains_key(border));
         progress.joined = number;
         *journal = Journal {

@@ -133,10 +133,12 @@ def test_only_the_member_that_kills_its_process_stays_down_and_a_resize_follows(
     assert next(labels for labels in rounds if len(labels) == 4) == ["answer", "crash", "answer", "answer"]
 
 
-def test_a_member_whose_step_hangs_does_not_delay_the_next_round(start):
+def test_a_member_whose_step_hangs_delays_neither_the_next_round_nor_its_removal(start):
     handle = start("Straggle")
     rounds = handle.outputs("master")
     assert [next(rounds)[1] for _ in range(2)] == ["late", "late"]
+    handle.resize(worker=1)
+    assert any(len(labels) == 1 for labels in itertools.islice(rounds, 60))
 
 
 def test_a_pool_whose_members_ask_first_is_resized(start):
