@@ -187,15 +187,16 @@ fn resize_pool(run: &mut Run, protocol: &str) -> bool {
 
 #[test]
 fn resizing_a_pool_handles_each_item_once() {
+    let (mut requests, mut runs) = (0, 0);
     for_seeds(&patient(spec_of(SCORE, &[("worker", 3)], &[])), score, &json!(120), |run| {
-        let mut requests = 0;
         run.finish(|run| requests += usize::from(resize_pool(run, SCORE)));
         let outputs = run.outputs("writer");
         let item = |it: &Value| number(if it["key"].is_string() { &it["item"] } else { &it["message"]["payload"] });
         assert_eq!((outputs.len(), outputs.iter().map(item).collect::<BTreeSet<_>>()), (120, (0..120).collect()));
         assert_eq!(outputs.iter().filter(|it| it["key"].is_null()).count(), POISON.len());
-        assert!(requests > 3, "only {requests} changes were made");
+        runs += 1;
     });
+    assert!(requests > 4 * runs, "only {requests} changes were made in {runs} runs");
 }
 
 const ASK: &str = "global protocol Ask(role boss, role worker[K], role client) {
@@ -246,13 +247,14 @@ fn ask(ctx: Ctx) -> Body {
 
 #[test]
 fn a_pool_whose_members_ask_for_work_is_resized_too() {
+    let (mut requests, mut runs) = (0, 0);
     for_seeds(&patient(spec_of(ASK, &[("worker", 3)], &[])), ask, &json!(120), |run| {
-        let mut requests = 0;
         run.finish(|run| requests += usize::from(resize_pool(run, ASK)));
         let answers = run.outputs("boss");
         assert_eq!((answers.len(), answers.iter().map(number).collect::<BTreeSet<_>>()), (120, (0..120).collect()));
-        assert!(requests > 3, "only {requests} changes were made");
+        runs += 1;
     });
+    assert!(requests > 4 * runs, "only {requests} changes were made in {runs} runs");
 }
 
 const RACE: &str = "global protocol Race(role shop, role manager, role audit) {

@@ -319,7 +319,11 @@ fn function_name(line: &str) -> Option<String> {
 fn opens_loop(line: &str) -> bool {
     let words = line.trim_start();
     let words = words.strip_prefix('\'').and_then(|labelled| labelled.split_once(": ")).map_or(words, |(_, rest)| rest);
-    line.ends_with('{') && (words == "loop {" || words.starts_with("while ") || words.ends_with("= loop {") || words.ends_with(": loop {"))
+    line.ends_with('{')
+        && (words == "loop {"
+            || words.starts_with("while ")
+            || words.ends_with("= loop {")
+            || words.ends_with(": loop {"))
 }
 
 #[test]
