@@ -19,6 +19,8 @@ SAMPLE = 1000
 # a later snapshot is 10 s younger than one that contains them.
 KEPT_ENTRIES = 11_000
 KEPT_SECONDS = 10
+BUSY_CORES = 0.2
+SETTLE_TIMEOUT = 120
 
 
 def approval_input(number: int) -> object:
@@ -50,9 +52,19 @@ class Capacity:
         self.client = rekindle.AsyncClient([endpoint(node) for node in NODES], timeout=120)
         self.waiting = self.finished = 0
 
+    async def settle(self) -> float:
+        """Waits for the snapshots and compactions that follow a load, and returns how long they took."""
+        begun = time.monotonic()
+        while time.monotonic() < begun + SETTLE_TIMEOUT:
+            cpu, start = processes.cpu_seconds(), time.monotonic()
+            await asyncio.sleep(self.options.rest / 2)
+            if processes.growth(cpu, processes.cpu_seconds(), 1 / (time.monotonic() - start))["nodes"] < BUSY_CORES:
+                return start - begun
+        return time.monotonic() - begun
+
     async def rest(self, name: str, before: dict[int, float]) -> dict[int, float]:
         """Reports CPU use at rest, and the growth of each node since `before`. Returns the nodes' memory."""
-        await asyncio.sleep(self.options.rest / 2)
+        print(f"{name}: the nodes stayed busy for {await self.settle():.0f} s")
         cpu, begun = processes.cpu_seconds(), time.monotonic()
         await asyncio.sleep(self.options.rest)
         shares = processes.growth(cpu, processes.cpu_seconds(), 100 / (time.monotonic() - begun))
