@@ -151,6 +151,9 @@ pub enum FromWorker {
         attempt: u32,
         begin: bool,
         compensates: Option<u64>,
+        /// How long a stopping session waits for the attempt. Without it, there is no limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        grace_ms: Option<u64>,
     },
     Complete {
         request: u64,
@@ -171,6 +174,8 @@ pub enum FromWorker {
         name: String,
         app: String,
         timeout_ms: Option<u64>,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        sizes: BTreeMap<String, u32>,
         content_type: Option<String>,
     },
     Output {

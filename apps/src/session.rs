@@ -552,6 +552,7 @@ impl Session {
         let is_leaving = !matches!(self.stage, Stage::Running);
         for Slot { track, role, .. } in &mut self.slots {
             let Some(role) = role else { continue };
+            role.interrupt_overdue_steps(track, &mut self.context);
             if is_leaving && role.life == Life::Running {
                 role.life = Life::Draining(self.context.now);
             }
@@ -586,6 +587,7 @@ impl Session {
             .min()
             .filter(|_| matches!(self.stage, Stage::Running));
         let suspects = self.roles().filter_map(|role| role.instance.exposure.deadline());
-        own.into_iter().chain(suspects).chain(self.context.reporter.deadline()).min()
+        let interruptions = self.roles().filter_map(|role| role.instance.interruption_time());
+        own.into_iter().chain(suspects).chain(interruptions).chain(self.context.reporter.deadline()).min()
     }
 }

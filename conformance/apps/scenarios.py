@@ -13,7 +13,7 @@ from rekindle import Context
 Scenario = Callable[[Context, Job], Awaitable[Any]]
 SCENARIOS: dict[str, Scenario] = {}
 
-app = rekindle.App("scenarios-python", protocol="scenarios.scr", evict_after=0.1, max_restarts=3)
+app = rekindle.App("scenarios-python", protocol="scenarios.scr", evict_after=0.1, max_restarts=3, cancel_grace=0.05)
 
 
 @app.role("main", checkpoint_every=3)
@@ -215,6 +215,19 @@ async def saga(ctx: Context, job: Job) -> Any:
         raise rekindle.TerminalError("out of stock")
     try:
         await ctx.sleep("1d")
+    finally:
+        await ctx.step("cleanup", job.record, "cleanup")
+
+
+@scenario
+async def stuck(ctx: Context, job: Job) -> Any:
+    async def wait(name: str) -> str:
+        job.record(name)
+        await job.wait_for(name)
+        return f"undo {name}"
+
+    try:
+        await asyncio.gather(ctx.step("slow", wait, "slow", compensate=job.record), ctx.step("hung", wait, "hung"))
     finally:
         await ctx.step("cleanup", job.record, "cleanup")
 

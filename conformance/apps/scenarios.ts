@@ -7,6 +7,7 @@ import { Job } from "./job.js";
 class ConnectionError extends Error {}
 
 export const app = new App("scenarios-typescript", {
+  cancelGrace: 50,
   protocol: "scenarios.scr",
   errors: [ConnectionError],
   evictAfter: 100,
@@ -194,6 +195,23 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
     if (job.value === "fail") throw new TerminalError("out of stock");
     try {
       await ctx.sleep("1d");
+    } finally {
+      await ctx.step("cleanup", () => job.record("cleanup"));
+    }
+  },
+
+  async stuck(ctx, job) {
+    const wait = async (name: string, signal: AbortSignal): Promise<string> => {
+      job.record(name);
+      await job.waitFor(name, signal);
+      return `undo ${name}`;
+    };
+    const compensate = (line: string): void => void job.record(line);
+    try {
+      await Promise.all([
+        ctx.step("slow", ({ signal }) => wait("slow", signal), { compensate }),
+        ctx.step("hung", ({ signal }) => wait("hung", signal)),
+      ]);
     } finally {
       await ctx.step("cleanup", () => job.record("cleanup"));
     }

@@ -127,6 +127,18 @@ def test_cancel_runs_cleanup_and_then_compensations(session, crash):
     assert session.effects() == ["first", "second", "cleanup", *repeated, "undo second", "undo first"]
 
 
+def test_cancel_interrupts_a_hung_step_and_waits_for_one_with_a_compensation(session):
+    handle = session.start("stuck")
+    until(lambda: len(session.effects()) == 2)
+    handle.cancel()
+    (session.directory / "slow").touch()
+    with pytest.raises(rekindle.SessionCancelled):
+        result(handle)
+    assert sorted(session.effects()[:2]) == ["hung", "slow"]
+    assert session.effects()[2:] == ["cleanup", "undo slow"]
+    assert not handle.status().recoveries
+
+
 def test_terminate_runs_neither(session):
     handle = session.start("saga")
     reaches(handle, "waiting")

@@ -50,6 +50,7 @@ pub use storage::{Disk, Durability, Op, Table, Visit};
 
 /// The leader's decisions about apps that need no running node, for a cluster that is simulated in one thread.
 pub mod apps {
+    pub use crate::services::apps::children::child_starts;
     pub use crate::services::apps::directives::Directives;
     pub use crate::services::apps::manifest::local_revision;
     pub use crate::services::apps::scheduler::wakes;

@@ -409,7 +409,7 @@ fn services(
 /// The services of applications, with the leader's scheduler behind them.
 fn add_applications(routes: Routes, cluster: &ClusterService, relay: &Relay, tasks: &TaskTracker) -> Routes {
     let ClusterService { consensus, replica, admission, stop, .. } = cluster.clone();
-    let scheduler = Scheduler::new(consensus.clone(), Arc::clone(&replica), cluster.history_budget);
+    let scheduler = Scheduler::new(cluster.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(scheduler.run()));
     let hosts = AppHostsServer::new(AppHostsService { consensus, replica, tasks: tasks.clone(), stop });
     let apps = ApplicationsServer::new(AppsService { cluster: Arc::new(cluster.clone()) });

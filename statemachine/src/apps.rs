@@ -188,6 +188,7 @@ impl ApplyContext<'_> {
             AppCommand::DeleteApp { app } => revision::delete_app(self, app),
             AppCommand::Start(start) => scheduling::start(self, start),
             AppCommand::Restore(restore) => saved::restore(self, restore),
+            AppCommand::StartChild(start) => children::start_sized(self, start),
             AppCommand::Tick(tick) => scheduling::tick(self, tick),
             AppCommand::Wake { session, host } => scheduling::wake(self, *session, host.as_ref()),
             AppCommand::Signal(signal) => control::signal(self, signal),

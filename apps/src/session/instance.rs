@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::ids::EntryTime;
 
 use super::dependencies::Exposure;
 use super::receives::Receive;
@@ -32,11 +33,13 @@ pub(super) struct Instance {
     pub(super) spent: u64,
     pub(super) checkpoint_requested: bool,
     pub(super) cancel: Cancel,
+    /// Since when its session has been stopping.
+    pub(super) stopping_since: Option<EntryTime>,
     /// The role has returned, and the instance stays for its compensations.
     pub(super) has_returned: bool,
     /// It has saved at a border, and its later actions wait for a resize or upgrade.
     pub(super) held: bool,
-    /// The runtime has ended its round.
+    /// The runtime has ended its round, or interrupted its steps.
     pub(super) is_abandoned: bool,
     /// Set if it has to leave its process.
     pub(super) relocation: Option<Relocation>,
@@ -111,6 +114,7 @@ pub(super) struct Step {
     pub(super) attempt: Attempt,
     pub(super) begin: bool,
     pub(super) compensates: Option<u64>,
+    pub(super) grace_ms: Option<u64>,
     /// Set once it may run.
     pub(super) granted: Option<Grant>,
     pub(super) streamed: u64,
@@ -149,6 +153,14 @@ impl Instance {
 
     pub(super) fn runs_a_step(&self) -> bool {
         self.steps.iter().any(|step| step.granted.is_some())
+    }
+
+    /// When the steps that delay its `cancel` are interrupted. `None` if there are none, or if one has to finish.
+    pub(super) fn interruption_time(&self) -> Option<EntryTime> {
+        let since = self.stopping_since.filter(|_| self.cancel == Cancel::NotSent && self.runs_a_step())?;
+        let mut running = self.steps.iter().filter(|step| step.granted.is_some());
+        let grace_ms = running.try_fold(0, |longest, step| Some(step.grace_ms?.max(longest)))?;
+        Some(EntryTime(since.0.saturating_add(grace_ms)))
     }
 
     pub(super) fn forget_requests(&mut self) {

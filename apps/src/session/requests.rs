@@ -49,6 +49,11 @@ pub(super) fn accept(
             return Err(long_key());
         }
         FromWorker::Sleep { key, .. } if key.len() > limits::KEY_BYTES => return Err(long_key()),
+        FromWorker::Call { sizes, .. }
+            if sizes.keys().map(|family| family.len() + 1).sum::<usize>() > limits::KEY_BYTES =>
+        {
+            return Err(format!("the family names in the sizes of a child session exceed {} bytes", limits::KEY_BYTES));
+        }
         FromWorker::Receive { request, from, take } => {
             instance.receives.push(Receive::new(&context.network, request, from.as_deref(), take)?);
         }
@@ -60,15 +65,16 @@ pub(super) fn accept(
                 is_child: false,
             });
         }
-        FromWorker::Step { request, key, name, attempt, begin, compensates } => {
+        FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms } => {
             let attempt = Attempt { key, name, number: attempt };
-            instance.steps.push(Step { request, attempt, begin, compensates, granted: None, streamed: 0 });
+            instance.steps.push(Step { request, attempt, begin, compensates, grace_ms, granted: None, streamed: 0 });
         }
-        FromWorker::Call { started, request, key, name, app, timeout_ms, .. } => {
+        FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, .. } => {
             let waits = [started.map(|it| (it, format!("{key}/started"))), request.map(|it| (it, key))];
             let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
             let (id, app) = (child_id(track, context, &name), excerpt(&app, limits::LABEL_BYTES));
-            let child = ChildRequest { app, id, input, timeout_ms, on_start, detached: on_finish.is_none(), on_finish };
+            let detached = on_finish.is_none();
+            let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes };
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
             let mut cause = Some(Cause::Child(Box::new(child)));
             let waits = waits.into_iter().flatten().rev();

@@ -295,6 +295,22 @@ impl Role {
         self.restart_at(context.now);
     }
 
+    /// Replaces an instance whose steps delay the stop of its session beyond their grace period.
+    pub(super) fn interrupt_overdue_steps(&mut self, track: &Track, context: &mut Context) {
+        if context.stop.is_none() {
+            return;
+        }
+        self.instance.stopping_since.get_or_insert(context.now);
+        if self.instance.interruption_time().is_some_and(|at| at <= context.now) {
+            self.steps.interrupt(track.role, &self.instance, context);
+            self.instance.forget_requests();
+            self.instance.is_abandoned = true;
+            if self.life == Life::Running {
+                self.restart_at(context.now);
+            }
+        }
+    }
+
     /// Ends the instance if there is one. [`NEVER`] leaves the role dormant.
     pub(super) fn restart_at(&mut self, at: EntryTime) {
         self.life = match self.life {

@@ -115,6 +115,17 @@ impl StepLog {
         instance.write_after(self.recorded, header, data);
     }
 
+    /// Gives up the running steps. The next instance is cancelled where it requests them.
+    pub(super) fn interrupt(&mut self, role: RoleId, instance: &Instance, context: &mut Context) {
+        self.abandon(role, instance, context);
+        for Step { attempt, .. } in instance.steps.iter().filter(|step| step.granted.is_some()) {
+            self.begun.retain(|begun| begun.key != attempt.key);
+            let name = &attempt.name;
+            let text = format!("step `{name}` was interrupted because the session is stopping; its outcome is unknown");
+            context.log(role, "warning", text);
+        }
+    }
+
     /// The instance is gone in the middle of these steps.
     pub(super) fn abandon(&mut self, role: RoleId, instance: &Instance, context: &mut Context) {
         for step in &instance.steps {

@@ -198,7 +198,8 @@ impl Instance {
         let (request, round) = (self.request(kind), compensates.map_or(self.state.round, |(round, _)| round));
         let (key, name) = (format!("{kind:?}/{round}"), format!("{kind:?}"));
         let (begin, compensates) = (kind != Request::Quote, compensates.map(|(_, order)| order));
-        self.emit(FromWorker::Step { request, key, name, attempt: 1, begin, compensates }, 0);
+        let grace_ms = (kind == Request::Quote).then_some(1);
+        self.emit(FromWorker::Step { request, key, name, attempt: 1, begin, compensates, grace_ms }, 0);
     }
 
     /// Returns whether the role continues.

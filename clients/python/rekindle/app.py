@@ -88,6 +88,7 @@ class App:
         max_restarts: Restarts of a role without progress before the session pauses.
         evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
         abort_timeout: A worker that cannot stop an instance in this time is killed.
+        cancel_grace: How long a stopping session waits for a running step that has no compensation.
         durable_messages: Store each message in the Raft log before it is delivered.
         spread: Run a session's roles on several agents: True, or the label to spread over, such as "zone".
         environment: Variables for the workers.
@@ -108,6 +109,7 @@ class App:
         max_restarts: int | None = None,
         evict_after: Duration | None = None,
         abort_timeout: Duration | None = None,
+        cancel_grace: Duration = 5,
         durable_messages: bool | None = None,
         spread: bool | str = False,
         environment: Mapping[str, str] | None = None,
@@ -122,6 +124,7 @@ class App:
         """The file that created the app."""
         directory = os.path.dirname(self.source) if self.source else os.getcwd()
         self.protocol = os.path.normpath(os.path.join(directory, protocol or f"{name}.scr"))
+        self.cancel_grace_ms = milliseconds(cancel_grace, "cancel_grace")
         self.roles: dict[str, Role] = {}
         self.externals: list[str] = []
         self.load_hooks = Hooks("on_load", ())

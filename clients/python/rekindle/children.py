@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Generator
+from collections.abc import Generator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import codecs
@@ -57,9 +57,21 @@ class Child:
 
 
 def request(
-    instance: Instance, app: str, input: Any, key: object, timeout_ms: int | None, started: bool, finished: bool
+    instance: Instance,
+    app: str,
+    input: Any,
+    key: object,
+    timeout_ms: int | None,
+    sizes: Mapping[str, int] | None,
+    started: bool,
+    finished: bool,
 ) -> tuple[Answer | None, Answer | None]:
     """Asks for a child. Returns the futures of its start and its end, as far as they are wanted."""
+    if not (sizes is None or isinstance(sizes, Mapping)):
+        raise UsageError(f'`sizes` must map families to numbers, such as {{"worker": 4}}, but is {sizes!r}')
+    for family, size in (sizes or {}).items():
+        if type(size) is not int or not 1 <= size < 1 << 32:
+            raise UsageError(f"the size of `{family}` must be a positive integer, but is {size!r}")
     content_type, parts = codecs.check_size(codecs.encode(input), "the input of a child session")
     progress = instance.progress
     name = printable(str(app if key is None else key)[:200])
@@ -69,7 +81,11 @@ def request(
     round, _, rest = unique.partition("/")
     occurrence = rest.rpartition("/")[2]
     suffix = "" if (round, occurrence) == ("0", "1") else f"~{round}.{occurrence}"
-    header = {"type": "call", "key": unique, "name": name + suffix, "app": app, "timeout_ms": timeout_ms}
+    # No key may look like another one with a suffix.
+    name = name.replace("~", "~~") + suffix
+    header: dict[str, Any] = {"type": "call", "key": unique, "name": name, "app": app, "timeout_ms": timeout_ms}
+    if sizes:
+        header["sizes"] = {str(family): size for family, size in sizes.items()}
     answers: list[Answer | None] = []
     for field, wanted in (("started", started), ("request", finished)):
         answers.append(Answer(loop=instance.loop) if wanted else None)

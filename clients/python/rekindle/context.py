@@ -39,8 +39,7 @@ class Context:
     """A role's connection to its session.
 
     After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it
-    must be
-    deterministic: put I/O, clocks and randomness into `step`, or use `now`, `random` and `uuid`.
+    must be deterministic: put I/O, clocks and randomness into `step`, or use `now`, `random` and `uuid`.
 
     Attributes:
         session: The session's id.
@@ -245,6 +244,7 @@ class Context:
         key: object = None,
         type: Any = None,
         timeout: Duration | None = None,
+        sizes: Mapping[str, int] | None = None,
     ) -> Any:
         """Runs a session of a deployed app, once however often this role restarts, and returns its result.
 
@@ -254,11 +254,12 @@ class Context:
             key: Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly.
             type: The annotation that decodes the result.
             timeout: Cancels the child if it has not finished in this time.
+            sizes: The sizes of the child's families, instead of their `count`.
 
         Raises:
             SessionError: The child could not start, failed, timed out, or was cancelled or terminated.
         """
-        _, end, type = self._request_child("call", app, input, key, type, timeout, (False, True))
+        _, end, type = self._request_child("call", app, input, key, type, timeout, sizes, (False, True))
         assert end is not None
         return children.decode(await end, type)
 
@@ -270,13 +271,14 @@ class Context:
         key: object = None,
         type: Any = None,
         timeout: Duration | None = None,
+        sizes: Mapping[str, int] | None = None,
         detach: bool = False,
     ) -> children.Child:
         """Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished.
 
         With `detach`, the child is not cancelled with its parent, returns no result, and delays no checkpoint.
         """
-        started, end, type = self._request_child("start", app, input, key, type, timeout, (True, not detach))
+        started, end, type = self._request_child("start", app, input, key, type, timeout, sizes, (True, not detach))
         assert started is not None
         return await children.start(self._instance, started, end, type)
 
@@ -288,6 +290,7 @@ class Context:
         key: object,
         type: Any,
         timeout: Duration | None,
+        sizes: Mapping[str, int] | None,
         waits: tuple[bool, bool],
     ) -> tuple[Answer | None, Answer | None, Any]:
         instance = self._enter(call)
@@ -295,7 +298,7 @@ class Context:
             type = app.first_role.result_type if type is None else type
             app = app.name
         timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
-        return *children.request(instance, app, input, key, timeout_ms, *waits), type
+        return *children.request(instance, app, input, key, timeout_ms, sizes, *waits), type
 
     @overload
     async def step(
@@ -340,7 +343,8 @@ class Context:
     ) -> Any:
         """Runs `fn(*args, **kwargs)` and records its result or exception. A replay returns the record instead.
 
-        If the awaiting task is cancelled, the current attempt still finishes and registers its compensation.
+        If the awaiting task is cancelled, the current attempt still finishes and registers its compensation. If the
+        session stops, an attempt without a compensation is interrupted after the app's `cancel_grace`.
 
         Args:
             key: Names the step. It may be used repeatedly.

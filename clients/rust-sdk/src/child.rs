@@ -1,5 +1,6 @@
 //! Sessions that a role starts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,11 +24,13 @@ pub struct ChildCall {
     name: String,
     input: Result<Payload, Error>,
     timeout_ms: Option<u64>,
+    sizes: BTreeMap<String, u32>,
 }
 
 impl ChildCall {
     pub(crate) fn new(instance: &Arc<Instance>, app: &str, input: Result<Payload, Error>) -> Self {
-        ChildCall { instance: Arc::clone(instance), app: app.to_owned(), name: app.to_owned(), input, timeout_ms: None }
+        let (instance, app) = (Arc::clone(instance), app.to_owned());
+        ChildCall { instance, name: app.clone(), app, input, timeout_ms: None, sizes: BTreeMap::new() }
     }
 
     /// Names the child: its id is `SESSION:ROLE:KEY`. A key may be used repeatedly. Default: the app's name.
@@ -38,6 +41,12 @@ impl ChildCall {
     /// Cancels the child if it has not finished in this time.
     pub fn timeout(self, timeout: Duration) -> Self {
         ChildCall { timeout_ms: Some(milliseconds(timeout).max(1)), ..self }
+    }
+
+    /// Sets the size of one of the child's families. Default: the app's own.
+    pub fn size(mut self, family: &str, members: u32) -> Self {
+        self.sizes.insert(family.to_owned(), members);
+        self
     }
 
     /// Runs the child and returns its result. Cancelling the parent cancels the child.
@@ -78,7 +87,9 @@ impl ChildCall {
         started: Option<oneshot::Sender<(ChildStatus, Payload)>>,
         ended: Option<oneshot::Sender<(ChildStatus, Payload)>>,
     ) -> Result<Arc<Instance>, Error> {
-        let ChildCall { instance, app, mut name, input, timeout_ms } = self;
+        let ChildCall { instance, app, name, input, timeout_ms, sizes } = self;
+        // No key may look like another one with a suffix.
+        let mut name = name.replace('~', "~~");
         let input = input?.within(VALUE_BYTES, "the input of a child session")?;
         // The first use of a key before any checkpoint names the child as it is.
         let (round, occurrence) = key.split('/').next().zip(key.rsplit('/').next()).unwrap_or_default();
@@ -92,7 +103,7 @@ impl ChildCall {
             Some(number)
         });
         drop(state);
-        instance.port.write_with(ToAgent::Call { started, request, key, name, app, timeout_ms }, input);
+        instance.port.write_with(ToAgent::Call { started, request, key, name, app, timeout_ms, sizes }, input);
         Ok(instance)
     }
 }

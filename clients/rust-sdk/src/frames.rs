@@ -135,20 +135,67 @@ pub(crate) enum FromAgent {
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(crate) enum ToAgent {
-    Hello { protocol: u32 },
-    Send { to: String, label: String },
-    Receive { request: u64, from: Option<String>, take: Take },
-    Call { started: Option<u64>, request: Option<u64>, key: String, name: String, app: String, timeout_ms: Option<u64> },
-    Step { request: u64, key: String, name: String, attempt: u32, begin: bool, compensates: Option<u64> },
-    Complete { request: u64, outcome: Outcome, error: Option<String> },
-    Sleep { request: u64, key: String, ms: u64 },
+    Hello {
+        protocol: u32,
+    },
+    Send {
+        to: String,
+        label: String,
+    },
+    Receive {
+        request: u64,
+        from: Option<String>,
+        take: Take,
+    },
+    Call {
+        started: Option<u64>,
+        request: Option<u64>,
+        key: String,
+        name: String,
+        app: String,
+        timeout_ms: Option<u64>,
+        sizes: BTreeMap<String, u32>,
+    },
+    Step {
+        request: u64,
+        key: String,
+        name: String,
+        attempt: u32,
+        begin: bool,
+        compensates: Option<u64>,
+        grace_ms: Option<u64>,
+    },
+    Complete {
+        request: u64,
+        outcome: Outcome,
+        error: Option<String>,
+    },
+    Sleep {
+        request: u64,
+        key: String,
+        ms: u64,
+    },
     Output,
-    Stream { step: Option<u64> },
-    Checkpoint { stopped: bool },
-    Log { level: String, text: String },
-    Idle { seen: u64 },
-    Done { compensations: bool, error: Option<String> },
-    Failed { error: String },
+    Stream {
+        step: Option<u64>,
+    },
+    Checkpoint {
+        stopped: bool,
+    },
+    Log {
+        level: String,
+        text: String,
+    },
+    Idle {
+        seen: u64,
+    },
+    Done {
+        compensations: bool,
+        error: Option<String>,
+    },
+    Failed {
+        error: String,
+    },
     Cancelled,
     Aborted,
 }

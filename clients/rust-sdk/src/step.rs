@@ -49,6 +49,12 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
+    /// How long a stopping session waits for a running attempt, unless the step has a compensation. Default: 5 seconds.
+    pub fn cancel_grace(mut self, grace: Duration) -> Self {
+        self.plan.options.cancel_grace = Some(grace);
+        self
+    }
+
     /// If a crash interrupts the step, runs it again. Pass [`idempotency_key`] to the external system.
     pub fn idempotent(mut self) -> Self {
         self.plan.options.idempotent = true;

@@ -42,6 +42,8 @@ export interface AppOptions extends HostingOptions {
   evictAfter?: Duration;
   /** A worker that cannot stop an instance in this time is killed. */
   abortTimeout?: Duration;
+  /** How long a stopping session waits for a running step that has no compensation. Default: 5 seconds. */
+  cancelGrace?: Duration;
   /** Store each message in the Raft log before it is delivered. */
   durableMessages?: boolean;
   /** Run a session's roles on several agents: `true`, or the label to spread over, such as "zone". */
@@ -100,6 +102,8 @@ export class App {
   readonly errors = new Map<string, ErrorClass>();
   /** @internal */
   readonly compensations = new Map<string, Compensate<never>>();
+  /** @internal */
+  readonly cancelGraceMs: number;
   readonly #settings: object;
   readonly #hosting: HostingOptions;
   readonly #roleSettings = new Map<string, object>();
@@ -117,8 +121,10 @@ export class App {
       );
     }
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
-    const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...rest } = limits;
+    const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
+    const { cancelGrace = 5000, ...rest } = others;
     rejectUnknown(`app \`${name}\``, rest);
+    this.cancelGraceMs = milliseconds(cancelGrace);
     this.#hosting = { hosting, processes };
     this.#settings = {
       protocol: protocol ?? `${name}.scr`,

@@ -66,6 +66,8 @@ export interface DispatchOptions<T> extends ParseOptions<T> {
 export interface ChildOptions<T> extends ParseOptions<T> {
   /** Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly. */
   key?: string | number;
+  /** The sizes of the child's families, instead of their `count`. */
+  sizes?: Readonly<Record<string, number>>;
   /** Cancels the child if it has not finished in this time. */
   timeout?: Duration;
 }

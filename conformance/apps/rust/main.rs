@@ -45,6 +45,7 @@ async fn play(ctx: Context, job: Job) -> Result<Payload> {
         "races" => scenarios::races(ctx, job).await?.encode(),
         "streams" => scenarios::streams(ctx, job).await?.encode(),
         "saga" => scenarios::saga(ctx, job).await?.encode(),
+        "stuck" => scenarios::stuck(ctx, job).await?.encode(),
         "broken" => scenarios::broken(ctx, job).await?.encode(),
         "violation" => ctx.send("left", "shout", &()).await?.encode(),
         "mistakes" => rust_only::mistakes(ctx).await?.encode(),

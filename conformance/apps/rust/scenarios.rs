@@ -186,6 +186,22 @@ pub(crate) async fn saga(ctx: &Context, job: &Job) -> Result {
     Ok(slept?)
 }
 
+pub(crate) async fn stuck(ctx: &Context, job: &Job) -> Result {
+    let wait = |name: &'static str| {
+        job.with(move |job| async move {
+            job.record(name)?;
+            job.wait_for(name).await?;
+            Ok(format!("undo {name}"))
+        })
+    };
+    let own = job.clone();
+    let slow = ctx.step("slow", wait("slow")).compensate(move |line: String| ready(own.record(&line).map(drop)));
+    let hung = ctx.step("hung", wait("hung")).cancel_grace(SHORT);
+    let (slow, hung) = tokio::join!(slow.into_future(), hung.into_future());
+    job.effect(ctx, "cleanup", "cleanup").await?;
+    Ok(slow.and(hung).map(drop)?)
+}
+
 pub(crate) async fn broken(ctx: &Context, job: &Job) -> Result<&'static str> {
     job.effect(ctx, "effect", "once").await?;
     if job.directory.join("repaired").exists() { Ok("repaired") } else { Err("a bug".into()) }

@@ -7,7 +7,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use rekindle_apps::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_apps::{Effect, Engine, ProcessId};
-use rekindle_node::apps::{Directives, wakes};
+use rekindle_node::apps::{Directives, child_starts, wakes};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppEffect, HistoryWrite, Host, SignalRequest, Start};
@@ -144,7 +144,8 @@ impl World {
     /// Lets the leader and the agent do everything that they can without a worker, and without time passing.
     pub(super) fn settle(&mut self, out: &mut Outbox) {
         loop {
-            let commands = wakes(&self.machine, vec![self.host.clone()], self.now);
+            let commands =
+                [wakes(&self.machine, vec![self.host.clone()], self.now), child_starts(&self.machine)].concat();
             // A rejected command would be planned again and again.
             let committed = commands.into_iter().filter_map(|command| self.apply(command).ok()).count();
             let (effects, _) = self.engine.poll(self.now);

@@ -1,20 +1,24 @@
 //! Sessions that a role starts. To the parent, a child's start and end are timers that fire with an outcome.
 //!
 //! A report only requests a child. A later `Wake` of the parent starts it, because each session takes its generation from an entry of
-//! its own. The child's id follows from the parent's and from the role's key, so it starts once however often the role replays.
+//! its own. A child with sizes waits for `StartChild` instead, which carries its compiled protocol. The child's id follows from the
+//! parent's and from the role's key, so it starts once however often the role replays.
 
 use std::collections::BTreeMap;
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
-use super::command::{AppEffect, AppReply, Refusal, Start};
+use super::command::{AppEffect, AppReply, Refusal, Start, StartChild};
 use super::journal::{ChildOutcome, ChildRequest};
 use super::payload::{Payload, truncated};
+use super::revision::RevisionId;
 use super::session::{AppSession, Timer};
 use super::summary::Status;
 use super::{ApplyContext, limits, scheduling};
 use crate::ids::{EntryTime, Generation, SessionId};
+use crate::shared::Shared;
 
 /// The label of a child that names its parent.
 const PARENT_LABEL: &str = "parent";
@@ -28,6 +32,16 @@ pub(super) struct Child {
     generation: Option<Generation>,
 }
 
+impl Child {
+    fn awaits_wake(&self) -> bool {
+        self.generation.is_none() && self.request.sizes.is_empty()
+    }
+
+    fn awaits_protocol(&self) -> bool {
+        self.generation.is_none() && !self.request.sizes.is_empty()
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Parent {
     generation: Generation,
@@ -36,9 +50,14 @@ pub(super) struct Parent {
 }
 
 impl AppSession {
-    /// Children that are requested and not started. Each takes one `Wake`.
+    /// Children without sizes that are requested and not started. Each takes one `Wake`.
     pub fn requested_children(&self) -> usize {
-        self.children.iter().filter(|child| child.generation.is_none()).count()
+        self.children.iter().filter(|child| child.awaits_wake()).count()
+    }
+
+    /// Children with sizes that are requested and not started. Each takes one `StartChild`.
+    pub fn sized_children(&self) -> impl Iterator<Item = &ChildRequest> {
+        self.children.iter().filter(|child| child.awaits_protocol()).map(|child| &child.request)
     }
 
     pub(super) fn awaited_children(&self) -> impl Iterator<Item = (RoleId, String)> {
@@ -70,10 +89,30 @@ impl AppSession {
     }
 }
 
-/// Starts the oldest requested child of a session, if it has one.
+/// Starts the oldest requested child without sizes, if the session has one.
 pub(super) fn start_next(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
     let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
-    let Some(at) = parent.children.iter().position(|child| child.generation.is_none()) else { return Ok(()) };
+    parent.children.iter().position(Child::awaits_wake).map_or(Ok(()), |at| start(context, generation, at, Ok(None)))
+}
+
+pub(super) fn start_sized(context: &mut ApplyContext<'_>, child: &StartChild) -> Result<AppReply, Refusal> {
+    let parent = context.state.session(child.parent).ok_or(Refusal::Stale)?;
+    let at = parent.children.iter().position(|it| it.awaits_protocol() && it.request.id == child.id);
+    // If a deploy has deleted the revision, the leader compiles the new one.
+    let is_current = child.network.iter().all(|(revision, _)| context.state.revision(*revision).is_some());
+    let network = child.network.clone().map(Some).map_err(Refusal::Invalid);
+    start(context, child.parent, at.filter(|_| is_current).ok_or(Refusal::Stale)?, network)?;
+    Ok(AppReply::Done)
+}
+
+/// Starts the child at this position of its parent's list, or tells the parent why it cannot start.
+fn start(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    at: usize,
+    network: Result<Option<(RevisionId, Shared<Network>)>, Refusal>,
+) -> Result<(), Refusal> {
+    let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
     let request = &parent.children[at].request;
     // An earlier session with the parent's id may have left a child with this id.
     let unfinished = context.state.find(&request.id).map(|session| session.generation);
@@ -92,13 +131,13 @@ pub(super) fn start_next(context: &mut ApplyContext<'_>, generation: Generation)
         labels: BTreeMap::from([(PARENT_LABEL.to_owned(), parent.id.0.clone())]),
         seed: seed.as_bytes().first_chunk().copied().unwrap_or_default(),
         host: None,
-        network: None,
+        network: network.clone().unwrap_or_default(),
     };
     let depth = parent.parent.map_or(1, |parent| parent.depth + 1);
     let started = if depth > limits::CHILD_DEPTH {
         Err(Refusal::Limit(format!("child sessions nest at most {} deep", limits::CHILD_DEPTH)))
     } else {
-        scheduling::start(context, &start).and_then(|reply| match reply {
+        network.and_then(|_| scheduling::start(context, &start)).and_then(|reply| match reply {
             AppReply::Started { created: true } => Ok(Generation(context.entry)),
             _ => Err(Refusal::Invalid(format!("a session `{}` already exists", start.id))),
         })

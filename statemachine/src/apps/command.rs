@@ -51,6 +51,16 @@ pub enum AppCommand {
     Delegation(DelegationId, Stage),
     /// From clients.
     Restore(Box<Restore>),
+    /// From the leader: starts a requested child that has sizes of its own.
+    StartChild(Box<StartChild>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartChild {
+    pub parent: Generation,
+    pub id: SessionId,
+    /// A revision and its protocol at the requested sizes, or why the sizes are invalid.
+    pub network: Result<(RevisionId, Shared<Network>), String>,
 }
 
 /// One run of an agent.

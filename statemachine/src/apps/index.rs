@@ -15,6 +15,7 @@ pub struct AppIndex {
     hosted: BTreeMap<Host, BTreeSet<Generation>>,
     delegated: BTreeMap<Host, BTreeSet<Generation>>,
     unplaced: BTreeSet<Generation>,
+    sizing: BTreeSet<Generation>,
     queues: BTreeMap<String, BTreeSet<Generation>>,
     active: BTreeMap<String, u64>,
     revisions: BTreeMap<RevisionId, u64>,
@@ -45,6 +46,7 @@ impl AppIndex {
             self.delegated.entry(delegation.share.host.clone()).or_default().insert(generation);
         }
         self.unplaced.extend(session.unplaced().next().map(|_| generation));
+        self.sizing.extend(session.sized_children().next().map(|_| generation));
         if session.admitted {
             *self.active.entry(app.to_owned()).or_default() += 1;
         }
@@ -68,6 +70,7 @@ impl AppIndex {
         }
         session.delegations().iter().for_each(|it| take(&mut self.delegated, &it.share.host, generation));
         self.unplaced.remove(&generation);
+        self.sizing.remove(&generation);
         if session.admitted {
             decrement(&mut self.active, app);
         }
@@ -106,6 +109,11 @@ impl AppIndex {
     /// Running sessions with seats that wait for an agent, oldest first.
     pub fn unplaced(&self) -> impl Iterator<Item = Generation> {
         self.unplaced.iter().copied()
+    }
+
+    /// Sessions with children that wait for their protocol to be compiled, oldest first.
+    pub fn sizing(&self) -> impl Iterator<Item = Generation> {
+        self.sizing.iter().copied()
     }
 
     pub fn load(&self, host: &Host) -> usize {

@@ -6,6 +6,8 @@
 //!
 //! Invariant: a report carries the events of all roles up to the moment it was made, so every durable event has durable causes.
 
+use std::collections::BTreeMap;
+
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Cursor, Trigger};
@@ -216,6 +218,8 @@ pub struct ChildRequest {
     pub on_finish: Option<String>,
     /// It is not cancelled with its parent, and its result does not return.
     pub detached: bool,
+    /// By family. If there are any, the leader compiles the child's protocol before it starts the child.
+    pub sizes: BTreeMap<String, u32>,
 }
 
 impl ChildRequest {

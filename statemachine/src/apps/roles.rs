@@ -73,17 +73,22 @@ pub(super) fn check(roles: &[RoleSettings], network: &Network) -> Result<(), Ref
     if !roles.iter().map(|role| role.name.as_str()).eq(network.declared()) {
         return Err(Refusal::Invalid("the manifest must list exactly the roles of the protocol".to_owned()));
     }
+    check_size(network)?;
+    let is_external = |role: &Participant| {
+        let declared = rekindle_protocol::network::declared_name(&role.name);
+        roles.iter().any(|settings| settings.name == declared && settings.hosting == Hosting::External)
+    };
+    network.roles.iter().filter(|role| !is_external(role)).try_for_each(check_fallbacks)
+}
+
+pub fn check_size(network: &Network) -> Result<(), Refusal> {
     if network.roles.len() > limits::ROLES || bytes::encode(network).len() > limits::NETWORK_BYTES {
         let (roles, size) = (limits::ROLES, limits::NETWORK_BYTES);
         return Err(Refusal::Limit(format!(
             "a protocol has at most {roles} roles and {size} bytes once it is compiled; use smaller families"
         )));
     }
-    let is_external = |role: &Participant| {
-        let declared = rekindle_protocol::network::declared_name(&role.name);
-        roles.iter().any(|settings| settings.name == declared && settings.hosting == Hosting::External)
-    };
-    network.roles.iter().filter(|role| !is_external(role)).try_for_each(check_fallbacks)
+    Ok(())
 }
 
 /// Code cannot jump: after a branch that the runtime takes, its role must have ended or be back where it has been before.

@@ -137,7 +137,10 @@ impl Ctx {
     pub(super) async fn step_with(&self, effect: impl FnOnce()) -> Value {
         let (request, key) = self.request();
         let (name, result) = ("step".to_owned(), json!(format!("{}/{key}", self.role)));
-        self.emit(FromWorker::Step { request, key, name, attempt: 1, begin: false, compensates: None }, &Value::Null);
+        self.emit(
+            FromWorker::Step { request, key, name, attempt: 1, begin: false, compensates: None, grace_ms: None },
+            &Value::Null,
+        );
         if let (ToWorker::Result { .. }, recorded) = self.answer().await {
             return recorded;
         }
@@ -159,7 +162,10 @@ impl Ctx {
         let first = self.io.borrow().requests + 1;
         for _ in 0..count {
             let ((request, key), name, begin) = (self.request(), "try".to_owned(), !is_idempotent);
-            self.emit(FromWorker::Step { request, key, name, attempt: 1, begin, compensates: None }, &Value::Null);
+            self.emit(
+                FromWorker::Step { request, key, name, attempt: 1, begin, compensates: None, grace_ms: None },
+                &Value::Null,
+            );
         }
         let mut verdicts = Vec::new();
         while verdicts.len() < count {
@@ -183,7 +189,16 @@ impl Ctx {
             let (name, app, request) = (key.clone(), crate::world::APP.to_owned(), Some(request));
             let content_type = content_type();
             self.emit(
-                FromWorker::Call { started: None, request, key, name, app, timeout_ms: None, content_type },
+                FromWorker::Call {
+                    started: None,
+                    request,
+                    key,
+                    name,
+                    app,
+                    timeout_ms: None,
+                    sizes: <_>::default(),
+                    content_type,
+                },
                 input,
             );
         }

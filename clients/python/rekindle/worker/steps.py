@@ -80,6 +80,8 @@ class Step:
         fields = f',"key":{key},"name":{quote(self.name)},"attempt":{self.attempt},"begin":{begin}'
         if self.compensates is not None:
             fields += f',"compensates":{self.compensates}'
+        elif self.on_success is None:
+            fields += f',"grace_ms":{self.instance.host.app.cancel_grace_ms}'
         # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
         is_compared = self.attempt == 1 and "replica" in self.instance.start
         arguments = (fingerprint(self.function, self.arguments, self.keywords),) if is_compared else ()

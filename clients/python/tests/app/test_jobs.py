@@ -11,6 +11,7 @@ from cluster import TIMEOUT, Cluster, finish_pool
 
 import rekindle
 from rekindle import testing
+from rekindle.loader import load
 
 JOBS = Path(__file__).resolve().parent / "jobs"
 
@@ -207,6 +208,27 @@ def test_children_run_once_and_their_failures_reach_the_parent():
         ["p:main:square", 9],
         "role `main` failed: negative",
     ]
+
+
+def test_no_child_key_collides_with_the_suffix_of_another():
+    async def session(ctx, _):
+        return ctx.session
+
+    async def parent(ctx, _):
+        return await asyncio.gather(*(ctx.call("child", key=key) for key in ("x", "x", "x~0.2")))
+
+    ids = testing.run(solo("parent", parent), apps=[solo("child", session)], id="p")
+    assert ids == ["p:main:x", "p:main:x~0.2", "p:main:x~~0.2"]
+
+
+def test_a_child_has_sizes_of_its_own(tmp_path):
+    children = [{"member": 5}, {}, {"coach": 1}, {"N": 3}, {"member": 100_000}]
+    with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+        cluster.deploy(JOBS / "count.py")
+        counts = client.start("count", children).result(TIMEOUT)
+    assert [counts[at] for at in (0, 1, 2, 4)] == [2, 5, 2, 3]
+    assert "has no family `coach`" in counts[3] and "must be 1 to" in counts[5]
+    assert testing.run(load(str(JOBS / "count.py")), children, crash="everywhere") == counts
 
 
 def test_a_running_session_is_resized_and_upgraded_without_losing_a_step(tmp_path):

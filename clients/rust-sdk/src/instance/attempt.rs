@@ -28,6 +28,7 @@ pub(crate) struct Plan {
 pub(crate) struct Options {
     pub(crate) retry: Option<Retry>,
     pub(crate) timeout: Option<Duration>,
+    pub(crate) cancel_grace: Option<Duration>,
     pub(crate) idempotent: bool,
     pub(crate) unknown: Option<Action>,
     pub(crate) undo: Option<Undo>,

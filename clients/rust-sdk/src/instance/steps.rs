@@ -16,6 +16,8 @@ use crate::error::Error;
 use crate::frames::{Outcome, Start, ToAgent};
 use crate::payload::{Payload, milliseconds};
 
+const CANCEL_GRACE_MS: u64 = 5_000;
+
 type Answer = Result<Payload, Error>;
 
 struct Pending {
@@ -113,6 +115,8 @@ impl Steps {
             attempt,
             begin: !options.idempotent || options.undo.is_some(),
             compensates: options.compensates,
+            grace_ms: (options.undo.is_none() && options.compensates.is_none())
+                .then(|| options.cancel_grace.map_or(CANCEL_GRACE_MS, milliseconds)),
         });
         self.0.insert(request, Pending { attempt, backing_off: false, ..step });
     }

@@ -54,6 +54,11 @@ function request(
   options: ChildOptions<unknown>,
   answers: { start?: Answer<ChildNews>; end?: Answer<ChildNews> },
 ): void {
+  const { sizes } = options;
+  for (const [family, size] of Object.entries(sizes ?? {})) {
+    if (Number.isInteger(size) && size >= 1 && size < 2 ** 32) continue;
+    throw new UsageError(`the size of \`${family}\` must be a positive integer, but is ${String(size)}`);
+  }
   const payload = checkSize(encode(input), "the input of a child session");
   const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
   const appName = typeof app === "string" ? app : String(app.name);
@@ -61,14 +66,16 @@ function request(
   const key = instance.progress.key(`call/${stem}`);
   // The first use of a key before any checkpoint names the child as it is.
   const suffix = key.replace(/\/.*\//s, ".");
-  const name = suffix === "0.1" ? stem : `${stem}~${suffix}`;
+  // No key may look like another one with a suffix.
+  const name = stem.replace(/~/g, "~~") + (suffix === "0.1" ? "" : `~${suffix}`);
   const [started, ended] = [answers.start, answers.end].map((answer) => {
     if (answer === undefined) return undefined;
     const number = instance.nextRequest();
     instance.children.set(number, answer);
     return number;
   });
-  instance.write({ type: "call", started, request: ended, key, name, app: appName, timeout_ms: timeoutMs }, payload);
+  const child = { key, name, app: appName, timeout_ms: timeoutMs, sizes };
+  instance.write({ type: "call", started, request: ended, ...child }, payload);
 }
 
 /** Returns the value in a `child` frame, or throws the reason why it has none. */

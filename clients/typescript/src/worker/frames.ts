@@ -71,14 +71,31 @@ export type ToWorker =
 /** The frames that the agent answers, without their `request`. */
 export type Request =
   | { type: "receive"; from: string | undefined; take?: Take }
-  | { type: "step"; key: string; name: string; attempt: number; begin: boolean; compensates: number | undefined }
+  | {
+      type: "step";
+      key: string;
+      name: string;
+      attempt: number;
+      begin: boolean;
+      compensates: number | undefined;
+      grace_ms: number | undefined;
+    }
   | { type: "sleep"; key: string; ms: number };
 
 export type FromWorker =
   | (Request & { request: number })
   | { type: "hello"; protocol: 2 }
   | { type: "send"; to: string; label: string }
-  | { type: "call"; started?: number; request?: number; key: string; name: string; app: string; timeout_ms?: number }
+  | {
+      type: "call";
+      started?: number;
+      request?: number;
+      key: string;
+      name: string;
+      app: string;
+      timeout_ms?: number;
+      sizes?: Readonly<Record<string, number>>;
+    }
   | { type: "complete"; request: number; outcome: Outcome; error: string | undefined }
   | { type: "stream"; step: number | undefined }
   | { type: "log"; level: string; text: string }

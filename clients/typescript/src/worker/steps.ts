@@ -64,6 +64,7 @@ export class Step {
       attempt,
       begin,
       compensates,
+      grace_ms: onSuccess === undefined && compensates === undefined ? this.instance.app.cancelGraceMs : undefined,
     });
     this.instance.steps.set(this.#request, this);
   }

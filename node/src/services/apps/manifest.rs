@@ -143,11 +143,13 @@ pub fn local_revision(manifest: &str, program: &Program) -> Result<RevisionSpec,
     let manifest: Manifest =
         serde_json::from_str(manifest).map_err(|error| format!("the manifest is not valid: {error}"))?;
     let compiled = sizes::compile(program, manifest.global_protocol.as_deref(), &manifest.sizes());
-    manifest.into_spec(
-        ProtocolSource::default(),
-        compiled.map_err(|report| report.to_string())?,
-        Code::Directory("/".to_owned()),
-    )
+    let source = ProtocolSource {
+        main: program.sources().first().map(|main| main.path.clone()).unwrap_or_default(),
+        include: Vec::new(),
+        files: program.sources().iter().map(|file| (file.path.clone(), file.text.clone())).collect(),
+        global_protocol: manifest.global_protocol.clone(),
+    };
+    manifest.into_spec(source, compiled.map_err(|report| report.to_string())?, Code::Directory("/".to_owned()))
 }
 
 impl Manifest {

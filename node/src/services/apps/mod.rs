@@ -1,5 +1,6 @@
 //! Applications: the service for clients, the streams to agents, and the leader's scheduler.
 
+pub(crate) mod children;
 pub(crate) mod directives;
 mod follow;
 pub(crate) mod hosts;

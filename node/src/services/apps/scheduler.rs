@@ -15,13 +15,15 @@ use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{EntryTime, Generation};
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
+use super::children::SizedChild;
 use super::placement::Placement;
 use super::schedules::{Times, session_id};
 use crate::raft::consensus::{Consensus, Leadership};
+use crate::services::cluster::ClusterService;
 use crate::state::app_hub::Offer;
-use crate::state::replica::Replica;
 
 /// Sessions that one round takes from each source of work.
 const BATCH: usize = 256;
@@ -32,21 +34,19 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_SLEEP_MS: u64 = 3_600_000;
 
 pub(crate) struct Scheduler {
-    consensus: Consensus,
-    replica: Arc<Replica>,
-    history_budget: u64,
+    cluster: ClusterService,
     is_history_full: bool,
     /// By revision and schedule: the last tick, and the one after it.
     ticks: BTreeMap<(RevisionId, usize), (EntryTime, Option<EntryTime>)>,
 }
 
 impl Scheduler {
-    pub(crate) fn new(consensus: Consensus, replica: Arc<Replica>, history_budget: u64) -> Self {
-        Scheduler { consensus, replica, history_budget, is_history_full: false, ticks: BTreeMap::new() }
+    pub(crate) fn new(cluster: ClusterService) -> Self {
+        Scheduler { cluster, is_history_full: false, ticks: BTreeMap::new() }
     }
 
     pub(crate) async fn run(mut self) {
-        let mut leadership = self.consensus.leadership();
+        let mut leadership = self.cluster.consensus.leadership();
         let leads = |now: &Leadership| matches!(now, Leadership::Leading { .. });
         while leadership.wait_for(leads).await.is_ok() {
             tokio::select! {
@@ -58,33 +58,33 @@ impl Scheduler {
     }
 
     async fn lead(&mut self) {
-        let (replica, mut backoff) = (Arc::clone(&self.replica), Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF));
+        let (replica, mut backoff) = (Arc::clone(&self.cluster.replica), Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF));
+        // Compiling a child's protocol may take seconds, and timers must not wait for it.
+        let mut compiling = JoinSet::new();
         loop {
             let now = replica.now();
             let (commands, next) = {
                 let (hosts, state) = (replica.apps().hosts(), replica.state());
+                compiling.try_join_next();
+                if compiling.is_empty() && state.app_index().sizing().next().is_some() {
+                    compiling.spawn(start_children(self.cluster.clone(), SizedChild::pending(&state)));
+                }
                 self.plan(&state, hosts, now)
             };
-            if !commands.is_empty() {
-                if self.propose(commands).await {
-                    backoff.reset();
-                } else {
-                    sleep(backoff.next_wait()).await;
+            if commands.is_empty() {
+                let wait = next.map(|next| Duration::from_millis(next.0.saturating_sub(now.0).min(MAX_SLEEP_MS)));
+                tokio::select! {
+                    biased;
+                    () = replica.apps().work.notified() => {}
+                    Some(_) = compiling.join_next() => {}
+                    () = async { sleep(wait.unwrap_or_default()).await }, if wait.is_some() => {}
                 }
-            } else if let Some(next) = next {
-                let wait = Duration::from_millis(next.0.saturating_sub(now.0).min(MAX_SLEEP_MS));
-                drop(timeout(wait, replica.apps().work.notified()).await);
+            } else if propose(&self.cluster.consensus, commands).await {
+                backoff.reset();
             } else {
-                replica.apps().work.notified().await;
+                sleep(backoff.next_wait()).await;
             }
         }
-    }
-
-    /// Whether all of them were committed.
-    async fn propose(&self, commands: Vec<AppCommand>) -> bool {
-        let commands = commands.into_iter().map(|command| (None, Command::App(command))).collect();
-        let Ok(answers) = self.consensus.submit(commands).await else { return false };
-        answers.fold(true, async |all, answer| all && answer.is_ok()).await
     }
 
     /// The commands that are due, and when the next one will be.
@@ -97,7 +97,7 @@ impl Scheduler {
         let mut commands = wakes_on(state, hosts, now);
         let next_expiry = state.apps().history().next_expiry();
         commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
-        let is_full = state.apps().history().bytes() >= self.history_budget;
+        let is_full = state.apps().history().bytes() >= self.cluster.history_budget;
         if is_full && !self.is_history_full {
             tracing::warn!("the history has reached `--history-budget`: no session starts, also not from a schedule");
         }
@@ -130,6 +130,23 @@ impl Scheduler {
             }
         }
         self.ticks.values().filter_map(|(_, next)| *next).min()
+    }
+}
+
+/// Whether all of them were committed.
+async fn propose(consensus: &Consensus, commands: Vec<AppCommand>) -> bool {
+    let commands = commands.into_iter().map(|command| (None, Command::App(command))).collect();
+    let Ok(answers) = consensus.submit(commands).await else { return false };
+    answers.fold(true, async |all, answer| all && answer.is_ok()).await
+}
+
+async fn start_children(cluster: ClusterService, children: Vec<SizedChild>) {
+    let mut commands = Vec::new();
+    for child in children {
+        commands.extend(child.compile(&cluster).await);
+    }
+    if commands.is_empty() || !propose(&cluster.consensus, commands).await {
+        sleep(MAX_BACKOFF).await;
     }
 }
 

@@ -86,17 +86,32 @@ fn asked_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> Result<Size
     Ok(sizes)
 }
 
-/// The protocol at the first of these sizes that names each family, else at the revision's own.
+/// The sizes that a start asks for, which must include every family without a size of its own.
+pub(super) fn start_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> Result<Sizes, RequestError> {
+    let asked = asked_sizes(spec, asked)?;
+    match spec.needs_sizes.iter().find(|family| !asked.contains_key(*family)) {
+        Some(family) => Err(spec.missing_size(family).into()),
+        None => Ok(asked),
+    }
+}
+
+/// For each family the first of these sizes that names it, else the revision's own.
+pub(super) fn complete(spec: &RevisionSpec, wanted: &[Sizes]) -> Sizes {
+    let size = |(family, own): (String, u16)| {
+        let size = wanted.iter().find_map(|it| it.get(&family).copied());
+        (family, size.unwrap_or(own))
+    };
+    spec.network.sizes().into_iter().map(size).collect()
+}
+
+/// The protocol at the [`complete`] sizes.
 pub(super) async fn network(
     cluster: &ClusterService,
     spec: &RevisionSpec,
     wanted: &[Sizes],
 ) -> Result<Shared<Network>, RequestError> {
-    let own = spec.network.sizes();
-    let size =
-        |(family, own): (&String, &u16)| (family.clone(), *wanted.iter().find_map(|it| it.get(family)).unwrap_or(own));
-    let sizes: Sizes = own.iter().map(size).collect();
-    if sizes == own {
+    let sizes = complete(spec, wanted);
+    if sizes == spec.network.sizes() {
         return Ok(spec.network.clone());
     }
     Ok(compile_in_pool(cluster, spec.source.clone(), sizes).await?.network)
@@ -121,11 +136,7 @@ pub(super) async fn for_start(
     if expected != 0 && cluster.replica.state().apps().revision(revision).is_none_or(|it| it.number != expected) {
         return Err(Refusal::QueueFull(format!("app `{app}` was deployed during the start")).into());
     }
-    let asked = asked_sizes(&spec, asked)?;
-    if let Some(family) = spec.needs_sizes.iter().find(|family| !asked.contains_key(*family)) {
-        return Err(spec.missing_size(family).into());
-    }
-    Ok(Some((revision, network(cluster, &spec, &[asked]).await?)))
+    Ok(Some((revision, network(cluster, &spec, &[start_sizes(&spec, asked)?]).await?)))
 }
 
 /// The command for a resize, or with `upgrades` for a move to the latest revision at the session's sizes.
@@ -136,6 +147,12 @@ pub(super) async fn reshape(
     upgrades: bool,
 ) -> Result<AppCommand, RequestError> {
     cluster.consensus.read_barrier().await?;
+    if cluster.replica.state().session(&id).is_some() {
+        return Err(RequestError::invalid(format!(
+            "session `{id}` cannot be resized or upgraded, because it runs a deployment file\n\
+             hint: run the file as an app; see \"Running as an app\" in docs/reference/deployment.md"
+        )));
+    }
     let Some((session, revision)) = cluster.replica.state().apps().share(&id) else {
         // The state machine says whether it is unknown or finished.
         return Ok(AppCommand::Control { id, action: Action::Upgrade, reason: String::new() });
