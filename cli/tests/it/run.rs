@@ -64,6 +64,26 @@ fn what_a_run_prints_weighs_an_analysis() {
 }
 
 #[test]
+fn a_protocol_without_a_recovery_table_is_analyzed_as_an_app() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("pool.scr");
+    let protocol = "global protocol Pool(role reader, role worker[K], role auditor on demand) {
+        par i in worker {
+            item() from reader to worker[i];
+            choice at worker[i] { row() from worker[i] to reader; } or on failure 3 { failed() from worker[i] to reader; }
+        }
+        choice at reader { audit() from reader to auditor; } or { audit_all() from reader to auditor; }
+    }";
+    std::fs::write(&file, protocol).expect("writable");
+    let analyze = |flags: &[&str]| finish(rekindle(["protocol", "analyze", "--size", "K=50"]).arg(&file).args(flags));
+    let text = String::from_utf8_lossy(&analyze(&[]).stdout).into_owned();
+    assert!(text.contains("at most 1 of 52 roles") && text.contains("worker[1..50]"), "{text}");
+    let roles = &last_json(&analyze(&["-o", "json"]))["roles"];
+    assert_eq!((&roles[1]["on_failure"], &roles[51]["on_demand"]), (&Value::from(3), &Value::from(true)));
+    assert!(!analyze(&["--mode", "restart"]).status.success());
+}
+
+#[test]
 fn a_worker_and_the_leader_die_at_once_and_the_index_is_the_same() {
     let crawl = Crawl::new();
     let calm = finish(&mut crawl.command("calm.json", &["-o", "json"]));

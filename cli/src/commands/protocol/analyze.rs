@@ -1,5 +1,6 @@
 //! `rekindle protocol analyze`: what a crash would cost on average, beside restarting all.
 
+mod app;
 mod weights;
 
 use anyhow::Result;
@@ -9,11 +10,21 @@ use rekindle_client::terminal::output::Output;
 use rekindle_protocol::recovery::analysis::{NamedAnalysis, advise, analyse, analysis_text, heat_map, named_analysis};
 use serde::Serialize;
 
-use super::deployed;
+use super::deployed::{self, Subject};
 use crate::args::ProtocolAnalyze;
 
 pub(super) fn run(args: &ProtocolAnalyze, output: &Output) -> Result<()> {
-    let (image, mut deployment) = deployed::read(&args.of)?;
+    let of = &args.of;
+    let needs_table = output.format() == Format::Svg
+        || args.weights.is_some()
+        || of.mode.is_some()
+        || of.retention.is_some()
+        || !of.role.is_empty();
+    let (image, mut deployment) = match deployed::subject(of)? {
+        Subject::Table(image, deployment) => (image, deployment),
+        Subject::App(_, reason) if needs_table => return Err(reason),
+        Subject::App(network, _) => return app::print(&network, output),
+    };
     if let Some(file) = &args.weights {
         deployment.event_us = Some(weights::read(file, &image)?);
     }

@@ -7,22 +7,38 @@ use rekindle_client::deployment::{DeploymentFile, as_app};
 use rekindle_client::exit;
 use rekindle_client::protocols;
 use rekindle_protocol::image::Image;
-use rekindle_protocol::network::{declared_name, folded};
+use rekindle_protocol::network::{Network, declared_name, folded};
 use rekindle_protocol::program::Program;
 use rekindle_protocol::recovery::analysis::{Deployment, RoleDeployment};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 
 use crate::args::ProtocolTable;
 
-/// Reads the file that the arguments name; flags go before what stands in it.
-pub(super) fn read(args: &ProtocolTable) -> Result<(Image, Deployment)> {
-    let deployed = rekindle_files::has_extension(&args.file, "toml");
-    let (image, mut deployment) = if deployed { from_deployment(args)? } else { from_module(args)? };
-    apply_flags(args, &image, &mut deployment)?;
-    Ok((image, deployment))
+pub(super) enum Subject {
+    Table(Image, Deployment),
+    /// The protocol runs as an app, and has no recovery table for this reason.
+    App(Network, anyhow::Error),
 }
 
-fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
+/// Reads the file that the arguments name. Flags override its settings.
+pub(super) fn subject(args: &ProtocolTable) -> Result<Subject> {
+    let deployed = rekindle_files::has_extension(&args.file, "toml");
+    let mut subject = if deployed { from_deployment(args)? } else { from_module(args)? };
+    if let Subject::Table(image, deployment) = &mut subject {
+        apply_flags(args, image, deployment)?;
+    }
+    Ok(subject)
+}
+
+/// Like [`subject`], for commands that need a recovery table.
+pub(super) fn read(args: &ProtocolTable) -> Result<(Image, Deployment)> {
+    match subject(args)? {
+        Subject::Table(image, deployment) => Ok((image, deployment)),
+        Subject::App(_, reason) => Err(reason),
+    }
+}
+
+fn from_deployment(args: &ProtocolTable) -> Result<Subject> {
     if args.protocol.is_some() || !args.include.is_empty() {
         return Err(exit::usage(
             "--protocol and --include apply only to a Scribble module; a deployment file sets them itself",
@@ -37,10 +53,10 @@ fn from_deployment(args: &ProtocolTable) -> Result<(Image, Deployment)> {
     let roles = file.policy(&image).with_context(|| format!("in {}", args.file.display()))?;
     let roles = roles.into_iter().map(|(mode, fresh_at_borders)| RoleDeployment { mode, fresh_at_borders }).collect();
     let checkpoint_every = file.checkpoint_every.borders();
-    Ok((image, Deployment { retention: file.retention, roles, checkpoint_every, event_us: None }))
+    Ok(Subject::Table(image, Deployment { retention: file.retention, roles, checkpoint_every, event_us: None }))
 }
 
-fn from_module(args: &ProtocolTable) -> Result<(Image, Deployment)> {
+fn from_module(args: &ProtocolTable) -> Result<Subject> {
     let program = super::read(&args.file, &args.include, args.protocol.as_deref(), &args.sizes)?;
     if let Ok(image) = program.compile(args.protocol.as_deref()) {
         return Ok(uniform(image, Mode::default()));
@@ -49,13 +65,19 @@ fn from_module(args: &ProtocolTable) -> Result<(Image, Deployment)> {
 }
 
 /// Every role of an app replays.
-fn of_app(program: &Program, name: Option<&str>) -> Result<(Image, Deployment)> {
-    Ok(uniform(program.compile_for_analysis(name).map_err(protocols::invalid)?, Mode::Replay))
+fn of_app(program: &Program, name: Option<&str>) -> Result<Subject> {
+    match program.compile_for_analysis(name) {
+        Ok(image) => Ok(uniform(image, Mode::Replay)),
+        Err(reason) => {
+            let network = program.compile_network(name, program.sizes()).map_err(protocols::invalid)?;
+            Ok(Subject::App(network, protocols::invalid(reason)))
+        }
+    }
 }
 
-fn uniform(image: Image, mode: Mode) -> (Image, Deployment) {
+fn uniform(image: Image, mode: Mode) -> Subject {
     let roles = vec![RoleDeployment { mode, fresh_at_borders: false }; image.roles.len()];
-    (image, Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None })
+    Subject::Table(image, Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None })
 }
 
 fn apply_flags(args: &ProtocolTable, image: &Image, deployment: &mut Deployment) -> Result<()> {
