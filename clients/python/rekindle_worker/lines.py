@@ -36,7 +36,7 @@ def encode(value: object, what: str) -> bytes:
     except (TypeError, ValueError, RecursionError) as error:
         # The text of the error may hold the whole value, which may be a secret; a fault that is found says the place.
         fault = find_fault(value) or ("it is nested too deeply" if isinstance(error, RecursionError) else str(error))
-        raise NotSendable(f"{what} has no form in JSON: {fault}") from None
+        raise NotSendable(f"{what} is not JSON-serializable: {fault}") from None
 
 
 def encode_plain(value: object, what: str) -> bytes:
@@ -55,8 +55,8 @@ def encode_state(data: object, limit: int = CHECKPOINT_LIMIT) -> bytes:
     """A state to be saved."""
     text = encode_exact(data, "the state")
     if len(text) > limit:
-        hint = "keep large things in files and save their names, or have `agent start --blobs` store more"
-        raise TooLarge(f"the state takes {len(text)} bytes, more than {limit} are not stored; {hint}")
+        hint = "store large data in files and checkpoint their paths, or use a blob store: `agent start --blobs`"
+        raise TooLarge(f"the state takes {len(text)} bytes, but the limit is {limit}; {hint}")
     return text
 
 
@@ -65,8 +65,8 @@ def encode_result(key: str, result: object) -> bytes:
     what = f"the result of step `{key}`"
     text = encode_exact(result, what)
     if len(text) > RESULT_LIMIT:
-        hint = "keep large things elsewhere and return their names"
-        raise TooLarge(f"{what} takes {len(text)} bytes, more than {RESULT_LIMIT} are not remembered; {hint}")
+        hint = "store large data elsewhere and return a reference"
+        raise TooLarge(f"{what} takes {len(text)} bytes, but the limit is {RESULT_LIMIT}; {hint}")
     return text
 
 
@@ -74,8 +74,8 @@ def encode_output(data: object) -> bytes:
     """What a role gives out."""
     text = encode_plain(data, "the output")
     if len(text) > OUTPUT_LIMIT:
-        hint = "give it out in pieces, or the name of a file"
-        raise TooLarge(f"the output takes {len(text)} bytes, more than {OUTPUT_LIMIT} are not allowed; {hint}")
+        hint = "emit it in pieces, or emit the path of a file"
+        raise TooLarge(f"the output takes {len(text)} bytes, but the limit is {OUTPUT_LIMIT}; {hint}")
     return text
 
 
@@ -85,9 +85,9 @@ def find_fault(value: object, place: str = "", depth: int = 0) -> Optional[str]:
     if depth > _DEEPEST:
         return f"{at}it is nested too deeply, or contains itself"
     if isinstance(value, str):
-        return f"{at}a text that is no Unicode; decode bytes with errors='replace'" if _has_surrogates(value) else None
+        return f"{at}invalid Unicode; decode bytes with errors='replace'" if _has_surrogates(value) else None
     if isinstance(value, float):
-        return None if math.isfinite(value) else f"{at}{value} is not in JSON; give None or a text instead"
+        return None if math.isfinite(value) else f"{at}{value} is not valid JSON; use None or a string instead"
     if value is None or isinstance(value, int):
         return None
     if isinstance(value, (list, tuple)):
@@ -96,7 +96,7 @@ def find_fault(value: object, place: str = "", depth: int = 0) -> Optional[str]:
     if isinstance(value, dict):
         for key, item in value.items():
             if not isinstance(key, (str, int, float)) and key is not None:
-                return f"{at}the key {key!r} is no text; use str(key)"
+                return f"{at}the key {key!r} is not a string; use str(key)"
             fault = find_fault(key, f"{place} (a key)") if isinstance(key, str) else None
             fault = fault or find_fault(item, f"{place}[{key!r}]", depth + 1)
             if fault:
@@ -104,7 +104,7 @@ def find_fault(value: object, place: str = "", depth: int = 0) -> Optional[str]:
         return None
     kind = type(value)
     return (
-        f"{at}a {kind.__module__}.{kind.__qualname__}; turn it into texts, numbers, lists and dicts with texts as keys"
+        f"{at}a {kind.__module__}.{kind.__qualname__}; convert it to strings, numbers, lists and dicts with string keys"
     )
 
 
@@ -125,11 +125,11 @@ def decode(line: bytes) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         raise bad_line(line, str(error)) from None
     if not isinstance(fields, dict):
-        raise bad_line(line, "no JSON object")
+        raise bad_line(line, "not a JSON object")
     return fields
 
 
 def bad_line(line: object, reason: str) -> BadLine:
     """The error for a line that is not understood."""
     text = line[:_SHOWN].decode(errors="replace").rstrip() if isinstance(line, bytes) else str(line)[:_SHOWN]
-    return BadLine(f"not a line of the worker API ({reason}): {text}")
+    return BadLine(f"invalid worker API line ({reason}): {text}")

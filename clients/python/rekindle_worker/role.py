@@ -160,7 +160,7 @@ class Role:
         """As `step`, for what `undo` can undo: it is called if a failure has undone what led to this step, and the role does not come to
         it again when it has done as much as then. `about` says what there is to undo."""
         if self._undoing is None:
-            raise Misuse(f"nobody undoes `{key}`: write a method `undo` in {type(self).__name__}, and start it with `play`")
+            raise Misuse(f"cannot compensate `{key}`: write a method `undo` in {type(self).__name__}; run it with `play`")
         return self._undoing.step(key, act, about=about, unknown=unknown, idempotent=idempotent)
 
     def undo(self, step: Undone) -> object:
@@ -171,7 +171,7 @@ class Role:
         worker = self.worker
         if worker.mode is Mode.STATELESS or (worker.base > 0 and worker.checkpoint is None):
             raise Misuse(
-                f"{type(self).__name__} undoes steps, and so has to save a state: give the role recovery mode `checkpoint`, "
+                f"{type(self).__name__} needs checkpoints to compensate steps: give it recovery mode `checkpoint`, "
                 "without `fresh_at_borders`"
             )
         self._undoing = Undoing(worker, self.undo, self._settled)
@@ -202,7 +202,7 @@ class Role:
 def savable(role: type[Any], state: object) -> object:
     """The state of a role, if the next process would be given the same."""
     if state is None and role.state is not None:
-        fault = "None comes back as what the class begins with; keep it in a dict or list"
+        fault = "None would be restored as the class's initial state; wrap it in a dict or list"
         raise NotSendable(f"the state of {role.__name__} cannot be saved as it is: {fault}")
     return state
 

@@ -68,13 +68,13 @@ def take_over() -> tuple[Input, Output]:
     """Takes standard input and output for the supervisor's lines. From now on `print` writes to standard error."""
     global _taken
     if _taken:
-        raise Misuse("this process has a worker already: `Worker.start` is called once, and what it gives is handed on")
+        raise Misuse("this process already has a worker: call `Worker.start` once and reuse its result")
     for descriptor, name in ((0, "input"), (1, "output")):
         # A terminal or /dev/null is a device, pipes and files are none.
         if not _is_open(descriptor) or stat.S_ISCHR(os.fstat(descriptor).st_mode):
             raise Misuse(
-                f"standard {name} does not lead to a supervisor; start workers with `rekindle run FILE.toml`, "
-                "and try them without one with `rekindle_worker.testing`"
+                f"standard {name} is not connected to an agent; start workers with `rekindle run FILE.toml`, "
+                "or test them without an agent using `rekindle_worker.testing`"
             )
     _taken = True
     lines = Input(os.dup(0)), Output(os.dup(1))

@@ -127,7 +127,7 @@ class Supervisor:
         """The supervisor of the next process of this role, after a crash. It begins with the last state that was saved:
         what was sent after it is undone, and what was received after it comes again."""
         if self._start["mode"] == Mode.STATELESS:
-            raise Misuse("only the protocol knows where this role goes on: give `base` and `next` to a new Supervisor")
+            raise Misuse("cannot infer where a stateless role resumes: pass `base` and `next` to a new Supervisor")
         later = {"checkpoint": self._saved, "position": self._base, "base": self._base, "state": self._place}
         later["checkpoint_path"] = None
         later["incarnation"] = self._start["incarnation"] + 1
@@ -199,8 +199,8 @@ class Supervisor:
         if self._stop is not None:
             return {"type": "stop", "why": self._stop}
         peer = "" if from_ is None else f" from {from_}"
-        hint = "give it one with `message`, or `stop` it"
-        raise AssertionError(f"the worker waits for a message{peer} and there is none; {hint}")
+        hint = "queue one with `message`, or call `stop`"
+        raise AssertionError(f"the worker waits for a message{peer}, but none is queued; {hint}")
 
     def _count(self) -> None:
         self._events += 1

@@ -15,7 +15,7 @@ from .worker import Mode, Worker
 
 __all__ = ["End", "Received", "Role", "State"]
 
-_AGAIN = "generate it again with `rekindle protocol codegen` from the deployment file that runs"
+_AGAIN = "regenerate it with `rekindle protocol codegen` from the session's deployment file"
 
 
 class Received:
@@ -32,12 +32,12 @@ class Received:
     def elements(self, count: int) -> list[Any]:
         """The payload of a message with several: a list of them."""
         if not isinstance(self.payload, list) or len(self.payload) != count:
-            raise BadLine(f"the payload of `{self.event}` is no list of {count}; its sender does not keep to the protocol")
+            raise BadLine(f"the payload of `{self.event}` is not a list of {count} values, as the protocol requires")
         return self.payload
 
     def unexpected(self) -> Misuse:
         """The error for a message that the code does not know here."""
-        return Misuse(f"the generated code does not know the message `{self.event}` here; {_AGAIN}")
+        return Misuse(f"the generated code does not expect the message `{self.event}` in this state; {_AGAIN}")
 
 
 class State:
@@ -53,7 +53,7 @@ class State:
         """Ends the state, and gives the connection for the next one."""
         worker, self._worker = self._worker, None
         if worker is None:
-            raise Misuse(f"this `{type(self).__name__}` is over: go on with the state that its event gave")
+            raise Misuse(f"this `{type(self).__name__}` was already used: continue with the state that it returned")
         return worker
 
     def _send(self, to: str, label: str, payload: object = None) -> Worker:
@@ -108,7 +108,7 @@ class Role(ABC):
             handler = self.handlers[type(at)]
             at = coroutines.complete(getattr(self, handler)(at), f"the handler `{handler}`")
             if not isinstance(at, End) and type(at) not in self.handlers:
-                raise Misuse(f"`{handler}` returned {at!r}, which is no state that the role may be left in")
+                raise Misuse(f"`{handler}` returned {at!r}, which is neither `End` nor a state with a handler")
 
     def step(
         self,
@@ -147,17 +147,17 @@ class Role(ABC):
 
     def _connection(self) -> Worker:
         if self._worker is None:
-            raise Misuse("the role is not played yet: that begins with `play`")
+            raise Misuse("the role has not started: call `play` first")
         return self._worker
 
     def _check_mode(self, runs_in: Mode) -> None:
         begins = {Mode.RESTART: 0, Mode.CHECKPOINT: 1, Mode.REPLAY: 1, Mode.STATELESS: 2}
         if begins[runs_in] > begins[Mode(self.mode)]:
-            modes = f"for recovery mode `{self.mode}`, and the role runs in mode `{runs_in.value}`"
+            modes = f"for recovery mode `{self.mode}`, but the role runs in mode `{runs_in.value}`"
             raise Misuse(f"the generated code is {modes}; {_AGAIN}")
 
     def _begin(self, worker: Worker) -> State:
         for kind in self.handlers:
             if kind.name == worker.state:
                 return kind(worker)
-        raise Misuse(f"the generated code does not know the state `{worker.state}`, in which this process begins; {_AGAIN}")
+        raise Misuse(f"the generated code has no state `{worker.state}`, in which this process starts; {_AGAIN}")

@@ -70,7 +70,7 @@ def check_plain(value: object, what: str) -> None:
     try:
         _find_changes(value, changes)
     except (_Unsupported, RecursionError) as error:
-        raise NotSendable(f"{what} has no form in JSON: {error}") from None
+        raise NotSendable(f"{what} is not JSON-serializable: {error}") from None
     if changes:
         message = f"{what} changes in JSON: {changes[0]}; convert it before you send it"
         warnings.warn(message, ConversionWarning, stacklevel=_caller_level())
@@ -229,7 +229,7 @@ def _display(kind: type) -> str:
 
 def _check_scalar(value: object) -> None:
     if type(value) is float and not math.isfinite(value):
-        raise _Unsupported(f"{value} is not in JSON; use None or a string instead")
+        raise _Unsupported(f"{value} is not valid JSON; use None or a string instead")
     if type(value) is str and not value.isascii():
         try:
             value.encode()
@@ -257,7 +257,7 @@ def _find_changes(value: Any, changes: list[str]) -> None:
 def _check_distinct(mapping: dict[Any, Any]) -> None:
     for key in mapping:
         if not isinstance(key, str) and json.dumps(key) in mapping:
-            raise _Unsupported(f"the keys {key!r:.60} and {json.dumps(key)!r:.60} become one; use only strings as keys")
+            raise _Unsupported(f"the keys {key!r:.60} and {json.dumps(key)!r:.60} collide in JSON; use only string keys")
 
 
 def _caller_level() -> int:

@@ -18,7 +18,7 @@ from .errors import Misuse, OutcomeUnknown, Stopped, TooLarge, WorkerError
 
 __all__ = ["Limits", "Message", "Mode", "Reader", "Worker", "Writer"]
 
-_GONE = "the supervisor is gone"
+_GONE = "the connection to the agent was closed"
 _ALIVE = b'{"type":"alive"}'
 # Seconds between two signs of life of a worker that sleeps.
 _LIVES = 0.25
@@ -162,7 +162,7 @@ class Worker:
             wanted_by_ms = first.get("wanted_by_ms")
             self.wanted_by = None if wanted_by_ms is None else int(wanted_by_ms) / 1000
         except (AttributeError, KeyError, TypeError, ValueError) as error:
-            raise lines.bad_line(first, f"`start` is not understood: {error!r}") from None
+            raise lines.bad_line(first, f"`start` is malformed: {error!r}") from None
         self.done, self._checkpoint = self.base, first.get("checkpoint")
         self.checkpoint_path = first.get("checkpoint_path")
         self._tracks_steps = "abandon" in first.get("accepts", ())
@@ -211,8 +211,8 @@ class Worker:
         head = lines.encode({"type": "send", "to": to, "label": label}, f"`{label}` to {to}")
         line = b'%s,"payload":%s}' % (head[:-1], lines.encode_plain(payload, what))
         if len(line) > self.limits.line:
-            hint = "send it in pieces, or the name of a file, or allow more with `max_line` in the deployment file"
-            raise TooLarge(f"{what} takes {len(line)} bytes, more than {self.limits.line} are not allowed; {hint}")
+            hint = "send it in pieces, send the path of a file, or raise `max_line` in the deployment file"
+            raise TooLarge(f"{what} takes {len(line)} bytes, but the limit is {self.limits.line}; {hint}")
         if self._skipped(f"`send` of `{label}` to {to}"):
             return
         with self._lock:
@@ -241,9 +241,9 @@ class Worker:
         """
         size, limit = os.stat(path).st_size, self.limits.checkpoint_file
         if size > limit:
-            hint = "have `agent start --blobs` store more" if limit else "that needs a blob store: `agent start --blobs`"
-            raise TooLarge(f"the state in {path} takes {size} bytes, more than {limit} are not stored; {hint}")
-        line = lines.encode({"type": "checkpoint", "path": os.fspath(path)}, "the name of the file")
+            hint = "reduce the size of the checkpoint" if limit else "this needs a blob store: `agent start --blobs`"
+            raise TooLarge(f"the state in {path} takes {size} bytes, but the limit is {limit}; {hint}")
+        line = lines.encode({"type": "checkpoint", "path": os.fspath(path)}, "the file path")
         self._tell(line, "`save_checkpoint_file`")
         self._wait_if_moving()
 
@@ -271,13 +271,13 @@ class Worker:
         A state that is too large is not saved, which whoever looks after the session is told, and the worker goes on.
         """
         if not callable(state):
-            raise Misuse("`at_border` takes a function that gives the state: at_border(lambda: state)")
+            raise Misuse("`at_border` takes a function that returns the state: at_border(lambda: state)")
         if not self.border():
             return False
         text = lines.encode_exact(coroutines.complete(state(), "the function that returns the state"), "the state")
         line = b'{"type":"checkpoint","data":%s}' % text
         if len(line) > self.limits.line:
-            self.log(f"the state is not saved: it takes {len(text)} bytes, more than a line may have (`max_line`)")
+            self.log(f"the state is not saved: it takes {len(text)} bytes, which exceeds the line limit (`max_line`)")
             return False
         with self._lock:
             self._write(line)
@@ -342,8 +342,8 @@ class Worker:
             if known["state"] == "unknown":
                 if unknown is None:
                     raise OutcomeUnknown(
-                        f"step `{key}` was begun before, and nobody knows what came of it; give `unknown`, a function that "
-                        "finds out, or `idempotent=True` if it may be done again"
+                        f"step `{key}` was started before, and its outcome is unknown; pass `unknown`, a function that "
+                        "determines the outcome, or `idempotent=True` if the step is safe to retry"
                     )
                 act = unknown
             with step_outputs.collect() as outputs:
@@ -421,7 +421,7 @@ class Worker:
             _to_stderr(fits.decode(errors="ignore"))
             return
         with self._lock:
-            self._write(lines.encode({"type": "log", "text": fits.decode(errors="ignore")}, "a line for the log"))
+            self._write(lines.encode({"type": "log", "text": fits.decode(errors="ignore")}, "a log line"))
 
     def alive(self) -> None:
         """Says that the worker gets on, though it has no event to do: for roles with a `stall_timeout` and long steps."""
@@ -446,7 +446,7 @@ class Worker:
 
     def _ask(self, question: dict[str, Any], answer: str) -> dict[str, Any]:
         """Writes a question and reads up to the line that answers it."""
-        self._write(lines.encode(question, "a question"))
+        self._write(lines.encode(question, "a request"))
         return self._await(answer)
 
     def _await(self, answer: str) -> dict[str, Any]:
@@ -469,7 +469,7 @@ class Worker:
             elif kind == "stop":
                 self._stop(str(line.get("why")))
             elif kind in ("start", "message", "border", "step", "remembered"):
-                raise lines.bad_line(line, "it answers nothing that was asked")
+                raise lines.bad_line(line, "it matches no pending request")
 
     def _write(self, line: bytes) -> None:
         self._check()
@@ -492,8 +492,8 @@ class Worker:
     def _check(self) -> None:
         if self._is_copy:
             raise Misuse(
-                "this is a forked process, and only the one that Rekindle started talks to the supervisor: "
-                "give it the result, for example through a `multiprocessing.Queue`"
+                "this is a forked process, and only the process that Rekindle started may use the worker: "
+                "pass it the result, for example through a `multiprocessing.Queue`"
             )
         if self._stopped is not None:
             if self._main_thread_knows or self._stop_was_raised():
@@ -513,4 +513,4 @@ class Worker:
     def _terminate(self, _number: int, _frame: Optional[FrameType]) -> None:
         # The line `stop` comes too: what cleans up because of one of the two is not disturbed by the other.
         if not self._main_thread_knows:
-            self._stop("it was asked to end (SIGTERM)")
+            self._stop("it received SIGTERM")

@@ -80,7 +80,7 @@ class Starting(unittest.TestCase):
     def test_a_worker_is_started_once(self) -> None:
         status, _, errors = run(BEGIN + "Worker.start(); Worker.start()")
         self.assertEqual(status, 1)
-        self.assertIn("this process has a worker already", errors)
+        self.assertIn("this process already has a worker", errors)
 
     def test_the_generation_is_known(self) -> None:
         _, lines, _ = run(BEGIN + "worker = Worker.start(); worker.log(worker.generation)")

@@ -193,7 +193,7 @@ class Stateless(unittest.TestCase):
         supervisor.message("A", "bye")
         supervisor.play(Shop)
         self.assertEqual((supervisor.sent, supervisor.states), ([Sent("A", "total", {})], []))
-        with self.assertRaisesRegex(Misuse, "give `base` and `next`"):
+        with self.assertRaisesRegex(Misuse, "pass `base` and `next`"):
             supervisor.restart()
 
     def test_in_the_middle_of_a_round_it_needs_to_be_told(self) -> None:
@@ -222,7 +222,7 @@ class Mistakes(unittest.TestCase):
             supervisor.play(role)
 
     def test_a_message_without_a_handler(self) -> None:
-        self.fails(Customer, AssertionError, "waits for a message from B and there is none; give it one")
+        self.fails(Customer, AssertionError, "waits for a message from B, but none is queued; queue one")
         self.fails(Role, Misuse, 'Role has no handler for `order` from A; write one: @on\\("order", from_="A"\\)')
 
     def test_a_state_that_would_come_back_different(self) -> None:
@@ -240,7 +240,7 @@ class Mistakes(unittest.TestCase):
             def order(self) -> None:
                 self.state = None
 
-        self.fails(Forgetful, NotSendable, "None comes back as what the class begins with")
+        self.fails(Forgetful, NotSendable, "None would be restored as the class's initial state")
 
     def test_two_handlers_for_one_message(self) -> None:
         with self.assertRaisesRegex(Misuse, "handles `order` from A twice, in `first` and `second`"):

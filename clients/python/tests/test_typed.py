@@ -76,18 +76,18 @@ class TypedRoles(unittest.TestCase):
                 return at.send_bye()
 
         supervisor = Supervisor("A")
-        with self.assertRaisesRegex(Misuse, "`SendOrderOrBye` is over"):
+        with self.assertRaisesRegex(Misuse, "`SendOrderOrBye` was already used"):
             supervisor.play(Twice())
         self.assertEqual(supervisor.sent, [Sent("B", "order", 1)])
 
     def test_code_that_does_not_fit_is_named(self) -> None:
-        with self.assertRaisesRegex(Misuse, "for recovery mode `checkpoint`, and the role runs in mode `stateless`"):
+        with self.assertRaisesRegex(Misuse, "for recovery mode `checkpoint`, but the role runs in mode `stateless`"):
             Supervisor("A", mode=Mode.STATELESS).play(Customer())
-        with self.assertRaisesRegex(Misuse, "does not know the state `17`"):
+        with self.assertRaisesRegex(Misuse, "has no state `17`"):
             Supervisor("A", base=1, state="17").play(Customer())
         supervisor = Supervisor("A")
         supervisor.message("B", "weather")
-        with self.assertRaisesRegex(Misuse, r"does not know the message `B\?weather`"):
+        with self.assertRaisesRegex(Misuse, r"does not expect the message `B\?weather`"):
             supervisor.play(Customer())
 
     def test_a_handler_has_to_give_a_state(self) -> None:
@@ -105,5 +105,5 @@ class TypedRoles(unittest.TestCase):
             Supervisor("A").play(customer)
 
     def test_a_role_is_not_connected_before_it_is_played(self) -> None:
-        with self.assertRaisesRegex(Misuse, "begins with `play`"):
+        with self.assertRaisesRegex(Misuse, "call `play` first"):
             Customer().log("hello")

@@ -76,9 +76,9 @@ REJECTED = [
     (deque(), "deque"),
     (Decimal(1), "Decimal"),
     (b"", "bytes"),
-    (float("inf"), "inf is not in JSON"),
-    (Metres("nan"), "nan is not in JSON"),
-    ({float("nan"): 1}, "nan is not in JSON"),
+    (float("inf"), "inf is not valid JSON"),
+    (Metres("nan"), "nan is not valid JSON"),
+    ({float("nan"): 1}, "nan is not valid JSON"),
     ("\udce9", "not valid Unicode"),
     (nested(160), "nested too deeply"),
 ]
@@ -203,6 +203,6 @@ class SentValues(unittest.TestCase):
     def test_keys_that_collide_are_rejected(self) -> None:
         for send in SENDERS:
             worker, output = connect()
-            with self.assertRaisesRegex(NotSendable, "the keys 1 and '1' become one"):
+            with self.assertRaisesRegex(NotSendable, "the keys 1 and '1' collide in JSON"):
                 send(worker, [{1: "a", "1": "b"}])
             self.assertEqual(written(output), [])

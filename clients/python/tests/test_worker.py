@@ -64,12 +64,12 @@ class Starting(unittest.TestCase):
     def test_other_first_lines_are_named(self) -> None:
         for line, said in [
             (b"hello\n", "hello"),
-            (b"[]\n", "no JSON object"),
+            (b"[]\n", "not a JSON object"),
             (b'{"type":"stored","position":1}\n', "must be `start`"),
-            (b'{"type":"start"}\n', "`start` is not understood"),
+            (b'{"type":"start"}\n', "`start` is malformed"),
             (b'{"type":"start","session":"\xff"}\n', "can't decode byte 0xff"),
             (b"x" * (LONGEST + 1), "longer than 72 MiB"),
-            (json.dumps({**START, "limits": 7}).encode() + b"\n", "`start` is not understood"),
+            (json.dumps({**START, "limits": 7}).encode() + b"\n", "`start` is malformed"),
             (json.dumps({**START, "mode": "magic"}).encode() + b"\n", "magic"),
         ]:
             with self.assertRaises(BadLine) as raised:
@@ -137,7 +137,7 @@ class Talking(unittest.TestCase):
     def test_an_answer_to_nothing_is_a_bad_line(self) -> None:
         for line in (START, {"type": "border", "save": True}):
             worker, _ = connect(line)
-            with self.assertRaisesRegex(BadLine, "answers nothing"):
+            with self.assertRaisesRegex(BadLine, "matches no pending request"):
                 worker.receive()
 
     def test_threads_may_share_a_worker(self) -> None:
@@ -176,7 +176,7 @@ class Stepping(unittest.TestCase):
     def test_where_the_outcome_is_unknown_somebody_has_to_find_out(self) -> None:
         unknown = {"type": "step", "key": "k", "state": "unknown"}
         worker, output = connect(unknown, unknown, self.REMEMBERED)
-        with self.assertRaisesRegex(OutcomeUnknown, "step `k` was begun before.*idempotent=True"):
+        with self.assertRaisesRegex(OutcomeUnknown, "step `k` was started before.*idempotent=True"):
             worker.step("k", lambda: self.fail("it may have happened"))
         self.assertEqual(worker.step("k", lambda: self.fail("likewise"), unknown=lambda: "paid"), "paid")
         self.assertEqual(written(output)[-1], {"type": "result", "key": "k", "data": "paid"})
@@ -222,7 +222,7 @@ class Stepping(unittest.TestCase):
 
     def test_a_result_that_is_too_large_is_refused(self) -> None:
         worker, output = connect({"type": "step", "key": "k", "state": "new"})
-        with self.assertRaisesRegex(TooLarge, "the result of step `k` takes .* return their names"):
+        with self.assertRaisesRegex(TooLarge, "the result of step `k` takes .* return a reference"):
             worker.step("k", lambda: "x" * RESULT_LIMIT)
         self.assertEqual(len(written(output)), 1)
 
@@ -234,7 +234,7 @@ class Ending(unittest.TestCase):
         # The supervisor died in the middle of a line.
         torn = json.dumps(START).encode() + b"\n" + json.dumps(MESSAGE).encode()
         worker = Worker(io.BytesIO(torn), io.BytesIO())
-        with self.assertRaisesRegex(Stopped, "^the supervisor is gone$"):
+        with self.assertRaisesRegex(Stopped, "^the connection to the agent was closed$"):
             worker.receive()
 
     def test_after_a_stop_nothing_is_written(self) -> None:
@@ -267,13 +267,13 @@ class Refusing(unittest.TestCase):
         for _ in range(100_000):
             deep = [deep]
         for payload, said in [
-            ({"rates": [1.5, float("nan")]}, "`price` to A has no form in JSON: at ['rates'][1]: nan is not in JSON"),
-            (float("-inf"), ": -inf is not in JSON; give None"),
-            ({"who": {1, 2}}, "at ['who']: a builtins.set; turn it into"),
+            ({"rates": [1.5, float("nan")]}, "`price` to A is not JSON-serializable: at ['rates'][1]: nan is not valid"),
+            (float("-inf"), ": -inf is not valid JSON; use None"),
+            ({"who": {1, 2}}, "at ['who']: a builtins.set; convert it to"),
             (b"abc", "a builtins.bytes"),
-            ([{(1, 2): 3}], "at [0]: the key (1, 2) is no text; use str(key)"),
-            ({"name": "caf\udce9"}, "at ['name']: a text that is no Unicode"),
-            ({"caf\udce9": 1}, "(a key): a text that is no Unicode"),
+            ([{(1, 2): 3}], "at [0]: the key (1, 2) is not a string; use str(key)"),
+            ({"name": "caf\udce9"}, "at ['name']: invalid Unicode"),
+            ({"caf\udce9": 1}, "(a key): invalid Unicode"),
             (circle, "contains itself"),
             (deep, "nested too deeply"),
         ]:
@@ -325,7 +325,7 @@ class Refusing(unittest.TestCase):
             self.assertEqual((worker.checkpoint_path, worker.sent), ("/run/saved", 1))
             self.assertEqual(worker.limits, Limits(1000, 1000, 10))
             worker.save_checkpoint_file(small)
-            with self.assertRaisesRegex(TooLarge, "takes 11 bytes, more than 10 are not stored"):
+            with self.assertRaisesRegex(TooLarge, "takes 11 bytes, but the limit is 10"):
                 worker.save_checkpoint_file(large)
             self.assertEqual(written(output), [{"type": "checkpoint", "path": str(small)}])
             worker.receive()
