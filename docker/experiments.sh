@@ -10,7 +10,7 @@ trap cleanup EXIT
 say() { echo "== $*"; }
 # `rekindle` inside the container of `east`, which reaches all nodes.
 rekindle() { compose exec -T east rekindle "$@"; }
-within() { local end=$((SECONDS + $1)); shift; until "$@" > /dev/null 2>&1; do [ $SECONDS -lt $end ] || { echo "waited in vain: $*"; exit 1; }; sleep 0.5; done; }
+within() { local end=$((SECONDS + $1)); shift; until "$@" > /dev/null 2>&1; do [ $SECONDS -lt $end ] || { echo "timed out waiting for: $*"; exit 1; }; sleep 0.5; done; }
 field() { python3 -c 'import json,sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }
 leader() { rekindle cluster status -o json | field leader_id; }
 phase() { rekindle session show "$1" -o json | field phase; }
@@ -18,12 +18,12 @@ completed() { [ "$(phase "$1")" = completed ]; }
 runs() { [ "$(phase "$1")" = running ]; }
 # Slow enough for a fault to meet it: `lasted` sees to that.
 crawl() { rekindle session start /examples/crawler/crawler.toml --session "$1" --env DELAY_MS=400 > /dev/null 2>&1; within 60 runs "$1"; }
-lasted() { ! completed "$1" || { echo "the crawl was over before the fault"; exit 1; }; }
-recovered() { rekindle recovery list "$1" -o json | grep -Eq "\"kind\":\"($2)\"" || { echo "nobody noticed"; exit 1; }; }
+lasted() { ! completed "$1" || { echo "the crawl completed before the fault was injected"; exit 1; }; }
+recovered() { rekindle recovery list "$1" -o json | grep -Eq "\"kind\":\"($2)\"" || { echo "no recovery of kind $2 was recorded for session $1"; exit 1; }; }
 ended_with() { [ "$(docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' "$1")" = "exited $2" ]; }
 everybody_votes() { [ "$(rekindle cluster members -o json | grep -o '"votes":true' | wc -l)" = 3 ]; }
 
-say "up"
+say "starting the cluster"
 compose up -d > /dev/null 2>&1
 within 120 rekindle health --agent east
 within 60 rekindle health --agent west
@@ -37,7 +37,7 @@ rekindle init /tmp/hello > /dev/null
 rekindle deploy /tmp/hello/app.py
 rekindle session start --app hello --wait 2> /dev/null | grep "paid 42"
 
-say "the leader hears nobody"
+say "the leader's incoming traffic is dropped"
 lead=$(leader)
 faults() { VICTIM="node$lead" compose run --rm -T --no-deps faults "$@" > /dev/null 2>&1; }
 replaced() { local now; now=$(leader) && [ "$now" != "$lead" ]; }
@@ -45,7 +45,7 @@ faults 'add table inet deaf; add chain inet deaf in { type filter hook input pri
 within 60 replaced
 faults 'delete table inet deaf'
 within 60 compose exec -T "node$lead" rekindle health
-echo "another node leads; node $lead is back"
+echo "a new leader was elected; node $lead is back"
 
 say "a crawl while the leader is killed"
 crawl one
@@ -69,7 +69,7 @@ docker network connect --alias "node$other" rekindle-experiments_default "$(comp
 within 60 compose exec -T "node$other" rekindle health
 echo "completed; node $other is back"
 
-say "everything is paused for five seconds"
+say "all containers are paused for five seconds"
 crawl three
 compose pause > /dev/null 2>&1; sleep 5; compose unpause > /dev/null 2>&1
 lasted three
@@ -91,7 +91,7 @@ within 120 completed five
 recovered five worker
 echo "completed after a recovery"
 
-say "an agent is cut off from everybody"
+say "an agent is isolated from the network"
 crawl six
 docker network disconnect rekindle-experiments_default "$(compose ps -q west)"
 within 120 completed six
@@ -106,13 +106,13 @@ compose rm -fsv "node$other" > /dev/null 2>&1
 docker volume rm "rekindle-experiments_node$other" > /dev/null
 compose up -d --no-deps "node$other" > /dev/null 2>&1
 within 60 ended_with "$(compose ps -q "node$other")" 10
-echo "node $other refuses to take part with an empty folder"
+echo "node $other refuses to rejoin with an empty directory"
 rekindle cluster replace "$other" --no-wait > /dev/null 2>&1
 compose rm -fsv "node$other" > /dev/null 2>&1
 docker volume rm "rekindle-experiments_node$other" > /dev/null
 compose run -d --no-deps --use-aliases --name "$replacement" "node$other" node start --join "node$lead:710$lead" \
     --listen "0.0.0.0:710$other" --advertise "node$other:710$other" --data-dir /data/node --insecure > /dev/null 2>&1
 within 60 everybody_votes
-echo "a new node votes in its place"
+echo "a new node replaced it as a voter"
 
-say "all experiments came out as expected"
+say "all experiments passed"

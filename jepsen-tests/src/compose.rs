@@ -49,10 +49,10 @@ const KILL_A_WORKER: &str = "until kill -9 $(pidof -s rekindle-jepsen); do sleep
 /// Why a run is not possible here; `None` if it is.
 pub fn obstacle() -> Option<&'static str> {
     if docker(&["info"]).is_err() {
-        return Some("compose needs an engine for containers, and `docker info` reaches none");
+        return Some("compose needs a container engine, but `docker info` failed: start Docker");
     }
     let has_image = docker(&["image", "inspect", "rekindle:local"]).is_ok();
-    (!has_image).then_some("there is no image `rekindle:local`: `docker/images.sh target/debug` makes it")
+    (!has_image).then_some("the image `rekindle:local` is missing: build it with `docker/images.sh target/debug`")
 }
 
 /// One run on the cluster of this file, unless it is told to stop.
@@ -162,7 +162,7 @@ impl Testbed for Containers {
             }
             cut => {
                 let shape = cuts::pairs(cut, Hosts { nodes: NODES, agents, leader }, &mut dice);
-                let (pairs, words) = shape.context("it is not for containers")?;
+                let (pairs, words) = shape.context("this fault is not supported in containers")?;
                 Ok((words, self.dropping(planned.lasts, |hosts| net::cut(hosts, &pairs)).await?))
             }
         }
@@ -173,7 +173,7 @@ impl Testbed for Containers {
         for (place, name) in SERVICES.iter().enumerate() {
             let status = self.inspect(place, "{{if not .State.Running}}{{.State.ExitCode}}{{end}}")?;
             if !status.is_empty() {
-                let text = format!("{name} ended by itself: status {status}");
+                let text = format!("{name} exited unexpectedly: status {status}");
                 ends.push(End { at: nanos(begin), back: u64::MAX, status: status.parse().ok(), text });
             }
         }
@@ -191,7 +191,7 @@ impl Containers {
         sleep(lasts).await;
         let stood = self.inspect(place, "{{.State.Paused}}")? == "true";
         docker(&["unpause", &self.ids[place]])?;
-        Ok((SERVICES[place].to_owned(), stood.then(|| "the container stood still".to_owned())))
+        Ok((SERVICES[place].to_owned(), stood.then(|| "the container was paused".to_owned())))
     }
 
     /// Fails if one of them does not run.
@@ -206,7 +206,7 @@ impl Containers {
         }
         all("start")?;
         let names: Vec<_> = places.iter().map(|place| SERVICES[*place]).collect();
-        Ok((names.join(" "), Some("killed by signal 9, started again".to_owned())))
+        Ok((names.join(" "), Some("killed by signal 9, restarted".to_owned())))
     }
 
     async fn dropping(&self, lasts: Duration, rules: impl FnOnce(&[Host]) -> Result<()>) -> Result<Option<String>> {

@@ -194,7 +194,7 @@ pub fn parse(list: &str) -> Result<Vec<Fault>, String> {
             let known = Fault::ALL.into_iter().find(|fault| fault.name() == name.trim());
             known.ok_or_else(|| {
                 let names: Vec<_> = Fault::ALL.iter().map(|fault| fault.name()).collect();
-                format!("no fault is called `{name}`; there are all, none, {}", names.join(", "))
+                format!("unknown fault `{name}`; valid values: all, none, {}", names.join(", "))
             })
         })
         .collect()

@@ -23,9 +23,10 @@ use rekindle_statemachine::features::Level;
 /// Exit status of a run that could not take place here; what automake and others take for "skipped".
 const SKIPPED: u8 = 77;
 
-/// Breaks a cluster of real processes on purpose, and says whether it kept its promises.
+/// Injects faults into a Rekindle cluster and checks that its guarantees hold.
 ///
-/// Exit status: 0 valid, 1 invalid, 3 unknown, 2 wrong usage, 77 skipped because it is not possible here.
+/// Exit status: 0 valid, 1 invalid, 3 unknown, 2 usage error, 75 the machine's disk stalled (retry), 77 skipped because
+/// this machine lacks a requirement.
 #[derive(Parser)]
 #[command(name = "rekindle-jepsen", version)]
 struct Cli {
@@ -35,42 +36,42 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Nodes and agents in network namespaces of this machine; needs root
+    /// Test nodes and agents in network namespaces on this machine; needs root
     Netns(Netns),
-    /// The cluster of `docker/compose.yaml`; needs its image, and the ports 7101 to 7103
+    /// Test the cluster of `docker/compose.yaml`; needs its image and the ports 7101 to 7103
     Compose(Compose),
-    /// Another build takes the place of the one that runs, process by process, and back, while clients and workers go on; needs root
+    /// Test a rolling upgrade and a rollback under load; needs root
     Upgrade(Upgrade),
-    /// The state machine and agents in a simulated world, once for each seed
+    /// Run the deterministic simulation of the state machine and agents, once per seed
     Sim(Sim),
-    /// One run of the simulation of real nodes, for the process that searches
+    /// Run one case of the node simulation; started by `sim --nodes`
     #[command(hide = true)]
     One(One),
-    /// Print the schedule of a seed, as --schedule reads it
+    /// Print the fault schedule of a seed, in the format of --schedule
     Schedule {
         #[command(flatten)]
         what: What,
-        /// How many nodes
+        /// Number of nodes
         #[arg(long, default_value_t = 5)]
         nodes: usize,
     },
-    /// A worker of the sessions that run meanwhile
+    /// Run a worker of the test sessions
     #[command(hide = true)]
     Worker(Part),
 }
 
 #[derive(Args)]
 struct What {
-    /// Decides which faults happen when, and to whom
+    /// Seed that determines the faults, their times and their targets
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// How long clients and faults run
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     duration: Duration,
-    /// Which faults, separated by commas; `all`, `none`
+    /// Comma-separated faults to inject, or `all` or `none`
     #[arg(long, default_value = "all")]
     faults: String,
-    /// A file with a schedule to repeat, instead of the seed's
+    /// Schedule file to replay instead of the seed's schedule
     #[arg(long)]
     schedule: Option<PathBuf>,
 }
@@ -80,22 +81,22 @@ struct Sim {
     /// The first seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many seeds; one is run with its story, and with fewer faults if it breaks something
+    /// Number of seeds; a single seed prints its trace, and is shrunk to fewer faults if it fails
     #[arg(long)]
     seeds: Option<u64>,
-    /// For how long seeds are run, one after the other
+    /// Run consecutive seeds for this long
     #[arg(long, value_parser = humantime::parse_duration)]
     duration: Option<Duration>,
-    /// Which kinds of faults, separated by commas; `all`, `none`
+    /// Comma-separated kinds of faults to inject, or `all` or `none`
     #[arg(long, default_value = "all")]
     faults: String,
-    /// Faults of the one seed that are left out, separated by commas
+    /// Comma-separated numbers of the faults to omit from a single seed
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["seeds", "duration"])]
     without: Vec<usize>,
-    /// So many real nodes over simulated disks and networks, 3 to 9, instead of an ideal log with sessions
+    /// Run this many real nodes (3 to 9) on simulated disks and networks, instead of sessions on an ideal log
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=9))]
     nodes: Option<u8>,
-    /// Threads
+    /// Number of threads
     #[arg(long, default_value_t = 2)]
     threads: usize,
 }
@@ -116,16 +117,16 @@ struct One {
 
 #[derive(Args)]
 struct Upgrade {
-    /// The binary of the build before; without one, nodes of this build speak one feature level less at first
+    /// Binary of the previous build; by default, this build starts at the previous feature level
     #[arg(long, env = "REKINDLE_PREVIOUS")]
     previous: Option<PathBuf>,
-    /// Decides what clients and sessions do
+    /// Seed that determines the workload of clients and sessions
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How long clients and sessions go on at least
+    /// Minimum duration of the workload
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     duration: Duration,
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3)]
     nodes: usize,
     #[command(flatten)]
@@ -138,7 +139,7 @@ struct Upgrade {
 struct Netns {
     #[command(flatten)]
     what: What,
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 5)]
     nodes: usize,
     #[command(flatten)]
@@ -151,10 +152,10 @@ struct Netns {
 struct Compose {
     #[command(flatten)]
     what: What,
-    /// How many nodes; the file has three
+    /// Number of nodes; the Compose file defines three
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=3))]
     nodes: u8,
-    /// The cluster
+    /// Compose file that defines the cluster
     #[arg(long, default_value = "docker/compose.yaml")]
     file: PathBuf,
     #[command(flatten)]
@@ -164,13 +165,13 @@ struct Compose {
 /// What a cluster in namespaces has besides nodes.
 #[derive(Args)]
 struct Around {
-    /// How many agents
+    /// Number of agents
     #[arg(long, default_value_t = 2)]
     agents: usize,
-    /// The binary under test; without it the one beside this program
+    /// Binary under test; by default, `rekindle` in the directory of this executable
     #[arg(long)]
     rekindle: Option<PathBuf>,
-    /// A further argument for every node, such as --node-arg=--election-timeout=400ms on a busy machine
+    /// Extra argument for every node, such as --node-arg=--election-timeout=400ms on a busy machine
     #[arg(long, allow_hyphen_values = true)]
     node_arg: Vec<String>,
 }
@@ -178,16 +179,16 @@ struct Around {
 /// What goes on during a run.
 #[derive(Args)]
 struct Load {
-    /// How many clients
+    /// Number of clients
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(2..))]
     clients: u32,
-    /// How many sessions at a time
+    /// Number of concurrent sessions
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=200))]
     sessions: u8,
-    /// Folder for history, logs, verdict and timeline
+    /// Directory for the history, logs, verdict and timeline
     #[arg(long, default_value = "target/jepsen")]
     out: PathBuf,
-    /// How long everything may take to come back after the last fault
+    /// Time allowed for recovery after the last fault
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     patience: Duration,
 }
@@ -250,7 +251,7 @@ fn in_containers(Compose { what, file, load, .. }: &Compose) -> Result<ExitCode>
     let named = faults::parse(&what.faults).map_err(anyhow::Error::msg)?;
     let options = options(what, if what.faults == "all" { &compose::FAULTS } else { &named }, load)?;
     for Planned { fault, .. } in &options.plan {
-        ensure!(compose::FAULTS.contains(fault), "`{fault}` is not for containers: `netns` has it");
+        ensure!(compose::FAULTS.contains(fault), "`{fault}` is not supported in containers: use `netns`");
     }
     Ok(pronounce(&tokio::runtime::Runtime::new()?.block_on(compose::run(&options, file))?))
 }
@@ -283,7 +284,7 @@ where
         search::search_with(|case, traced| play(&narrow(case), traced), wanted.seed, seeds, wanted.threads, within);
     say(&format!("{} seeds in {:.1?}: {}\n", found.seeds, found.took, found.coverage));
     let Some((seed, first)) = found.failed else { return Ok(ExitCode::SUCCESS) };
-    say(&format!("seed {seed} broke {}: {}\n", first.invariant, first.what));
+    say(&format!("seed {seed} violated {}: {}\n", first.invariant, first.what));
     say(&search::tell_with(play, &narrow(&Case::from(seed))));
     Ok(ExitCode::FAILURE)
 }
@@ -297,7 +298,7 @@ fn known(what: &What, nodes: usize) -> Result<Vec<Fault>> {
             let lacks = enter::lacks(*fault);
             // Said once, by the process outside.
             if let Some(what) = lacks.filter(|_| !enter::is_inside()) {
-                complain(&format!("left out: {fault}, for it needs {what}"));
+                complain(&format!("omitting the fault {fault}: it needs {what}"));
             }
             lacks.is_none()
         });
@@ -326,15 +327,15 @@ fn plan(what: &What, faults: &[Fault]) -> Result<Vec<Planned>> {
 
 /// A run without faults.
 fn calm(seed: u64, duration: Duration, load: &Load) -> Result<Options> {
-    std::fs::create_dir_all(&load.out).with_context(|| format!("cannot make {}", load.out.display()))?;
+    std::fs::create_dir_all(&load.out).with_context(|| format!("cannot create {}", load.out.display()))?;
     let (clients, sessions, out, patience) =
         (load.clients, load.sessions.into(), load.out.canonicalize()?, load.patience);
     Ok(Options { seed, duration, plan: Vec::new(), clients, sessions, out, patience, unnoticed: false })
 }
 
 fn layout(cluster: Around, nodes: usize) -> Result<Layout> {
-    ensure!((3..=9).contains(&nodes), "--nodes is 3 to 9: fewer cannot lose one");
-    ensure!((1..=20).contains(&cluster.agents), "--agents is 1 to 20");
+    ensure!((3..=9).contains(&nodes), "--nodes must be 3 to 9: a smaller cluster cannot tolerate a node failure");
+    ensure!((1..=20).contains(&cluster.agents), "--agents must be 1 to 20");
     let beside = std::env::current_exe()?.with_file_name("rekindle");
     let rekindle = program(&cluster.rekindle.unwrap_or(beside))?;
     Ok(Layout { nodes, agents: cluster.agents, rekindle, node_args: cluster.node_arg, upgrade: None })
@@ -345,7 +346,10 @@ fn program(path: &Path) -> Result<PathBuf> {
 }
 
 fn options_of_upgrade(upgrade: Upgrade) -> Result<(Options, Layout)> {
-    ensure!(upgrade.cluster.agents >= 2, "--agents is 2 to 20: the roles of one that ends need another one");
+    ensure!(
+        upgrade.cluster.agents >= 2,
+        "--agents must be 2 to 20: the roles of a drained agent move to another agent"
+    );
     let around = layout(upgrade.cluster, upgrade.nodes)?;
     let build = |name, program: &Path, node_args| Build { name, program: program.to_owned(), node_args };
     let from = if let Some(previous) = upgrade.previous {
@@ -353,8 +357,8 @@ fn options_of_upgrade(upgrade: Upgrade) -> Result<(Options, Layout)> {
     } else {
         if !enter::is_inside() {
             complain(
-                "skipped: what the build before does (no --previous, no REKINDLE_PREVIOUS); nodes of this build speak one feature level \
-                 less instead",
+                "skipped: testing the previous build (neither --previous nor REKINDLE_PREVIOUS is set); using \
+                 this build at the previous feature level instead",
             );
         }
         let level = Level::HIGHEST.0 - 1;

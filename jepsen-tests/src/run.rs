@@ -180,7 +180,7 @@ pub async fn on(bed: Arc<impl Testbed>, options: &Options, disk: &Path) -> Resul
     };
     ready(&*bed).await?;
     let calm = sessions.calm().await?;
-    note(&format!("calm: one session of {} rounds in {} ms", sessions.rounds, calm.as_millis()));
+    note(&format!("fault-free reference: one session of {} rounds in {} ms", sessions.rounds, calm.as_millis()));
     let begin = Instant::now();
     let witness = Witness::start(disk, begin)?;
     let evidence = under_faults(options, &bed, sessions, (begin, &witness)).await?;
@@ -198,7 +198,7 @@ async fn ready(bed: &impl Testbed) -> Result<()> {
         if let Some(end) = bed.take_ends(begin)?.first() {
             bail!("{}: see its log", end.text);
         }
-        ensure!(begin.elapsed() < START, "the cluster is not there after {} s: see the logs", START.as_secs());
+        ensure!(begin.elapsed() < START, "the cluster is not ready after {} s: see the logs", START.as_secs());
         sleep(LOOK).await;
     }
 }
@@ -253,7 +253,9 @@ async fn under_faults(
 
 async fn joined<T>(task: JoinHandle<Result<T>>, what: &str) -> Result<T> {
     let ended = tokio::time::timeout(START, task).await;
-    ended.with_context(|| format!("the {what} do not stop"))?.with_context(|| format!("the {what} were lost"))?
+    ended
+        .with_context(|| format!("the {what} did not stop in time"))?
+        .with_context(|| format!("the task of the {what} failed"))?
 }
 
 async fn strike(
@@ -280,7 +282,7 @@ async fn strike(
         let struck = bed.strike(planned).await;
         let (target, effect) = struck.with_context(|| {
             let ends: Vec<_> = bed.take_ends(begin).into_iter().flatten().map(|end| end.text).collect();
-            format!("the fault `{fault}` cannot be carried out; processes that have ended: {ends:?}")
+            format!("cannot inject the fault `{fault}`; processes that have exited: {ends:?}")
         })?;
         let bite = Bite { fault, target, from, to: nanos(begin), effect };
         note_bite(&bite);
@@ -288,7 +290,7 @@ async fn strike(
         planned_end = planned.at + planned.lasts;
     }
     if let left @ 1.. = options.plan.len() - bites.len() {
-        note(&format!("the time is up: {left} of {} faults are left out", options.plan.len()));
+        note(&format!("--duration has elapsed: {left} of {} faults are omitted", options.plan.len()));
     }
     sleep(options.duration.saturating_sub(begin.elapsed())).await;
     Ok(bites)
@@ -341,11 +343,11 @@ async fn read_to_the_end(
         let marked = clients.mark_the_end(attempt).await;
         sleep(LOOK).await;
         if witness.elapsed(begin)? > patience {
-            marked.context("no last entry can be made")?;
+            marked.context("cannot commit a final log entry")?;
             break;
         }
     }
-    joined(following, "watchers of the log").await
+    joined(following, "log watchers").await
 }
 
 /// Waits until all nodes stand at one index, without load.

@@ -102,7 +102,7 @@ pub fn read(text: &str) -> Result<Vec<Planned>, String> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|line| {
-            let malformed = || format!("`{line}` is not: begin-ms length-ms fault draw");
+            let malformed = || format!("invalid line `{line}`; expected: begin-ms length-ms fault draw");
             let [at, lasts, name, draw]: [&str; 4] =
                 line.split_whitespace().collect::<Vec<_>>().try_into().map_err(|_| malformed())?;
             let fault = Fault::ALL.into_iter().find(|fault| fault.name() == name).ok_or_else(malformed)?;

@@ -32,7 +32,7 @@ impl Kinds {
         let plain = |name: &str| name.trim().replace('-', "").to_lowercase();
         let find = |name: &str| {
             let found = known.iter().find(|known| plain(known) == plain(name)).cloned();
-            found.ok_or_else(|| format!("no fault is called `{name}`; there are all, none, {}", known.join(", ")))
+            found.ok_or_else(|| format!("unknown fault `{name}`; valid values: all, none, {}", known.join(", ")))
         };
         match list {
             "all" => Ok(Kinds(known)),
@@ -104,8 +104,8 @@ pub fn tell_with<C>(play: impl Fn(&Case, bool) -> Outcome<C>, case: &Case) -> St
     let mut text = outcome.trace.join("\n");
     match &outcome.violation {
         // Writing to a string does not fail.
-        Some(found) => drop(write!(text, "\n\nseed {smallest}\nbroken: {}: {}\n", found.invariant, found.what)),
-        None => drop(write!(text, "\n\nseed {smallest}: everything holds\n")),
+        Some(found) => drop(write!(text, "\n\nseed {smallest}\nviolated: {}: {}\n", found.invariant, found.what)),
+        None => drop(write!(text, "\n\nseed {smallest}: all invariants hold\n")),
     }
     text
 }

@@ -246,7 +246,7 @@ impl fmt::Display for Case {
 impl Case {
     /// Reads a line such as `17 without 2,5`. What follows a `#` is a note.
     pub fn read(line: &str) -> Result<Self, String> {
-        let malformed = || format!("`{line}` is not: SEED [without NUMBERS]");
+        let malformed = || format!("invalid line `{line}`; expected: SEED [without NUMBERS]");
         let words: Vec<&str> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
         let (seed, without) = match words.as_slice() {
             [seed] => (seed, ""),

@@ -32,7 +32,7 @@ pub fn page<C: ToEdn, A: ToEdn>(operations: &[Operation<C, A>], bites: &[Bite], 
     // Writing to a string cannot fail.
     let _ = writeln!(
         text,
-        "<p>{} of {} operations. Green: acknowledged; grey: did not happen; orange: outcome unknown. Red bands: faults; violet: faults without effect. Point at anything for its details.</p>",
+        "<p>{} of {} operations. Green: acknowledged; grey: did not happen; orange: outcome unknown. Red bands: faults; violet: faults without effect. Hover over an item for details.</p>",
         shown.len(),
         operations.len()
     );

@@ -65,9 +65,7 @@ impl Verdict {
         let idle: Vec<String> = bites
             .iter()
             .filter(|bite| bite.effect.is_none())
-            .map(|bite| {
-                format!("{} on {} had no effect: the run does not show what it is meant to", bite.fault, bite.target)
-            })
+            .map(|bite| format!("{} on {} had no effect, so the run did not test this fault", bite.fault, bite.target))
             .collect();
         let covered = format!("{} faults, each with an effect", bites.len());
         sections.push(if idle.is_empty() {
@@ -120,12 +118,14 @@ impl Word {
 
 fn section((checker, result): Checked) -> Section {
     let (word, text) = match result {
-        Ok(Judgement::Holds { examined: 0 }) => (Word::Invalid, vec!["there was nothing to look at".to_owned()]),
+        Ok(Judgement::Holds { examined: 0 }) => {
+            (Word::Invalid, vec!["the checker had no observations to check".to_owned()])
+        }
         Ok(Judgement::Holds { examined }) => (Word::Valid, vec![format!("{examined} observations")]),
         Ok(Judgement::Violated(findings)) => (Word::Invalid, findings),
         Ok(Judgement::Stalled(findings)) => (Word::Stalled, findings),
         Ok(Judgement::Undecided(why)) => (Word::Unknown, vec![why]),
-        Err(why) => (Word::Invalid, vec![format!("the checker could not judge: {why}")]),
+        Err(why) => (Word::Invalid, vec![format!("the checker failed: {why}")]),
     };
     Section { checker, word, text }
 }

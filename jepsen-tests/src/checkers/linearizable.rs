@@ -35,7 +35,7 @@ pub fn check<M: Model, K: Ord + std::fmt::Display>(
     for (key, operations) in &by_key {
         match Search::new(model, operations).run() {
             Found::Order => {}
-            Found::NoOrder { stuck } => findings.push(format!("no order explains `{key}`: {stuck}")),
+            Found::NoOrder { stuck } => findings.push(format!("the history of `{key}` is not linearizable: {stuck}")),
             Found::GaveUp => undecided.push(key.to_string()),
         }
     }
@@ -168,7 +168,8 @@ impl<'a, M: Model> Search<'a, M> {
     fn describe(&self, operation: usize, state: &M::State) -> String {
         let operation = self.operations[operation];
         format!(
-            "client {} asked {:?} at {} µs and heard {:?} at {} µs, when the best order had led to {state:?}",
+            "client {} sent {:?} at {} µs and received {:?} at {} µs, but the longest valid order ends in \
+             state {state:?}",
             operation.client,
             operation.call,
             operation.invoked / 1000,

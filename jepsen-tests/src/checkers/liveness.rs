@@ -22,7 +22,7 @@ pub fn check(aftermath: &Aftermath) -> Judgement {
     }
     for (session, phase) in aftermath.sessions.iter().filter(|(_, phase)| phase != "completed") {
         findings.push(format!(
-            "session `{session}` is `{phase}` {} ms after the end of the faults, it should be `completed`",
+            "session `{session}` is `{phase}` {} ms after the end of the faults; expected `completed`",
             aftermath.waited_ms
         ));
     }
@@ -52,7 +52,7 @@ pub fn progress(successes: &[u64], spans: &[Span], limit: u64, stalls: &Stalls) 
             if gap > limit {
                 let text = format!(
                     "during {} at {} ms no change was acknowledged for {} ms, though a majority was connected; \
-                     the machine's disk took no writes for {} ms of that",
+                     the machine's disk was stalled for {} ms of that",
                     span.fault,
                     span.from / 1_000_000,
                     gap / 1_000_000,

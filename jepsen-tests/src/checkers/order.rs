@@ -29,7 +29,7 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
         })
         .collect();
     if indexed.is_empty() && !operations.is_empty() {
-        return Judgement::Undecided("no answer carries the index of its log entry".to_owned());
+        return Judgement::Undecided("no response carries the index of its log entry".to_owned());
     }
     let mut unplaced: HashMap<K, Vec<_>> = HashMap::new();
     for operation in operations.iter().filter(|it| it.index.is_none() && !matches!(it.outcome, Outcome::Failed)) {
@@ -43,12 +43,12 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
     let mut previous = None;
     for &(index, operation, answer) in &indexed {
         if previous == Some(index) {
-            findings.push(format!("entry {index} answers two operations, one of them {:?}", operation.call));
+            findings.push(format!("entry {index} is reported for two operations, one of them {:?}", operation.call));
         }
         previous = Some(index);
         if let Some((called, at)) = latest_call.filter(|(called, _)| *called > operation.returned) {
             findings.push(format!(
-                "{:?} was answered at {} µs with entry {index}, after entry {at} that was asked for only at {} µs",
+                "{:?} returned at {} µs with entry {index}, which follows entry {at}, requested only at {} µs",
                 operation.call,
                 operation.returned / 1000,
                 called / 1000,
@@ -65,7 +65,7 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
             possible.iter().filter_map(|state| model.step(state, &operation.call, Some(answer))).collect();
         if next.is_empty() {
             findings.push(format!(
-                "entry {index}: {:?} was answered {answer:?}, but the entries before it led to {possible:?}",
+                "entry {index}: {:?} returned {answer:?}, but the preceding entries result in {possible:?}",
                 operation.call
             ));
         } else {

@@ -56,15 +56,14 @@ pub fn check(observations: &[Observation]) -> Judgement {
         if seen.leads && claims[&(node, run, term)] > 1 {
             let first = *leaders.entry((term, node)).or_insert(run);
             if first != run {
-                findings.push(format!(
-                    "node {node} leads term {term} again after it was started anew (start {first}, then start {run})"
-                ));
+                findings
+                    .push(format!("node {node} leads term {term} again after a restart (run {first}, then run {run})"));
             }
         }
         let (highest, applied) = last.entry((node, run)).or_insert((term, seen.applied));
         if term < *highest || seen.applied < *applied {
             findings.push(format!(
-                "node {node} went back from term {highest}, index {applied} to term {term}, index {}",
+                "node {node} regressed from term {highest}, index {applied} to term {term}, index {}",
                 seen.applied
             ));
         }

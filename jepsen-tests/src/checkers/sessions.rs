@@ -103,7 +103,7 @@ fn begin(stands: &mut Standing, base: u64, asked: bool) -> Result<(), String> {
     if base == known + 1 && asked {
         stands.events.push(Event::Unseen);
     } else if base > known {
-        return Err(format!("it is told that {base} events are done, its predecessors did {known}"));
+        return Err(format!("it resumes after {base} events, but earlier incarnations completed {known}"));
     }
     stands.events.truncate(base);
     Ok(())
@@ -134,18 +134,21 @@ fn compare(role: &str, stands: &Standing, calm: &Standing, findings: &mut Vec<St
     };
     if let Some(place) = stands.events.iter().zip(&calm.events).position(|pair| !matches(pair)) {
         findings.push(format!(
-            "event {place} of role `{role}` is {:?}, in the calm run {:?}",
+            "event {place} of role `{role}` is {:?}, but {:?} in the fault-free run",
             stands.events[place], calm.events[place]
         ));
     } else if stands.events.len() != calm.events.len() {
         findings.push(format!(
-            "role `{role}` did {} events, {} in the calm run",
+            "role `{role}` completed {} events, but {} in the fault-free run",
             stands.events.len(),
             calm.events.len()
         ));
     }
     if stands.result != calm.result {
-        findings.push(format!("role `{role}` came to {:?}, in the calm run to {:?}", stands.result, calm.result));
+        findings.push(format!(
+            "role `{role}` has the result {:?}, but {:?} in the fault-free run",
+            stands.result, calm.result
+        ));
     }
 }
 
@@ -169,7 +172,8 @@ fn channels(roles: &BTreeMap<String, Standing>, findings: &mut Vec<String>) {
                 let place = sent.iter().zip(&received).position(|(one, other)| one != other);
                 let place = place.unwrap_or(sent.len().min(received.len()));
                 findings.push(format!(
-                    "from `{from}` to `{to}`: {} messages sent, {} received, they differ from message {place} on",
+                    "from `{from}` to `{to}`: {} messages sent, {} received; the first difference is at \
+                     message {place}",
                     sent.len(),
                     received.len()
                 ));

@@ -116,21 +116,21 @@ impl Log {
         let (askers, changes) = (Askers::of(operations), self.by_deed());
         let mut findings = Vec::new();
         for pair in self.changes.windows(2).filter(|pair| pair[0].index >= pair[1].index) {
-            findings.push(format!("entry {} is told after entry {}", pair[1].index, pair[0].index));
+            findings.push(format!("entry {} is delivered after entry {}", pair[1].index, pair[0].index));
         }
         for change @ Change { index, name, deed, .. } in &self.changes {
             let last = changes[&(name.as_str(), *deed)].index;
             if last != *index {
                 findings.push(format!("`{name}` is {deed:?} twice, by the entries {index} and {last}"));
             } else if *deed == Deed::Started && askers.authors(change).is_empty() {
-                findings.push(format!("entry {index} starts `{name}`, and nobody who asked for that may have made it"));
+                findings.push(format!("entry {index} starts `{name}`, but no client request can have caused it"));
             }
         }
         for ((name, deed), asked) in &askers.0 {
             let is_acknowledged = asked.iter().any(|asked| asked.outcome == Outcome::Known(deed.answer()));
             let is_covered = asked.iter().all(|asked| asked.invoked >= self.whole_since);
             if is_acknowledged && is_covered && !changes.contains_key(&(*name, *deed)) {
-                findings.push(format!("`{name}` was acknowledged as {deed:?}, and the log has no such entry"));
+                findings.push(format!("`{name}` was acknowledged as {deed:?}, but the log has no such entry"));
             }
         }
         findings.sort();

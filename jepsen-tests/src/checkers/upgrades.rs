@@ -12,7 +12,7 @@ pub fn requests<C: Debug, A>(operations: &[Operation<C, A>]) -> Judgement {
     let open = operations.iter().filter(|operation| !matches!(operation.outcome, Outcome::Known(_)));
     let finding = |operation: &Operation<C, A>| {
         let (client, call, at) = (operation.client, &operation.call, operation.invoked / 1_000_000);
-        format!("client {client} got no answer to {call:?}, asked at {at} ms")
+        format!("client {client} got no response to {call:?}, sent at {at} ms")
     };
     Judgement::from_findings(open.map(finding).collect(), operations.len())
 }
@@ -30,8 +30,8 @@ pub fn workers(lines: &[Line]) -> Judgement {
                 // It writes a message down before it is sent: the last one may not have left.
                 if *known > base + 1 {
                     findings.push(format!(
-                        "process {incarnation} of role {role} of session {session}, on {host}, begins after {base} events, and the one \
-                         before had done {known}"
+                        "process {incarnation} of role {role} of session {session}, on {host}, resumes after \
+                         {base} events, but its predecessor had completed {known}"
                     ));
                 }
                 *known = *base;

@@ -68,14 +68,14 @@ impl Clients {
     /// Runs them until they are stopped.
     pub async fn run(self, count: u32) -> Result<()> {
         let protocol = self.client()?.register_protocol(registration("pair.scr", PROTOCOL)).await;
-        let protocol = protocol.context("the protocol of the clients is not accepted")?;
+        let protocol = protocol.context("cannot register the clients' protocol")?;
         let mut clients = JoinSet::new();
         for number in 0..count {
             let (this, protocol) = (self.clone(), protocol.clone());
             clients.spawn(async move { this.ask(number, &protocol).await });
         }
         while let Some(ended) = clients.join_next().await {
-            ended.context("a client was lost")??;
+            ended.context("a client task failed")??;
         }
         Ok(())
     }
@@ -222,7 +222,7 @@ fn heard(answer: Result<Answer, ClientError>, changes: bool) -> Result<Outcome<A
         Err(ClientError::Refused { reason, .. }) if ["LIMIT", "DISK_FULL", "OVERLOADED"].contains(&reason.as_str()) => {
             Ok(Outcome::Failed)
         }
-        Err(error) => Err(error).context("a client was answered something that the harness does not know"),
+        Err(error) => Err(error).context("a client received an unexpected response"),
     }
 }
 

@@ -38,7 +38,7 @@ pub async fn follow(clients: Clients) -> Result<Log> {
                 // The node that was left to ask has begun with a snapshot.
                 Err(ClientError::Refused { reason, .. }) if reason == COMPACTED => after = None,
                 Err(ClientError::NoLeader { .. }) => tokio::time::sleep(PAUSE).await,
-                Err(error) => return Err(error).context("the log cannot be followed"),
+                Err(error) => return Err(error).context("cannot watch the log"),
             }
         }
     }

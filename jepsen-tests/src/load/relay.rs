@@ -40,10 +40,10 @@ const SAVE_EVERY: u64 = 8;
 /// What the worker is told on its command line.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Part {
-    /// Folder of the outside logs
+    /// Directory for the workers' event logs
     #[arg(long)]
     pub folder: PathBuf,
-    /// Rounds that role A makes
+    /// Number of rounds that role A runs
     #[arg(long)]
     pub rounds: u64,
     /// Milliseconds between rounds

@@ -57,15 +57,21 @@ impl Sessions {
         let begin = Instant::now();
         let client = self.client()?;
         let protocol = self.register(&client).await?;
-        client.start_session(self.request("calm", 0, &protocol)?).await.context("the calm session does not start")?;
+        client
+            .start_session(self.request("calm", 0, &protocol)?)
+            .await
+            .context("cannot start the fault-free reference session")?;
         let deadline = begin + CALM;
         loop {
             let phase = phase(&client, "calm").await;
             if phase == Some(SessionPhase::Completed) {
                 return Ok(begin.elapsed());
             }
-            let word = phase.map_or("not to be seen", Closed::word);
-            ensure!(Instant::now() < deadline, "the calm session is {word} after {CALM:?}: nothing to compare with");
+            let word = phase.map_or("unavailable", Closed::word);
+            ensure!(
+                Instant::now() < deadline,
+                "the fault-free reference session is {word} after {CALM:?}; expected it to complete"
+            );
             sleep(LOOK).await;
         }
     }
@@ -80,7 +86,7 @@ impl Sessions {
             lanes.spawn(async move { this.lane(&client, &protocol).await });
         }
         while let Some(ended) = lanes.join_next().await {
-            ended.context("a lane of sessions was lost")??;
+            ended.context("a task that runs sessions failed")??;
         }
         Ok(())
     }
@@ -104,7 +110,7 @@ impl Sessions {
                         // The same content under the same name is the same session.
                         sleep(LOOK).await;
                     }
-                    Err(error) => return Err(error).with_context(|| format!("session `{name}` does not start")),
+                    Err(error) => return Err(error).with_context(|| format!("cannot start session `{name}`")),
                 }
             }
             let note = |end| self.started.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone(), end);
@@ -138,7 +144,7 @@ impl Sessions {
 
     async fn register(&self, client: &Client) -> Result<String> {
         let id = client.register_protocol(registration("relay.scr", relay::PROTOCOL)).await;
-        id.context("the protocol of the sessions is not accepted")
+        id.context("cannot register the sessions' protocol")
     }
 
     fn request(&self, name: &str, number: u64, protocol: &str) -> Result<v1::StartSessionRequest> {

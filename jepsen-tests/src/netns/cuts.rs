@@ -66,12 +66,12 @@ pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut Dice) -> Option<(Vec<(usize,
             for one in &others {
                 cut.extend(others.iter().filter(|other| *other != one).map(|other| (*one, *other)));
             }
-            (cut, format!("{} see only the leader {}", names(&others), names(&[leader])))
+            (cut, format!("{} reach only the leader {}", names(&others), names(&[leader])))
         }
         Fault::OneWay => {
             let mute = order[0];
             let cut = everyone.iter().filter(|place| **place != mute).map(|place| (*place, mute)).collect();
-            (cut, format!("nobody hears {}", names(&[mute])))
+            (cut, format!("all packets from {} are dropped", names(&[mute])))
         }
         Fault::IsolatedLeader => (apart(&[leader], &others), format!("leader {}", names(&[leader]))),
         Fault::AgentCut => (apart(&[agent], &everyone), format!("a{}", agent - nodes + 1)),

@@ -35,7 +35,7 @@ pub struct Delayed {
 
 /// Holds up what these hosts send to each other, for so long. Blocks; what is under way at the end is lost.
 pub fn delay(hosts: &[Host], lasts: Duration, dice: &mut Dice) -> Result<Delayed> {
-    let mut device = Tun::new_named(Interface::new(DEVICE)?).context("cannot make a TUN device")?;
+    let mut device = Tun::new_named(Interface::new(DEVICE)?).context("cannot create a TUN device")?;
     device.set_nonblocking(true)?;
     for link in ["all", BRIDGE, DEVICE] {
         for (setting, value) in [("forwarding", "1"), ("rp_filter", "0"), ("send_redirects", "0")] {

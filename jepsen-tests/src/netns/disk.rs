@@ -66,7 +66,7 @@ impl NodeDisk {
             let block = vec![b'.'; size];
             loop {
                 match file.write(&block) {
-                    Ok(0) => bail!("the disk takes nothing and says nothing"),
+                    Ok(0) => bail!("a write to the disk returned 0 bytes without an error"),
                     Ok(bytes) => written += bytes as u64,
                     Err(error) if error.kind() == ErrorKind::StorageFull => break,
                     Err(error) => return Err(error).context("cannot fill the disk"),

@@ -20,7 +20,7 @@ const TOOLS: [&str; 6] = ["unshare", "nsenter", "ip", "nft", "mount", "sh"];
 pub fn obstacle() -> Option<String> {
     let user = std::fs::metadata("/proc/self").map_or(u32::MAX, |process| process.uid());
     if user != 0 {
-        return Some("netns needs root, to make network namespaces: run it as root".to_owned());
+        return Some("netns needs root to create network namespaces: run it as root".to_owned());
     }
     let missing: Vec<_> = TOOLS.into_iter().filter(|tool| !is_there(tool)).collect();
     if !missing.is_empty() {
@@ -32,7 +32,7 @@ pub fn obstacle() -> Option<String> {
         Ok(output) => {
             Some(format!("namespaces are not allowed here: {}", String::from_utf8_lossy(&output.stderr).trim()))
         }
-        Err(error) => Some(format!("unshare does not start: {error}")),
+        Err(error) => Some(format!("cannot start unshare: {error}")),
     }
 }
 
@@ -68,7 +68,7 @@ pub fn is_inside() -> bool {
 ///
 /// Whoever is inside is told to stop by the end of its standard input, so it stops too if this process is killed.
 pub async fn go_inside(arguments: impl Iterator<Item = OsString>) -> Result<ExitCode> {
-    let own = std::env::current_exe().context("cannot find this program")?;
+    let own = std::env::current_exe().context("cannot find this executable")?;
     // The shell is process 1 there: it waits for all that is left to it, which the harness must not do.
     let mut child = Command::new("unshare")
         .args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--"])
@@ -87,7 +87,7 @@ pub async fn go_inside(arguments: impl Iterator<Item = OsString>) -> Result<Exit
         _ = interrupt.recv() => { drop(leash); ended.await }
         _ = terminate.recv() => { drop(leash); ended.await }
     };
-    let code = status.context("the run was lost")??;
+    let code = status.context("cannot wait for the run's process")??;
     Ok(ExitCode::from(code))
 }
 

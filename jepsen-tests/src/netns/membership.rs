@@ -19,11 +19,12 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) async fn renew(site: &Site, node: &Member) -> Result<Struck> {
     let (client, old) = (site.contact.client()?, number(site, node).await?);
     until("the node is removed", async || Ok(client.remove_node(old).await?)).await?;
-    until("the removed node ends", async || (!node.process().is_running()?).then_some(()).context("it runs")).await?;
+    until("the removed node exits", async || (!node.process().is_running()?).then_some(()).context("still running"))
+        .await?;
     let status = node.process().take_ends().pop().and_then(|end| end.status.code());
-    ensure!(status == Some(Ending::Removed.exit_status().into()), "the removed node {old} ended with {status:?}");
+    ensure!(status == Some(Ending::Removed.exit_status().into()), "the removed node {old} exited with {status:?}");
     let new = join(site, node).await?;
-    Ok((node.host.name.clone(), Some(format!("node {old} ended by itself, node {new} votes in its place"))))
+    Ok((node.host.name.clone(), Some(format!("node {old} exited, node {new} replaced it as a voter"))))
 }
 
 /// A node is started on files with a wrong bit. It may refuse them, or go on if that bit means nothing: digests tell if it does.
@@ -34,11 +35,11 @@ pub(super) async fn flip(site: &Site, node: &Member, lasts: Duration, dice: &mut
     let flipped = node.disk.flip_bit(dice)?;
     node.start()?;
     sleep(lasts).await;
-    let words = if node.process().kill()? { "ran on" } else { "ended" };
+    let words = if node.process().kill()? { "kept running" } else { "exited" };
     node.process().take_ends();
     until("the node is replaced", async || Ok(client.replace_node(old, &node.endpoint()).await?)).await?;
     let new = join(site, node).await?;
-    Ok((node.host.name.clone(), Some(format!("{flipped}; node {old} {words}, node {new} votes in its place"))))
+    Ok((node.host.name.clone(), Some(format!("{flipped}; node {old} {words}, node {new} replaced it as a voter"))))
 }
 
 /// Another node leads.
@@ -54,15 +55,15 @@ async fn join(site: &Site, node: &Member) -> Result<u64> {
     node.joins(&site.contact.endpoints);
     node.start()?;
     let (client, new) = (site.contact.client()?, number(site, node).await?);
-    until("the new node votes", async || Ok(client.promote_node(new).await?)).await?;
+    until("the new node is a voter", async || Ok(client.promote_node(new).await?)).await?;
     Ok(new)
 }
 
 async fn number(site: &Site, node: &Member) -> Result<u64> {
     let client = site.contact.client()?;
-    until("the cluster has a node there", async || {
+    until("the cluster has a node at that endpoint", async || {
         let nodes = client.get_status(GetStatusRequest::default()).await?.nodes;
-        Ok(nodes.iter().find(|known| known.endpoint == node.endpoint()).context("it has none")?.id)
+        Ok(nodes.iter().find(|known| known.endpoint == node.endpoint()).context("no member has that endpoint")?.id)
     })
     .await
 }
@@ -73,7 +74,7 @@ async fn until<T>(what: &str, step: impl AsyncFn() -> Result<T>) -> Result<T> {
     loop {
         match step().await {
             Err(_) if Instant::now() < end => sleep(LOOK).await,
-            outcome => return outcome.with_context(|| format!("waited in vain until {what}")),
+            outcome => return outcome.with_context(|| format!("timed out waiting until {what}")),
         }
     }
 }

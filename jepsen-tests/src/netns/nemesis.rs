@@ -121,7 +121,8 @@ impl Nemesis {
             | Fault::AgentCut
             | Fault::AgentsApart => {
                 let hosts = Hosts { nodes, agents: self.site.agents.len(), leader: leading };
-                let (pairs, words) = cuts::pairs(planned.fault, hosts, dice).context("no shape")?;
+                let (pairs, words) =
+                    cuts::pairs(planned.fault, hosts, dice).context("cannot build a partition for this fault")?;
                 self.partition(planned, &pairs, words).await
             }
             Fault::Loss => self.lose(planned).await,
@@ -135,7 +136,7 @@ impl Nemesis {
             }
             Fault::KillAgent => {
                 let agent = &self.site.agents[dice.below(self.site.agents.len())];
-                Ok((agent.host.name.clone(), agent.restart()?.then(|| "killed by signal 9, started again".to_owned())))
+                Ok((agent.host.name.clone(), agent.restart()?.then(|| "killed by signal 9, restarted".to_owned())))
             }
             Fault::KillWorker => kill_worker(dice).await,
             Fault::DiskFull => fill(node, planned.lasts).await,
@@ -149,7 +150,7 @@ impl Nemesis {
                 let Delayed { packets, overtaken } = delayed?;
                 Ok((
                     "all hosts".to_owned(),
-                    (overtaken > 0).then(|| format!("{packets} packets late, {overtaken} overtaken")),
+                    (overtaken > 0).then(|| format!("{packets} packets delayed, {overtaken} reordered")),
                 ))
             }
             Fault::PauseAgent => pause(&self.site.agents[dice.below(self.site.agents.len())], planned.lasts).await,
@@ -171,7 +172,7 @@ impl Nemesis {
         sleep(planned.lasts).await;
         // Where everybody sees the leader nothing has to change; a busy machine may change it all the same.
         let same = leader.is_some() && self.site.contact.leader().await? == leader;
-        let stays = if same { "the leader stays" } else { "another leader or term" };
+        let stays = if same { "leader unchanged" } else { "leader or term changed" };
         let dropped = net::dropped(&self.site.hosts())? - before;
         Ok((words, (dropped > 0 && !open).then(|| format!("{dropped} packets dropped, {stays}"))))
     }
@@ -191,10 +192,10 @@ impl Nemesis {
             sleep(LOOK).await;
             found = self.site.contact.leader().await?;
         }
-        let Some((place, term)) = found else { return Ok(("nobody leads".to_owned(), None)) };
+        let Some((place, term)) = found else { return Ok(("no leader".to_owned(), None)) };
         let node = &self.site.nodes[place];
         let killed = node.restart()?;
-        Ok((node.host.name.clone(), killed.then(|| format!("killed as leader of term {term}, started again"))))
+        Ok((node.host.name.clone(), killed.then(|| format!("killed as leader of term {term}, restarted"))))
     }
 
     /// A node without its disk knows nothing of what it acknowledged. So many others stand still that only with it
@@ -223,12 +224,13 @@ impl Nemesis {
         let name = &node.host.name;
         if let Ok(status) = answered {
             self.findings.lock().unwrap_or_else(PoisonError::into_inner).push(format!(
-                "{name}, which lost its disk, counts: without it there is no majority, yet node {} leads term {}",
+                "{name} counts towards the quorum although it lost its disk: there is no majority without it, \
+                 yet node {} leads term {}",
                 status.leader_id, status.term
             ));
         }
-        let words = if ran { "the node waited" } else { "the node ended" };
-        Ok((name.clone(), Some(format!("it came back with an empty folder, {words}"))))
+        let words = if ran { "the node waited" } else { "the node exited" };
+        Ok((name.clone(), Some(format!("restarted with an empty directory, {words}"))))
     }
 
     /// Kills these, and starts them again: the first one first.
@@ -243,18 +245,18 @@ impl Nemesis {
             self.site.nodes[*place].start()?;
         }
         let names: Vec<_> = order.iter().map(|place| format!("n{}", place + 1)).collect();
-        Ok((names.join(" "), (killed > 0).then(|| format!("{killed} killed by signal 9, started again"))))
+        Ok((names.join(" "), (killed > 0).then(|| format!("{killed} killed by signal 9, restarted"))))
     }
 }
 
 async fn pause(node: &Member, lasts: Duration) -> Result<Struck> {
-    let pid = node.process().pid().context("the node does not run")?;
+    let pid = node.process().pid().context("the node is not running")?;
     node.process().signal(Signal::SIGSTOP)?;
     sleep(lasts).await;
     let states = thread_states(pid);
     node.process().signal(Signal::SIGCONT)?;
     let stood = !states.is_empty() && states.iter().all(|state| *state == 'T');
-    Ok((node.host.name.clone(), stood.then(|| format!("all {} threads stood still", states.len()))))
+    Ok((node.host.name.clone(), stood.then(|| format!("all {} threads were stopped", states.len()))))
 }
 
 async fn kill_worker(dice: &mut Dice) -> Result<Struck> {
@@ -269,7 +271,7 @@ async fn kill_worker(dice: &mut Dice) -> Result<Struck> {
             }
         }
         if Instant::now() > deadline {
-            return Ok(("no worker runs".to_owned(), None));
+            return Ok(("no worker is running".to_owned(), None));
         }
         sleep(LOOK).await;
     }
@@ -285,14 +287,14 @@ async fn fill(node: &Member, lasts: Duration) -> Result<Struck> {
     }
     let ran = node.process().is_running()?;
     node.disk.unfill()?;
-    let words = if ran { "the node runs on" } else { "the node ended" };
+    let words = if ran { "the node kept running" } else { "the node exited" };
     // How a node takes it is in its log; an end is expected here.
     node.process().take_ends();
     Ok((node.host.name.clone(), refused.then(|| format!("full after {bytes} bytes, {words}"))))
 }
 
 async fn freeze(node: &Member, lasts: Duration) -> Result<Struck> {
-    let pid = node.process().pid().context("the node does not run")?;
+    let pid = node.process().pid().context("the node is not running")?;
     node.disk.freeze()?;
     let frozen = Frozen(&node.disk);
     let mut waited = false;
@@ -305,8 +307,8 @@ async fn freeze(node: &Member, lasts: Duration) -> Result<Struck> {
     sleep(LOOK).await;
     let ran = node.process().is_running()?;
     node.process().take_ends();
-    let words = if ran { "the node runs on" } else { "the node ended" };
-    Ok((node.host.name.clone(), waited.then(|| format!("a write waited, {words}"))))
+    let words = if ran { "the node kept running" } else { "the node exited" };
+    Ok((node.host.name.clone(), waited.then(|| format!("a write blocked, {words}"))))
 }
 
 fn cut_power(member: &Member) -> Result<Struck> {
@@ -317,19 +319,21 @@ fn cut_power(member: &Member) -> Result<Struck> {
     member.process().take_ends();
     member.disk.restore_power()?;
     member.start()?;
-    Ok((member.host.name.clone(), gone.then(|| "the disk was gone; started again on what had been synced".to_owned())))
+    Ok((member.host.name.clone(), gone.then(|| "unsynced data was lost; restarted from the synced data".to_owned())))
 }
 
 async fn jump(node: &Member, lasts: Duration, dice: &mut Dice) -> Result<Struck> {
-    let Some(clock) = &node.clock else { bail!("the node was not started with a clock that can be changed") };
+    let Some(clock) = &node.clock else {
+        bail!("the node was started without libfaketime, so its clock cannot be changed")
+    };
     let sign = if dice.below(2) == 0 { '+' } else { '-' };
     std::fs::write(clock, format!("{sign}{}", YEARS * 365 * 24 * 3600))?;
     sleep(lasts).await;
-    let pid = node.process().pid().context("the node does not run")?;
+    let pid = node.process().pid().context("the node is not running")?;
     let loaded = std::fs::read_to_string(format!("/proc/{pid}/maps"))?.contains("libfaketime");
     let machine = process::output(Command::new("date").arg("+%Y"))?;
     let shown = process::output(node.with_clock(Command::new("date")).arg("+%Y"))?;
     std::fs::write(clock, "+0")?;
     let jumped = loaded && machine != shown;
-    Ok((node.host.name.clone(), jumped.then(|| format!("its year was {}", shown.trim()))))
+    Ok((node.host.name.clone(), jumped.then(|| format!("its clock showed the year {}", shown.trim()))))
 }

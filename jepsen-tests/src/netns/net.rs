@@ -117,7 +117,7 @@ impl Host {
     fn dropped(&self) -> Result<u64> {
         let text = output(self.command("nft").args(["-j", "list", "counter", "inet", "faults", "dropped"]))?;
         let listed: Value = serde_json::from_str(&text)?;
-        let entries = listed["nftables"].as_array().context("nft lists nothing")?;
+        let entries = listed["nftables"].as_array().context("the output of nft lists no objects")?;
         entries.iter().find_map(|entry| entry["counter"]["packets"].as_u64()).context("nft lists no counter")
     }
 
@@ -137,7 +137,7 @@ impl Host {
 
     fn rules(&self, text: &str) -> Result<()> {
         let mut nft = self.command("nft").args(["-f", "-"]).stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-        nft.stdin.take().context("nft has no input")?.write_all(text.as_bytes())?;
+        nft.stdin.take().context("cannot open the standard input of nft")?.write_all(text.as_bytes())?;
         let output = nft.wait_with_output()?;
         ensure!(output.status.success(), "nft on {}: {}", self.name, String::from_utf8_lossy(&output.stderr).trim());
         Ok(())

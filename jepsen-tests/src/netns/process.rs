@@ -84,7 +84,7 @@ impl Process {
     pub fn is_running(&mut self) -> Result<bool> {
         let Some(child) = &mut self.child else { return Ok(false) };
         if let Some(status) = child.try_wait()? {
-            let text = format!("{} ended by itself: {}", self.name, words(status));
+            let text = format!("{} exited unexpectedly: {}", self.name, words(status));
             if !self.dismissed || !status.success() {
                 self.ends.push(Ended { at: Instant::now(), back: None, status, text });
             }
@@ -112,7 +112,7 @@ impl Process {
 
     /// Sends it a signal.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = self.pid().with_context(|| format!("{} does not run", self.name))?;
+        let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
         kill(Pid::from_raw(i32::try_from(pid)?), signal)?;
         Ok(())
     }

@@ -117,10 +117,13 @@ impl Member {
 /// Makes the secret without which nothing listens beyond loopback; gives its path, too.
 fn secret(rekindle: &Path, folder: &Path) -> Result<(String, ClusterSecret)> {
     let file = folder.join("secret");
-    let made =
-        Command::new(rekindle).args(["cluster", "secret"]).arg(&file).output().context("no secret can be made")?;
+    let made = Command::new(rekindle)
+        .args(["cluster", "secret"])
+        .arg(&file)
+        .output()
+        .context("cannot create a cluster secret")?;
     if !made.status.success() {
-        bail!("no secret can be made: {}", String::from_utf8_lossy(&made.stderr).trim());
+        bail!("cannot create a cluster secret: {}", String::from_utf8_lossy(&made.stderr).trim());
     }
     Ok((file.to_string_lossy().into_owned(), ClusterSecret::read(&file)?))
 }

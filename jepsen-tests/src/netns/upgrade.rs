@@ -84,7 +84,7 @@ async fn within<T>(what: &str, mut look: impl AsyncFnMut() -> Result<Option<T>>)
 async fn ended(member: &Member) -> Result<()> {
     member.process().dismiss()?;
     let name = &member.host.name;
-    within(&format!("{name} does not end"), async || Ok((!member.process().is_running()?).then_some(()))).await
+    within(&format!("{name} has not exited"), async || Ok((!member.process().is_running()?).then_some(()))).await
 }
 
 /// Ends a node, and starts it with another build.
@@ -118,13 +118,13 @@ async fn replace_agent(site: &Site, agent: &Member, build: &Build) -> Result<()>
     agent.start()?;
     // The lease of the previous process may still be valid, so `live` does not show that this one has registered.
     within(&format!("{name} is not ready"), async || Ok(is_ready(agent).await.unwrap_or(false).then_some(()))).await?;
-    becomes("is not back", |agent| agent.live).await?;
+    becomes("has not reconnected", |agent| agent.live).await?;
     Ok(is_to(Duty::Open).await?)
 }
 
 async fn is_ready(agent: &Member) -> Result<bool> {
     let endpoint = agent.endpoint();
-    let (host, _) = endpoint.rsplit_once(':').context("an endpoint has a port")?;
+    let (host, _) = endpoint.rsplit_once(':').context("the endpoint has no port")?;
     let mut stream = TcpStream::connect((host, AGENT_METRICS_PORT)).await?;
     stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n\r\n").await?;
     let mut answer = String::new();
@@ -136,11 +136,11 @@ async fn is_ready(agent: &Member) -> Result<bool> {
 async fn follows(site: &Site, node: &Member) -> Result<()> {
     let (cluster, own) = (site.contact.client()?, site.contact.client()?.towards([node.endpoint()])?);
     let name = &node.host.name;
-    let end = within("nobody leads", async || {
+    let end = within("no leader", async || {
         Ok(cluster.get_status(GetStatusRequest::default()).await.ok().map(|status| status.last_log_index))
     });
     let end = end.await?;
-    within(&format!("{name} does not follow"), async || {
+    within(&format!("{name} has not caught up"), async || {
         let said = own.statuses(false).await.into_iter().next();
         let follows =
             said.is_some_and(|(_, said)| said.is_ok_and(|said| said.applied_index >= end && said.leader_id != 0));
@@ -153,7 +153,7 @@ async fn follows(site: &Site, node: &Member) -> Result<()> {
 async fn raise(site: &Site) -> Result<u32> {
     let client = site.contact.client()?;
     let mut refused = None;
-    let raised = within("the level is not raised", async || match client.raise_level().await {
+    let raised = within("the feature level is not raised", async || match client.raise_level().await {
         Ok(level) => Ok(Some(level)),
         Err(error) => {
             refused = Some(error);
@@ -162,8 +162,8 @@ async fn raise(site: &Site) -> Result<u32> {
     });
     let raised = raised.await;
     let level = raised.with_context(|| refused.map(|refused| refused.to_string()).unwrap_or_default())?;
-    ensure!(level > 1, "there is no higher level than the first");
-    within("the level is not in force everywhere", async || {
+    ensure!(level > 1, "the feature level is still 1");
+    within("the feature level is not in force on all nodes", async || {
         let said = client.statuses(false).await;
         Ok(said.iter().all(|(_, said)| said.as_ref().is_ok_and(|said| said.level == level)).then_some(()))
     })
@@ -177,7 +177,7 @@ async fn go_back(site: &Site, node: &Member, from: &Build, to: &Build, begin: In
     ended(node).await?;
     node.run_with(from);
     node.start()?;
-    within(&format!("{target} goes on with the {} build", from.name), async || {
+    within(&format!("{target} is still running the {} build", from.name), async || {
         Ok((!node.process().is_running()?).then_some(()))
     })
     .await?;

@@ -49,10 +49,10 @@ pub(super) fn is_change(operation: &Asked) -> bool {
 fn judge_workers(options: &Options, aftermath: &Aftermath) -> Result<[Result<Judgement, String>; 3]> {
     let folder = options.outside();
     let read = |name: &str| {
-        outside::read(&folder, name).with_context(|| format!("the outside log of session `{name}` is missing"))
+        outside::read(&folder, name).with_context(|| format!("the workers' event log of session `{name}` is missing"))
     };
     let (calm, broken) = sessions::standing(&read("calm")?);
-    ensure!(broken.is_empty() && calm.len() == 3, "the calm session is not whole: {broken:?}");
+    ensure!(broken.is_empty() && calm.len() == 3, "the fault-free reference session is inconsistent: {broken:?}");
     let mut all = [(); 3].map(|()| Ok(Judgement::Holds { examined: 0 }));
     for (name, phase) in &aftermath.sessions {
         let completed = phase == "completed";
@@ -75,7 +75,7 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
     let name = |call: &Call| call.name().to_owned();
     let replicas = || match (replicas::check(&evidence.observations), evidence.agreed) {
         (Judgement::Holds { .. }, None) => {
-            Judgement::Violated(vec!["without load the nodes do not come to one index".to_owned()])
+            Judgement::Violated(vec!["the idle nodes did not converge on one log index".to_owned()])
         }
         (judgement, _) => judgement,
     };
@@ -115,7 +115,7 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
     write("verdict.json", &serde_json::to_string_pretty(&(&verdict, &evidence.bites))?)?;
     write("timeline.html", &timeline::page(operations, &evidence.bites, &verdict))?;
     let unknown = |all: &[Asked]| all.iter().filter(|asked| asked.outcome == Outcome::Unknown).count();
-    note(&format!("{} unknown outcomes, of which the log leaves {} open", unknown(operations), unknown(&settled)));
+    note(&format!("{} unknown outcomes, {} of them not resolved by the log", unknown(operations), unknown(&settled)));
     summary(options, evidence);
     Ok(verdict)
 }
@@ -156,11 +156,11 @@ fn summary(options: &Options, evidence: &Evidence) {
         gaps.sort_unstable();
         let (count, median, longest) = (gaps.len(), gaps[gaps.len() / 2], gaps[gaps.len() - 1]);
         note(&format!(
-            "without an acknowledged change around {fault}: median of {count} {median} ms, at most {longest} ms"
+            "write unavailability around {fault} ({count} samples): median {median} ms, maximum {longest} ms"
         ));
     }
     if let Some(index) = evidence.agreed {
-        note(&format!("all nodes stand at index {index}"));
+        note(&format!("all nodes are at index {index}"));
     }
     note(&format!("history, logs, verdict and timeline: {}", options.out.display()));
 }

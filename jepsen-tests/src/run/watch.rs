@@ -40,7 +40,7 @@ impl Watch {
             watchers.spawn(self.clone().follow(Arc::clone(&bed), place));
         }
         while let Some(ended) = watchers.join_next().await {
-            ended.context("a watcher was lost")??;
+            ended.context("a watcher task failed")??;
         }
         Ok(())
     }

@@ -59,7 +59,10 @@ impl Witness {
                 thread::sleep(EVERY);
             }
         };
-        thread::Builder::new().name("witness".to_owned()).spawn(write).context("no thread for the witness")?;
+        thread::Builder::new()
+            .name("witness".to_owned())
+            .spawn(write)
+            .context("cannot start the thread that monitors the disk")?;
         Ok(Witness { begin, stop, seen })
     }
 
@@ -68,7 +71,7 @@ impl Witness {
         let now = nanos(self.begin);
         let seen = lock(&self.seen);
         if let Some(error) = &seen.failure {
-            anyhow::bail!("the machine's disk takes no writes of the harness itself: {error}");
+            anyhow::bail!("the harness cannot write to the machine's disk: {error}");
         }
         let under_way = seen.since.filter(|since| now - since >= LONG).map(|since| (since, now));
         Ok(Stalls(seen.stalls.iter().copied().chain(under_way).collect()))

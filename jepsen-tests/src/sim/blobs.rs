@@ -46,7 +46,7 @@ impl BlobStore {
         let found = self.there.get(&(role, blob.name)).cloned();
         if found.is_none() {
             if !self.gone.contains_key(&(role, blob.name)) {
-                broken("blobs", format!("{} of {role:?} was needed and removed", blob.name));
+                broken("blobs", format!("{} of {role:?} was deleted while it was still needed", blob.name));
             }
             self.missed += 1;
         }

@@ -217,7 +217,7 @@ impl World {
         self.healed = true;
         // What comes back now is looked at, however long nothing has happened.
         self.idle = 0;
-        self.trace.tell(self.now, "HEAL", || "from now on nothing breaks".to_owned());
+        self.trace.tell(self.now, "HEAL", || "fault injection ends".to_owned());
         self.faults.clear();
         self.apart.clear();
         let needed = |at: usize, world: &World| world.setting.pinned && at < world.setting.characters.len();

@@ -135,7 +135,7 @@ impl World {
         let missing = lacking.remove(0);
         let complete = lacking.is_empty();
         let role = missing.role;
-        self.tell(at, || format!("the messages of role {} come: {}", role.0, belongings.is_some()));
+        self.tell(at, || format!("the messages of role {} arrive: {}", role.0, belongings.is_some()));
         let Some(belongings) = belongings else {
             self.agents[at].awaiting = None;
             self.with(at, |session, _| session.bereft(missing));

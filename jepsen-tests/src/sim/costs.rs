@@ -112,7 +112,7 @@ impl World {
             }
             self.next_step();
         }
-        broken("completion", format!("nothing happens: {}", self.stuck()));
+        broken("completion", format!("no progress: {}", self.stuck()));
     }
 
     /// Kills the worker of a role, unless it has done all that it has to do.

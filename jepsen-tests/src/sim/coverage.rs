@@ -73,10 +73,10 @@ impl fmt::Display for Coverage {
             "{asked_of_disks} positions from disks, {older_disks} older copies of disks, {lost_states} states lost"
         )?;
         let (remembered, unknown) = (self.steps_remembered, self.steps_unknown);
-        writeln!(f, "of steps outside {remembered} were remembered, and of {unknown} the outcome was unknown")?;
+        writeln!(f, "{remembered} steps returned a recorded result, and {unknown} had an unknown outcome")?;
         let (withdrawn, requests) = (self.withdrawn_answers, self.checkpoint_requests);
         writeln!(f, "{withdrawn} withdrawn answers, {requests} checkpoint requests near a limit")?;
         let faults = faults.iter().map(|(fault, (done, hit))| format!("{fault:?} {hit} of {done}"));
-        write!(f, "faults that hit: {}", faults.collect::<Vec<_>>().join(", "))
+        write!(f, "faults with an effect: {}", faults.collect::<Vec<_>>().join(", "))
     }
 }

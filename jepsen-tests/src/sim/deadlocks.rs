@@ -88,7 +88,7 @@ impl World {
                 break;
             }
         }
-        broken("deadlock", format!("nobody says why the session does not go on: {}", self.stuck()));
+        broken("deadlock", format!("the session is blocked, and no reason is reported: {}", self.stuck()));
     }
 
     /// The roles that are named in a deadlock.
@@ -113,7 +113,13 @@ impl World {
         self.until_somebody_decides();
         let after = at(self);
         if stuck.is_empty() || before != after {
-            broken("deadlock", format!("{stuck:?} stood at {before:?}, and went on to {after:?}: {}", self.stuck()));
+            broken(
+                "deadlock",
+                format!(
+                    "{stuck:?} were reported as blocked at {before:?}, but advanced to {after:?}: {}",
+                    self.stuck()
+                ),
+            );
         }
     }
 }

@@ -80,7 +80,7 @@ impl World {
             }
             Effect::Fault { role, text } => broken("core", format!("{role:?} {text}")),
             Effect::End => {
-                self.tell(at, || "the session is over here".to_owned());
+                self.tell(at, || "the session has ended on this agent".to_owned());
                 agent_forgets(&mut self.agents[at]);
             }
             Effect::Consumed { .. } | Effect::Log { .. } | Effect::Crash { .. } => {}
@@ -101,7 +101,7 @@ impl World {
     fn write(&mut self, at: usize, role: RoleId, incarnation: Incarnation, line: &[u8]) {
         let heard: Heard<'_> = match serde_json::from_slice(line) {
             Ok(heard) => heard,
-            Err(error) => broken("core", format!("a worker is given {:?}: {error}", String::from_utf8_lossy(line))),
+            Err(error) => broken("core", format!("a worker receives {:?}: {error}", String::from_utf8_lossy(line))),
         };
         let Agent { programs, dead, .. } = &mut self.agents[at];
         let mut all = programs.values_mut().chain(dead.iter_mut().map(|(program, _)| program));
@@ -132,7 +132,7 @@ impl World {
     fn check_stored(&self, role: RoleId, incarnation: Incarnation, position: Option<u64>) {
         let known = self.session().role(role).filter(|known| known.incarnation == incarnation);
         if known.is_some_and(|known| position > Some(known.known())) && !self.has_ended() {
-            broken("answers", format!("{role:?} is told that its state at {position:?} is stored"));
+            broken("answers", format!("{role:?} is notified that its checkpoint at {position:?} is stored"));
         }
     }
 
@@ -140,7 +140,7 @@ impl World {
         let agent = &mut self.agents[at];
         if let Some(program) = agent.programs.remove(&role) {
             agent.dead.push_back((program, exit));
-            self.tell(at, || format!("a process of role {} ends: {exit:?}", role.0));
+            self.tell(at, || format!("a process of role {} exits: {exit:?}", role.0));
         }
     }
 
@@ -197,7 +197,7 @@ impl World {
         let (base, position) = (small(launch.start.base), small(launch.start.position));
         if !self.truth.begin(role, incarnation, position) {
             let done = self.truth.deeds(role).len();
-            broken("reachable", format!("{role:?} goes on after {position} events, and has done {done}"));
+            broken("reachable", format!("{role:?} resumes after {position} events, but has completed {done}"));
         }
         let character = self.setting.characters[role.index()];
         if character.knows_nothing() {
@@ -215,10 +215,15 @@ impl World {
         let program = Program::new(image, role, incarnation, character, &self.truth, base);
         let state = &image.machines[role.index()].states[program.state().index()];
         if state.name != launch.start.state {
-            broken("reachable", format!("{role:?} starts in {}, and stands in {}", launch.start.state, state.name));
+            broken(
+                "reachable",
+                format!("{role:?} starts in state {}, but is in state {}", launch.start.state, state.name),
+            );
         }
         self.agents[at].programs.insert(role, program);
-        self.tell(at, || format!("process {incarnation} of role {} starts at {base}, stands at {position}", role.0));
+        self.tell(at, || {
+            format!("process {incarnation} of role {} starts at {base}, is at position {position}", role.0)
+        });
     }
 
     /// A process does something.

@@ -113,7 +113,7 @@ impl World {
         }
         if link.up && !std::mem::replace(&mut link.revoked, true) {
             link.down.push_back(Word::Dismissed);
-            self.tell(at, || "is dismissed, and its lease runs out".to_owned());
+            self.tell(at, || "is dismissed, and its lease expires".to_owned());
         }
     }
 

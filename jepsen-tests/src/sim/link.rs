@@ -21,7 +21,7 @@ impl World {
         let agent = &mut self.agents[at];
         (agent.runs, agent.back_at, agent.instance) = (true, None, instance);
         agent.address = format!("{}:{number}", agent.name);
-        self.tell(at, || "begins to run".to_owned());
+        self.tell(at, || "starts".to_owned());
     }
 
     pub(super) fn holds_lease(&self, at: usize) -> bool {
@@ -40,7 +40,7 @@ impl World {
             return true;
         }
         if agent.link.held.is_none() && self.has_older_disk(at) {
-            self.tell(at, || "has an older copy of its disk, which it gives up".to_owned());
+            self.tell(at, || "discards an outdated copy of its disk".to_owned());
             self.checks.older_disks += 1;
             self.agents[at].disk = Disk::new(self.next_number());
         }
@@ -80,7 +80,7 @@ impl World {
 
     /// What the agent ran belongs to others now.
     fn start_anew(&mut self, at: usize) {
-        self.tell(at, || "hears that its lease is over".to_owned());
+        self.tell(at, || "is notified that its lease has expired".to_owned());
         let instance = self.next_instance();
         let agent = &mut self.agents[at];
         agent.drop_session();

@@ -90,7 +90,7 @@ impl Play {
         let told = command.output().and_then(|output| {
             serde_json::from_slice(&output.stdout).map_err(|_| {
                 let words = String::from_utf8_lossy(&output.stderr);
-                io::Error::other(format!("it ended with {}: {}", output.status, words.trim()))
+                io::Error::other(format!("it exited with {}: {}", output.status, words.trim()))
             })
         });
         let told = told.unwrap_or_else(|error| Told {

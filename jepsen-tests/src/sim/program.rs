@@ -214,7 +214,7 @@ impl Program {
             1 => WorkerLine::Send { to: "?".to_owned(), label: "?".to_owned(), payload: RawValue::NULL.to_owned() },
             2 => WorkerLine::Receive { from: Some("?".to_owned()) },
             3 if saves => WorkerLine::Checkpoint { state: Offered::File("state".to_owned()) },
-            _ => WorkerLine::Garbage("a line that is no JSON".into()),
+            _ => WorkerLine::Garbage("a line that is not JSON".into()),
         };
         self.output.push_back(line);
         self.stalled = true;
@@ -246,12 +246,12 @@ impl Program {
             .filter(|edge| edge.action.direction == Direction::Receive && Some(edge.action.peer) == sender)
             .find(|edge| Some(edge.action.label.as_str()) == heard.label);
         if self.asked != Asked::Message {
-            broken("fifo", format!("{:?} is given a message and has not asked for one", self.role));
+            broken("fifo", format!("{:?} receives a message that it did not request", self.role));
         }
         let Some(edge) = edge else {
             broken(
                 "reachable",
-                format!("{:?} is given `{:?}` of {sender:?} in {:?}", self.role, heard.label, self.state),
+                format!("{:?} receives `{:?}` from {sender:?} in {:?}", self.role, heard.label, self.state),
             );
         };
         self.asked = Asked::Nothing;
@@ -285,7 +285,7 @@ impl Program {
             && let Err(before) = truth.done(self.role, self.at, deed)
         {
             let at = self.at;
-            broken("replay", format!("{:?} does {deed:?} again as event {at}, and it was {before:?}", self.role));
+            broken("replay", format!("{:?} replays event {at} as {deed:?}, but it was {before:?}", self.role));
         }
         *self.counts.entry((direction, peer)).or_default() += 1;
         (self.state, self.at) = (edge.to, self.at + 1);

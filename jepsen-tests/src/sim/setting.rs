@@ -219,7 +219,7 @@ impl fmt::Display for Setting {
         )?;
         for ((role, character), spec) in image.roles.iter().zip(&self.characters).zip(&spec.roles) {
             let Character { mode, fresh, saves, enough, acts_outside } = character;
-            let outside = if *acts_outside { ", acts outside" } else { "" };
+            let outside = if *acts_outside { ", has side effects" } else { "" };
             let fresh = if *fresh { ", fresh at borders" } else { "" };
             let agent = spec.agent.as_ref().map_or_else(String::new, |agent| format!(" on {agent}"));
             writeln!(f, "  {role}{agent}: {mode:?}{fresh}, saves {saves:?}, ends after {enough} events{outside}")?;
@@ -239,7 +239,7 @@ impl fmt::Display for Setting {
             budget.max_restarts,
             budget.widen,
             spec.checkpoint_every,
-            spec.max_rollback.map_or_else(String::new, |most| format!(", {most} taken at most"))
+            spec.max_rollback.map_or_else(String::new, |most| format!(", rolls back at most {most}"))
         )
     }
 }

@@ -80,7 +80,7 @@ impl World {
         while !self.has_ended() {
             let moved = self.next_step();
             if !moved || self.step > steps || self.now > time {
-                broken("completion", format!("the session does not come to its end: {}", self.stuck()));
+                broken("completion", format!("the session does not finish: {}", self.stuck()));
             }
         }
     }

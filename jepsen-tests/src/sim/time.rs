@@ -65,7 +65,7 @@ impl World {
             link.renewed = now;
         } else if lapsed && link.held.is_some() && !link.suspended {
             link.suspended = true;
-            self.tell(at, || "its workers are stopped: nobody renews the lease".to_owned());
+            self.tell(at, || "its workers are stopped: no leader renews the lease".to_owned());
             self.with(at, |session, now| session.suspend(true, now));
         }
         let deadline = self.agents[at].session.as_ref().and_then(Session::next_deadline);

@@ -51,10 +51,13 @@ pub(super) fn command(command: &Command) -> String {
         }
         Command::Report(AgentReport::ReportPosition { role, incarnation, recovery, history, .. }) => {
             let position = history.position();
-            format!("role {} process {incarnation} stands at {position}, for recovery {recovery}", role.0)
+            format!("role {} process {incarnation} is at {position}, for recovery {recovery}", role.0)
         }
         Command::Report(AgentReport::AcknowledgeRestore { role, incarnation, recovery, revision, .. }) => {
-            format!("role {} process {incarnation} is restored, for recovery {recovery}, order {revision:?}", role.0)
+            format!(
+                "role {} process {incarnation} is restored, for recovery {recovery}, directive {revision:?}",
+                role.0
+            )
         }
         Command::Report(AgentReport::FinishRole { role, incarnation, history, .. }) => {
             format!("role {} process {incarnation} is done after {} events", role.0, history.position())
@@ -62,7 +65,7 @@ pub(super) fn command(command: &Command) -> String {
         Command::Report(AgentReport::StoreCheckpoint { role, incarnation, after, steps, data, .. }) => {
             let position = after + steps.len() as u64;
             let blob = if matches!(data, SavedState::Blob(_)) { " (blob)" } else { "" };
-            format!("role {} process {incarnation} has saved its state at {position}{blob}", role.0)
+            format!("role {} process {incarnation} saved a checkpoint at {position}{blob}", role.0)
         }
         Command::Report(AgentReport::LeaveRole { role, incarnation, history, .. }) => {
             format!("role {} process {incarnation} leaves at {}", role.0, history.position())
@@ -85,7 +88,7 @@ pub(super) fn order(order: &Order) -> String {
                         restart.base
                     )
                 }
-                None => format!("{role}: process {} goes on", order.incarnation),
+                None => format!("{role}: process {} continues", order.incarnation),
             });
             let paused = if restore.paused { " (paused)" } else { "" };
             format!("restore for recovery {}{paused}: {}", restore.recovery, roles.collect::<Vec<_>>().join("; "))
@@ -94,5 +97,5 @@ pub(super) fn order(order: &Order) -> String {
         Goal::End => "end".to_owned(),
     };
     let places: Vec<&str> = order.places.iter().map(|place| place.address.as_str()).collect();
-    format!("order {}: {goal}; stable {:?}, at {places:?}", order.revision, order.stable)
+    format!("directive {}: {goal}; stable {:?}, at {places:?}", order.revision, order.stable)
 }

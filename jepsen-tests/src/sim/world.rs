@@ -173,7 +173,7 @@ impl World {
         let reply =
             self.apply(None, Command::StartSession { session, protocol, spec, table, generation, secret, from });
         if reply != Reply::Done {
-            broken("answers", format!("the session is not started: {reply:?}"));
+            broken("answers", format!("the session did not start: {reply:?}"));
         }
     }
 
@@ -200,7 +200,7 @@ impl World {
     pub(super) fn session(&self) -> &Session {
         match self.machine.session(&session_id()) {
             Some(session) => session,
-            None => broken("answers", "the session is forgotten".to_owned()),
+            None => broken("answers", "the session was deleted".to_owned()),
         }
     }
 
@@ -258,14 +258,17 @@ impl World {
         }
         let by_protocol = self.setting.follows_protocol();
         if by_protocol && is_deadlocked(session) {
-            broken("deadlock", format!("whoever waits can go on: {}", self.stuck()));
+            broken(
+                "deadlock",
+                format!("the session is reported as deadlocked under protocol recovery: {}", self.stuck()),
+            );
         }
         let last = session.recoveries().next_back().filter(|last| last.resumed.is_some());
         let number = last.map(|last| last.opening.number.0);
         if number > self.checks.resumed {
             self.checks.resumed = number;
             self.checks.recoveries += 1;
-            self.trace.tell(self.now, "log", || format!("  the session goes on after recovery {number:?}"));
+            self.trace.tell(self.now, "log", || format!("  the session resumes after recovery {number:?}"));
             if by_protocol {
                 reachable::check(&self.truth, &self.roles());
             }
@@ -303,13 +306,13 @@ impl World {
                 let awaited: Vec<String> = open.awaited().map(|role| self.role_name(role)).collect();
                 format!("recovery {} waits for positions of {}", open.opening.number, awaited.join(", "))
             }
-            Phase::Restoring(open) => format!("recovery {} is carried out", open.opening.number),
+            Phase::Restoring(open) => format!("recovery {} is in progress", open.opening.number),
             Phase::Running => "it runs".to_owned(),
             Phase::Ended { outcome, reason, .. } => format!("it {outcome}: {reason:?}"),
         };
         let mut text = format!("{phase}; paused: {:?}", session.paused.as_ref().map(|pause| &pause.reason));
         for agent in &self.agents {
-            let state = if agent.runs { "runs" } else { "is gone" };
+            let state = if agent.runs { "runs" } else { "is down" };
             text += &format!(
                 "\n  {} {state}, link {}, revision {:?}",
                 agent.name,
@@ -324,7 +327,7 @@ impl World {
                     if process { "alive" } else { "none" },
                     role.position,
                     role.next,
-                    if role.waits_for.is_empty() { "can go on" } else { &role.waits_for }
+                    if role.waits_for.is_empty() { "not blocked" } else { &role.waits_for }
                 );
             }
         }

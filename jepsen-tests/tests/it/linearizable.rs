@@ -18,7 +18,7 @@ fn judge(operations: &[Operation<Call, Answer>]) -> Judgement {
 fn a_stale_read_is_rejected() {
     let history =
         [operation(0, start(0), Known(Answer::Started), (0, 10)), operation(1, get(), Known(Answer::Absent), (20, 30))];
-    rejects(&judge(&history), "no order explains `n`");
+    rejects(&judge(&history), "the history of `n` is not linearizable");
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn a_name_given_twice_is_rejected() {
         operation(0, start(0), Known(Answer::Started), (0, 50)),
         operation(1, start(1), Known(Answer::Started), (10, 40)),
     ];
-    rejects(&judge(&history), "no order");
+    rejects(&judge(&history), "not linearizable");
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_name_that_ended_and_is_given_again_is_rejected() {
     ];
     let again = |answer| ended.iter().cloned().chain([operation(1, start(0), Known(answer), (40, 50))]);
     accepts(&judge(&again(Answer::Ended).collect::<Vec<_>>()));
-    rejects(&judge(&again(Answer::Started).collect::<Vec<_>>()), "no order");
+    rejects(&judge(&again(Answer::Started).collect::<Vec<_>>()), "not linearizable");
 }
 
 #[test]
@@ -61,13 +61,13 @@ fn an_answer_between_two_reads_of_the_other_is_rejected() {
         operation(1, get(), Known(Answer::SeenCancelled), (30, 40)),
         operation(1, get(), Known(Answer::SeenOpen), (50, 60)),
     ];
-    rejects(&judge(&history), "no order");
+    rejects(&judge(&history), "not linearizable");
 }
 
 #[test]
 fn something_that_failed_must_not_be_seen() {
     let history = [operation(0, start(0), Failed, (0, 10)), operation(1, get(), Known(Answer::SeenOpen), (20, 30))];
-    rejects(&judge(&history), "no order");
+    rejects(&judge(&history), "not linearizable");
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn an_unknown_outcome_stays_open() {
     accepts(&judge(&[asked.clone(), open.clone()]));
     // Once it has taken effect it stands.
     let absent_again = operation(1, get(), Known(Answer::Absent), (300, 310));
-    rejects(&judge(&[asked, absent, open, absent_again]), "no order");
+    rejects(&judge(&[asked, absent, open, absent_again]), "not linearizable");
 }
 
 #[test]

@@ -36,14 +36,14 @@ fn an_order_against_real_time_is_rejected() {
     // Between different names, which a check per key does not see.
     let other = Call::Start { name: "m".to_owned(), variant: 0 };
     let history = [at(7, start(0), Known(Answer::Started), (0, 10)), at(6, other, Known(Answer::Started), (20, 30))];
-    rejects(&judge(&history), "was asked for only at");
+    rejects(&judge(&history), "requested only at");
 }
 
 #[test]
 fn two_operations_of_one_entry_are_rejected() {
     let history =
         [at(7, start(0), Known(Answer::Started), (0, 10)), at(7, cancel(), Known(Answer::Cancelled), (0, 10))];
-    rejects(&judge(&history), "entry 7 answers two");
+    rejects(&judge(&history), "entry 7 is reported for two");
 }
 
 #[test]

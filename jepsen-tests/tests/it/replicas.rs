@@ -45,6 +45,6 @@ fn a_single_claim_may_be_a_term_read_a_moment_later() {
 
 #[test]
 fn a_node_that_goes_back_is_rejected() {
-    rejects(&check(&[seen(1, 1, 3, false, 5, ""), seen(1, 1, 3, false, 4, "")]), "went back");
-    rejects(&check(&[seen(1, 1, 3, false, 5, ""), seen(1, 1, 2, false, 5, "")]), "went back");
+    rejects(&check(&[seen(1, 1, 3, false, 5, ""), seen(1, 1, 3, false, 4, "")]), "regressed");
+    rejects(&check(&[seen(1, 1, 3, false, 5, ""), seen(1, 1, 2, false, 5, "")]), "regressed");
 }

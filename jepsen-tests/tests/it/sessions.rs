@@ -92,7 +92,7 @@ fn a_receive_that_was_done_but_not_written_stays_open() {
     accepts(&with_second(lines.clone()));
     // Without the request nothing can have been done.
     let unasked = lines.into_iter().enumerate().filter(|(place, _)| *place != 3).map(|(_, line)| line).collect();
-    rejects(&with_second(unasked), "is told that 2 events are done, its predecessors did 1");
+    rejects(&with_second(unasked), "resumes after 2 events, but earlier incarnations completed 1");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_lost_message_is_rejected() {
     let found = with_second(lines);
     rejects(&found, "event 1 of role `B`");
     rejects(&found, "3 messages sent, 2 received");
-    rejects(&found, "came to");
+    rejects(&found, "has the result");
 }
 
 #[test]
@@ -115,18 +115,18 @@ fn a_message_delivered_twice_is_rejected() {
 #[test]
 fn another_result_is_rejected() {
     let lines = vec![(1, begins(0)), (1, receives(1)), (1, receives(2)), (1, receives(3)), (1, finishes(7))];
-    rejects(&with_second(lines), "came to Some(Number(7))");
+    rejects(&with_second(lines), "has the result Some(Number(7))");
 }
 
 #[test]
 fn a_role_that_never_finished_is_rejected() {
     let lines = vec![(1, begins(0)), (1, receives(1)), (1, receives(2)), (1, receives(3)), (2, begins(3))];
-    rejects(&with_second(lines), "came to None");
+    rejects(&with_second(lines), "has the result None");
 }
 
 #[test]
 fn a_role_that_never_ran_is_rejected() {
-    rejects(&with_second(Vec::new()), "role `B` did 0 events");
+    rejects(&with_second(Vec::new()), "role `B` completed 0 events");
 }
 
 #[test]

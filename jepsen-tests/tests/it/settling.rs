@@ -60,6 +60,6 @@ fn a_log_that_does_not_fit_the_answers_is_rejected() {
     accepts(&log(&[(5, Deed::Started), (6, Deed::Cancelled)]).check(&heard));
     rejects(&log(&[]).check(&heard), "the log has no such entry");
     rejects(&log(&[(5, Deed::Started), (6, Deed::Started)]).check(&heard), "twice, by the entries 5 and 6");
-    rejects(&log(&[(5, Deed::Started), (4, Deed::Cancelled)]).check(&heard), "entry 4 is told after entry 5");
-    rejects(&log(&[(5, Deed::Started)]).check(&started(Failed)), "nobody who asked");
+    rejects(&log(&[(5, Deed::Started), (4, Deed::Cancelled)]).check(&heard), "entry 4 is delivered after entry 5");
+    rejects(&log(&[(5, Deed::Started)]).check(&started(Failed)), "no client request");
 }

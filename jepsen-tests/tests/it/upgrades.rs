@@ -33,7 +33,7 @@ fn a_worker_that_left_is_not_one_that_was_killed() {
     accepts(&workers(&role(&[(0, 24), (24, 10)])));
     // What it wrote down last had not been sent.
     accepts(&workers(&role(&[(0, 25), (24, 10)])));
-    rejects(&workers(&role(&[(0, 30), (24, 10)])), "begins after 24 events, and the one before had done 30");
+    rejects(&workers(&role(&[(0, 30), (24, 10)])), "resumes after 24 events, but its predecessor had completed 30");
 }
 
 #[test]
@@ -41,6 +41,6 @@ fn every_request_is_answered() {
     let answered = operation(0, get(), Outcome::Known(Answer::Absent), (1, 2));
     accepts(&requests(std::slice::from_ref(&answered)));
     for outcome in [Outcome::Failed, Outcome::Unknown] {
-        rejects(&requests(&[answered.clone(), operation(1, get(), outcome, (3, 4))]), "client 1 got no answer");
+        rejects(&requests(&[answered.clone(), operation(1, get(), outcome, (3, 4))]), "client 1 got no response");
     }
 }

@@ -19,7 +19,7 @@ impl Answers {
     pub(crate) fn check(&mut self, request: Option<RequestId>, command: &Command, applied: &Applied) {
         if let Reply::Rejected(rejection) = &applied.reply {
             if !applied.effects.is_empty() {
-                broken("answers", format!("a refused command has effects: {command:?}"));
+                broken("answers", format!("a rejected command has effects: {command:?}"));
             }
             // Operators may want what cannot be.
             let asked = matches!((command, rejection), (Command::MoveRole { .. }, Rejection::Invalid(_)));
@@ -38,7 +38,7 @@ impl Answers {
             Some(first) if *first == applied.reply && applied.effects.is_empty() => {}
             Some(first) => {
                 let again = &applied.reply;
-                broken("answers", format!("first {first:?}, then {again:?} to the same request: {command:?}"));
+                broken("answers", format!("the same request returned {first:?}, then {again:?}: {command:?}"));
             }
         }
     }

@@ -28,7 +28,7 @@ impl Decisions {
                     let line = &decision.line;
                     broken(
                         "decisions",
-                        format!("recovery {number} was decided: {before:?}, and now: {line:?} {failed:?}"),
+                        format!("the decision of recovery {number} changed from {before:?} to {line:?} {failed:?}"),
                     );
                 }
             }

@@ -8,6 +8,6 @@ use super::broken;
 /// For each command, as long as no copy was played back.
 pub(crate) fn check(command: &Command) {
     if let Command::Report(AgentReport::ReportFailure { kind: FailureKind::Host, role, .. }) = command {
-        broken("disks", format!("the log counts on messages to {role:?} that were never on its disk"));
+        broken("disks", format!("the log depends on messages to {role:?} that were never on its disk"));
     }
 }

@@ -17,7 +17,7 @@ impl Growth {
         let counters: Vec<u64> = [session.epoch.0, session.revision].into_iter().chain(roles).collect();
         if counters.iter().zip(&self.counters).any(|(now, before)| now < before) {
             let before = &self.counters;
-            broken("growth", format!("epoch, revision and incarnations were {before:?} and are {counters:?}"));
+            broken("growth", format!("epoch, revision and incarnations regressed from {before:?} to {counters:?}"));
         }
         self.counters = counters;
         if session.has_ended() {
@@ -25,10 +25,10 @@ impl Growth {
         }
         let stable: Vec<u64> = session.roles.iter().map(Role::stable).collect();
         if stable.iter().zip(&self.stable).any(|(now, before)| now < before) {
-            broken("growth", format!("the stable line was {:?} and is {stable:?}", self.stable));
+            broken("growth", format!("the stable line regressed from {:?} to {stable:?}", self.stable));
         }
         if let Some((role, known)) = session.numbered_roles().find(|(_, role)| role.known() < role.stable()) {
-            broken("growth", format!("{role:?} is sent back to {}, below the stable line", known.known()));
+            broken("growth", format!("{role:?} is rolled back to {}, below the stable line", known.known()));
         }
         self.stable = stable;
     }

@@ -22,7 +22,7 @@ pub(crate) fn check(roles: &[RoleNow]) {
         let RoleNow { role, remembered, kept_bytes, position, .. } = role;
         broken(
             "memory",
-            format!("{role:?} has done {position} events; remembered are {remembered}, and {kept_bytes} bytes"),
+            format!("{role:?} has completed {position} events; retained: {remembered} events, {kept_bytes} bytes"),
         );
     }
 }
@@ -45,7 +45,7 @@ pub(crate) fn check_warnings(session: &Session) {
     if let Some(SessionEventKind::StandsStill { because }) = session.events.back().map(|event| &event.kind) {
         broken(
             "memory",
-            format!("all roles save at borders, and the session is told that its line stands still: {because:?}"),
+            format!("all roles checkpoint at borders, but the stable line is reported as stalled: {because:?}"),
         );
     }
 }

@@ -10,18 +10,20 @@ use crate::sim::truth::{Payload, Truth};
 pub(crate) fn check(truth: &Truth, from: RoleId, to: RoleId, received: u32, payload: Payload) {
     let next = received + 1;
     if payload.index != next {
-        broken(
-            "fifo",
-            format!("{to:?} is given message {} of {from:?}, and message {next} is the next", payload.index),
-        );
+        broken("fifo", format!("{to:?} receives message {} of {from:?}; expected message {next}", payload.index));
     }
     let sent = truth.messages(from, Direction::Send, to);
     match sent.get(received as usize) {
         Some(standing) if *standing == payload => {}
         Some(standing) => {
-            broken("undone", format!("{to:?} is given {payload:?} of {from:?}, which was undone; {standing:?} stands"));
+            broken(
+                "undone",
+                format!("{to:?} receives {payload:?} of {from:?}, which was rolled back; expected {standing:?}"),
+            );
         }
-        None => broken("undone", format!("{to:?} is given {payload:?} of {from:?}, which stands at {}", sent.len())),
+        None => {
+            broken("undone", format!("{to:?} receives {payload:?} of {from:?}, which is at position {}", sent.len()))
+        }
     }
 }
 

@@ -25,7 +25,7 @@ impl Orders {
                     let Some(order) = machine.order(agent, session).next() else { continue };
                     told.insert(agent);
                     if self.sent.get(agent).is_some_and(|before| before.revision >= order.revision) {
-                        broken("orders", format!("agent {agent} is given order {} twice", order.revision));
+                        broken("orders", format!("agent {agent} receives directive {} twice", order.revision));
                     }
                     self.sent.insert(agent.clone(), order);
                 }
@@ -37,7 +37,7 @@ impl Orders {
         let mut last = told.into_iter().filter_map(|agent| self.sent.get(agent));
         let works = |order: &Order| !matches!(order.goal, Goal::Freeze { .. });
         if let Some(order) = last.find(|order| works(order) && order.places != places(machine, session)) {
-            broken("orders", format!("an order does not say where everybody is: {order:?}"));
+            broken("orders", format!("a directive lacks the placement of some roles: {order:?}"));
         }
     }
 
@@ -60,7 +60,7 @@ impl Orders {
         };
         let (sent, outstanding) = (self.sent.get(agent).map(without), machine.outstanding(agent).next());
         if sent != outstanding.as_ref().map(without) {
-            broken("orders", format!("agent {agent} was told {sent:?}, and a new leader says {outstanding:?}"));
+            broken("orders", format!("agent {agent} received {sent:?}, but a new leader sends {outstanding:?}"));
         }
     }
 }

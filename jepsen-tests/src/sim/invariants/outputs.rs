@@ -60,7 +60,7 @@ impl Outputs {
             let released: Vec<u64> =
                 role.outputs(0).map(|(_, data)| serde_json::from_slice(data).expect("a number")).collect();
             if !seen.ends_with(&released) {
-                broken("outputs", format!("{id:?} has given out {released:?}, and {seen:?} was released before"));
+                broken("outputs", format!("{id:?} has emitted {released:?}, but {seen:?} was released before"));
             }
             let deeds = truth.deeds(id);
             let may_miss = |position| {
@@ -76,7 +76,7 @@ impl Outputs {
                 matched = emitted.chain(missed).collect();
             }
             if !matched.contains(&seen.len()) {
-                broken("outputs", format!("{id:?} has given out {seen:?}, and was to give out {due:?}"));
+                broken("outputs", format!("{id:?} has emitted {seen:?}; expected {due:?}"));
             }
         }
     }

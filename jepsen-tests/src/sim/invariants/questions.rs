@@ -14,6 +14,6 @@ pub(crate) fn current(deeds: &[Deed]) -> u32 {
 /// The role's worker is about to send the answer to question `answered`.
 pub(crate) fn check(role: RoleId, answered: u32, asked: u32) {
     if answered != asked {
-        broken("questions", format!("{role:?} is asked {asked}, and sends its answer to {answered}"));
+        broken("questions", format!("{role:?} received question {asked}, but answers question {answered}"));
     }
 }

@@ -18,7 +18,7 @@ pub(crate) fn check(machine: &StateMachine, log: &[(u64, Entry)], place: usize) 
     };
     for (index, entry) in tail {
         if whole.apply(*index, entry) != resumed.apply(*index, entry) {
-            broken("replicas", format!("entry {index} has another effect after a snapshot: {entry:?}"));
+            broken("replicas", format!("entry {index} has a different effect after a snapshot: {entry:?}"));
         }
     }
     let digest = machine.digest();

@@ -48,7 +48,7 @@ impl Rollback {
             if taken > most && !is_warned(role) {
                 broken(
                     "rollback",
-                    format!("a recovery takes {taken} saved states from role {role}, and {most} are allowed"),
+                    format!("a recovery discards {taken} checkpoints of role {role}; the limit is {most}"),
                 );
             }
         }

@@ -9,14 +9,14 @@ use super::broken;
 /// A process is the first one to do a step, as it was told. `before`: what came of it earlier.
 pub(crate) fn check_act(role: RoleId, key: &str, before: &[u64]) {
     if !before.is_empty() {
-        broken("steps", format!("{role:?} is told to do step {key}, and has done it: {before:?}"));
+        broken("steps", format!("{role:?} is instructed to run step {key}, but has already run it: {before:?}"));
     }
 }
 
 /// A process hears what came of a step.
 pub(crate) fn check_result(role: RoleId, key: &str, heard: Option<u64>, results: &[u64]) {
     if heard.is_none_or(|heard| !results.contains(&heard)) {
-        broken("steps", format!("{role:?} hears that {heard:?} came of step {key}, and it was {results:?}"));
+        broken("steps", format!("{role:?} receives {heard:?} as the result of step {key}, but it was {results:?}"));
     }
 }
 
@@ -29,5 +29,5 @@ pub(crate) fn check_same(role: RoleId, key: &str, before: u64, now: u64) {
 
 /// A process hears something of a step that it has not asked for.
 pub(crate) fn nobody_asked(role: RoleId, errand: &dyn Debug, heard: &str) -> ! {
-    broken("steps", format!("{role:?} hears `{heard}` of a step, and is at {errand:?}"))
+    broken("steps", format!("{role:?} receives `{heard}` for a step, but is at {errand:?}"))
 }

@@ -41,7 +41,9 @@ impl Versions {
             let now = known.now;
             broken(
                 "versions",
-                format!("{role:?} repeats with code {now}, from {base} on, what code {code} did from {from} on"),
+                format!(
+                    "{role:?} replays with version {now} from event {base}, but version {code} ran from event {from}"
+                ),
             );
         }
         if known.did.last().is_none_or(|(_, code)| *code != known.now) {

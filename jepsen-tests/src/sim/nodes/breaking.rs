@@ -181,7 +181,8 @@ impl World {
             let to_core: Vec<(usize, usize)> = core.iter().map(|to| (*to, at)).collect();
             let how = dice.below(6);
             let words =
-                ["is killed", "stands still", "hears nobody", "is heard by nobody", "is alone", "is as it was"][how];
+                ["is killed", "is paused", "receives no packets", "reaches no other node", "is isolated", "is healed"]
+                    [how];
             self.trace.tell(self.time.now(), "FAULT", || format!("n{} {words}", at + 1));
             match how {
                 0 => {

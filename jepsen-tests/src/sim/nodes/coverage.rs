@@ -66,12 +66,12 @@ impl AddAssign<&Coverage> for Coverage {
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Coverage { answers, entries, repeated, leaders, not_first, snapshots, damaged, undecided, .. } = self;
-        writeln!(f, "{answers} answers, {entries} entries, {repeated} requests that came again")?;
+        writeln!(f, "{answers} responses, {entries} entries, {repeated} retried requests")?;
         writeln!(f, "{leaders} leaders, {not_first} of them not the first of their term, {snapshots} snapshots sent")?;
-        writeln!(f, "a majority that healed went on after {} ms at most", self.longest_wait_ms)?;
-        writeln!(f, "{damaged} nodes stopped at damage on their disks")?;
-        writeln!(f, "{undecided} histories could not be judged")?;
+        writeln!(f, "a healed majority resumed within {} ms", self.longest_wait_ms)?;
+        writeln!(f, "{damaged} nodes exited on disk corruption")?;
+        writeln!(f, "{undecided} histories could not be checked")?;
         let faults = self.faults.iter().map(|(fault, (done, hit))| format!("{fault} {hit} of {done}"));
-        write!(f, "faults that hit: {}", faults.collect::<Vec<_>>().join(", "))
+        write!(f, "faults with an effect: {}", faults.collect::<Vec<_>>().join(", "))
     }
 }

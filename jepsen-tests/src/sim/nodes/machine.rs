@@ -66,7 +66,7 @@ impl Machine {
         self.clocks.set(self.time.now());
         let runtime = match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime,
-            Err(error) => broken("assert", format!("no runtime: {error}")),
+            Err(error) => broken("assert", format!("cannot create a runtime: {error}")),
         };
         runtime.spawn(program);
         (self.runtime, self.paused) = (Some(runtime), false);

@@ -57,8 +57,8 @@ impl fmt::Display for Setting {
         let Setting { nodes, clients, way, sync, drift, compaction } = self;
         write!(
             f,
-            "{nodes} nodes, {clients} clients; {way:?} from one machine to another, {sync:?} to sync, clocks off by up to \
-             {drift} millionths, a snapshot after {} entries",
+            "{nodes} nodes, {clients} clients; network latency {way:?}, sync latency {sync:?}, clock drift up \
+             to {drift} ppm, a snapshot every {} entries",
             compaction.snapshot_after
         )
     }

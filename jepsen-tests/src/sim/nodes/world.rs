@@ -89,7 +89,7 @@ impl World {
     /// The whole run.
     pub(super) fn run(&mut self) {
         if !self.pass(FOUNDING, |world| world.load.heard.iter().any(is_acknowledged)) {
-            broken(PROGRESS, format!("a cluster without faults has not begun within {FOUNDING:?}"));
+            broken(PROGRESS, format!("a fault-free cluster did not bootstrap within {FOUNDING:?}"));
         }
         self.begun = Some(self.now());
         self.pass(LAST, |_| false);
@@ -100,19 +100,22 @@ impl World {
             self.heal(&everyone);
             let is_whole = |world: &World| !world.nodes.iter().any(|node| node.disk.has_shown_damage());
             if !self.pass(SETTLED, |world| is_whole(world) && !world.load.is_operating() && world.know_the_members()) {
-                broken(PROGRESS, format!("a node is not renewed, though everything has healed: {}", self.standing()));
+                broken(
+                    PROGRESS,
+                    format!("a node is not replaced, although all faults have healed: {}", self.standing()),
+                );
             }
         }
         self.heal_a_majority();
         self.heal(&everyone);
         self.load.stop();
         if !self.pass(SETTLED, |world| world.load.has_ended()) {
-            broken(PROGRESS, "clients wait for ever, though everything has healed".to_owned());
+            broken(PROGRESS, "clients are still blocked, although all faults have healed".to_owned());
         }
         let clients = self.nodes.len();
         self.load.look_at_all(&mut self.machines[clients]);
         if !self.pass(SETTLED, |world| world.load.has_ended() && world.have_converged()) {
-            broken(CONVERGENCE, format!("nodes that have healed are apart: {}", self.standing()));
+            broken(CONVERGENCE, format!("healed nodes did not converge: {}", self.standing()));
         }
         self.coverage.undecided += u64::from(!self.checks.finish(&self.nodes, &self.load.heard));
     }
@@ -137,7 +140,7 @@ impl World {
         };
         if !self.pass(BOUND, goes_on) {
             let (names, standing) = (names.join(", "), self.standing());
-            broken(PROGRESS, format!("{names} have healed, and acknowledge nothing within {BOUND:?}: {standing}"));
+            broken(PROGRESS, format!("{names} have healed, but acknowledged no write within {BOUND:?}: {standing}"));
         }
         let waited = u64::try_from(self.now().saturating_sub(from).as_millis()).unwrap_or(u64::MAX);
         self.coverage.longest_wait_ms = self.coverage.longest_wait_ms.max(waited);
@@ -203,7 +206,7 @@ impl World {
             });
             self.look(at);
         }
-        broken(PROGRESS, "programs run on and on without any time passing".to_owned());
+        broken(PROGRESS, "livelock: tasks keep running, but simulated time does not advance".to_owned());
     }
 
     /// What came of a turn.
@@ -214,7 +217,7 @@ impl World {
             return panicked.map_or((), |what| broken(ASSERT, format!("a client panicked: {what}")));
         };
         if node.disk.has_failed() {
-            self.trace.tell(self.time.now(), &name(at), || "a write fails, and the process ends".to_owned());
+            self.trace.tell(self.time.now(), &name(at), || "a write fails, and the process exits".to_owned());
             self.kill(at, self.now() + RESTART);
             return;
         }
@@ -244,7 +247,9 @@ impl World {
                 self.trace.tell(self.time.now(), &name(at), || reason);
                 self.wipe(at, self.now() + RESTART);
             }
-            Life::Ended(reason) | Life::Out(reason) => broken(PROCESS, format!("n{} ends by itself: {reason}", at + 1)),
+            Life::Ended(reason) | Life::Out(reason) => {
+                broken(PROCESS, format!("n{} exits unexpectedly: {reason}", at + 1))
+            }
         }
     }
 
@@ -254,7 +259,7 @@ impl World {
             self.coverage.answers += 1;
             self.trace.tell(now, "client", || {
                 let since = Duration::from_nanos(asked.invoked);
-                format!("{} asked {:?} at {since:.3?}: {:?}", asked.client, asked.call, asked.outcome)
+                format!("{} sent {:?} at {since:.3?}: {:?}", asked.client, asked.call, asked.outcome)
             });
         }
     }
@@ -293,14 +298,14 @@ impl World {
         let standing = |(at, node): (usize, &Node)| {
             let machine = &self.machines[at];
             let state = match (machine.runs(), machine.paused) {
-                (false, _) => "is gone",
-                (true, true) => "stands still",
+                (false, _) => "is down",
+                (true, true) => "is paused",
                 (true, false) => "runs",
             };
             let deaf: Vec<String> =
                 (0..self.nodes.len()).filter(|from| self.net.is_cut((at, *from))).map(name).collect();
             let now = node.observer().filter(|_| machine.runs()).and_then(|observer| observer.now());
-            format!("\n  {} {state}, does not hear [{}]: {now:?}", name(at), deaf.join(" "))
+            format!("\n  {} {state}, cut off from [{}]: {now:?}", name(at), deaf.join(" "))
         };
         self.nodes.iter().enumerate().map(standing).collect()
     }

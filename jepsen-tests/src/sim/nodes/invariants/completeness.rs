@@ -12,7 +12,7 @@ pub(crate) fn check(now: &NodeNow, from: u64, entries: &[Logged], decided: &Deci
     // What was decided by a later leader, while this one was waiting for votes, it cannot know.
     for (index, of, _) in decided.from(from).filter(|(.., by)| *by < now.reign) {
         if entries.iter().all(|entry| entry.index != index || entry.reign != of) {
-            broken(NAME, format!("{:?} leads without entry {index} of {of:?}, which was decided", now.reign));
+            broken(NAME, format!("{:?} leads without entry {index} of {of:?}, which was committed", now.reign));
         }
     }
 }

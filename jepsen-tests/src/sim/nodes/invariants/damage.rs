@@ -12,13 +12,13 @@ const TURNS: u32 = 100;
 pub(crate) fn goes_on(at: usize, seen: &mut Seen) {
     seen.damaged += 1;
     if seen.damaged > TURNS {
-        broken(NAME, format!("n{} has met damage on its disk, and goes on", at + 1));
+        broken(NAME, format!("n{} read corrupt data from its disk, but keeps running", at + 1));
     }
 }
 
 /// It has ended with these words.
 pub(crate) fn ends(at: usize, reason: &str) {
     if !reason.contains(DAMAGE) {
-        broken(NAME, format!("n{} has met damage on its disk, and ends for another reason: {reason}", at + 1));
+        broken(NAME, format!("n{} read corrupt data from its disk, but exits for another reason: {reason}", at + 1));
     }
 }

@@ -49,7 +49,7 @@ impl Decided {
                 Some((known, _)) => broken(
                     NAME,
                     format!(
-                        "n{} applies entry {} of {:?}, and others that of {known:?}",
+                        "n{} applies entry {} of {:?}, but other nodes applied that of {known:?}",
                         at + 1,
                         entry.index,
                         entry.reign

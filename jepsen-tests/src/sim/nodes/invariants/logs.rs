@@ -19,12 +19,12 @@ impl Logs {
             let Logged { index, reign, content } = entry;
             let (known, after) = self.0.entry((*index, *reign)).or_insert_with(|| (content.clone(), before));
             if known != content {
-                broken(NAME, format!("entry {index} of {reign:?} is another one at n{}", at + 1));
+                broken(NAME, format!("entry {index} of {reign:?} differs at n{}", at + 1));
             }
             if after.zip(before).is_some_and(|(after, before)| after != before) {
                 broken(
                     NAME,
-                    format!("entry {index} of {reign:?} comes after {before:?} at n{}, and {after:?}", at + 1),
+                    format!("entry {index} of {reign:?} follows {before:?} at n{}, but {after:?} elsewhere", at + 1),
                 );
             }
             *after = after.or(before);

@@ -28,7 +28,7 @@ impl Requests {
         self.repeated += 1;
         if *first != applied.reply || !applied.effects.is_empty() {
             let (command, again) = (&entry.command, &applied.reply);
-            broken(NAME, format!("first {first:?}, then {again:?} to the same request: {command:?}"));
+            broken(NAME, format!("the same request returned {first:?}, then {again:?}: {command:?}"));
         }
     }
 }

@@ -20,6 +20,6 @@ pub(crate) fn check(at: usize, observer: &Observer, decided: &Decided, now: bool
         && applied == last
         && digest != decided.machine.digest()
     {
-        broken(NAME, format!("after entry {applied} n{} has another state than its log leads to", at + 1));
+        broken(NAME, format!("after entry {applied}, the state of n{} does not match its log", at + 1));
     }
 }
