@@ -152,7 +152,7 @@ fn regular(file: &File) -> io::Result<()> {
         return Ok(());
     }
     let what = match kind {
-        kind if kind.is_dir() => "a folder",
+        kind if kind.is_dir() => "a directory",
         kind if kind.is_fifo() => "a pipe",
         kind if kind.is_char_device() || kind.is_block_device() => "a device",
         _ => "something else",

@@ -105,7 +105,7 @@ impl LocalSite {
     /// `told`.
     pub async fn start(config: SiteConfig, told: mpsc::UnboundedSender<Fault>) -> Result<Self> {
         std::fs::create_dir_all(&config.folder)
-            .with_context(|| format!("cannot make the directory {}", config.folder.display()))?;
+            .with_context(|| format!("cannot create the directory {}", config.folder.display()))?;
         let lock = lock(&config.folder)?;
         let secret_file = config.secret_file.as_deref();
         let secret = secret_file.map(secret::of_folder).transpose()?;

@@ -39,7 +39,7 @@ pub fn pass_on<T>(request: &mut Request<T>, from: SocketAddr) {
 pub fn origin<T>(request: &Request<T>) -> String {
     let peer = request.remote_addr().map_or_else(|| "somewhere".to_owned(), |peer| peer.to_string());
     let first = request.metadata().get(FROM).and_then(|from| from.to_str().ok()?.parse::<SocketAddr>().ok());
-    first.map_or_else(|| peer.clone(), |first| format!("{first} by way of {peer}"))
+    first.map_or_else(|| peer.clone(), |first| format!("{first} via {peer}"))
 }
 
 /// Whether a call is marked so.

@@ -140,5 +140,5 @@ function fold(y, rows, width) {
 
 function spoken({ messages, recoveries }) {
   const last = messages.filter((message) => !message.undone).length;
-  return `The last ${last} messages between the roles, and ${recoveries.length} recoveries, which are told below.`;
+  return `The last ${last} messages between the roles, and ${recoveries.length} recoveries, which are listed below.`;
 }

@@ -83,7 +83,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
     let folder = DataFolder::new(args.data_dir.clone())?;
     let temporary = folder.path().join("tmp");
     rekindle_files::own_folder(&temporary, &[], Links::Refused)
-        .with_context(|| format!("cannot make the directory {}", temporary.display()))?;
+        .with_context(|| format!("cannot create the directory {}", temporary.display()))?;
     prepared.on_this_machine(&temporary)?;
     let mut wanted: Vec<_> =
         args.crash.iter().cloned().map(|Crash { role, events }| Fault::Worker { role, events }).collect();

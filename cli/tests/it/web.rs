@@ -119,7 +119,7 @@ fn who_shows_a_token_can_do_what_it_is_for() {
     assert!(!browser.value("location.href").to_string().contains("ops."));
     let log = fs::read_to_string(site.path("node.log")).expect("a log");
     let line = log.lines().find(|line| line.contains("cancel a session")).expect("it is written down");
-    assert!(line.contains("token `ops`") && line.contains("by way of"), "{line}");
+    assert!(line.contains("token `ops`") && line.contains(" via "), "{line}");
 }
 
 #[test]

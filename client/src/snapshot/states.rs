@@ -64,7 +64,7 @@ impl States {
     /// Copies those of a session here, all at once: they stay in the store only until the session has later ones.
     pub(super) async fn take_out(&self, store: &BlobStore, session: &v1::SavedSession) -> Result<()> {
         rekindle_files::own_folder(&self.0, &[], Links::Followed)
-            .with_context(|| format!("cannot make the directory {}", self.0.display()))?;
+            .with_context(|| format!("cannot create the directory {}", self.0.display()))?;
         let copy = async |(role, owner, blob): (&v1::SavedRole, Owner, Blob)| {
             let whole = self.file(blob.hash);
             let part = TempPath::try_from_path(whole.with_extension(format!("{:08x}", rand::random::<u32>())))?;

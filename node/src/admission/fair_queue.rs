@@ -105,7 +105,7 @@ impl FairQueue {
         match told.await {
             Ok(turn) => turn,
             // Invariant: who waits is taken out of the line only to be told, or once it has gone.
-            Err(_) => unreachable!("a place in the line was lost"),
+            Err(_) => unreachable!("a waiter was dropped from the admission queue"),
         }
     }
 
