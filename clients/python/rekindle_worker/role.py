@@ -160,7 +160,7 @@ class Role:
         """As `step`, for what `undo` can undo: it is called if a failure has undone what led to this step, and the role does not come to
         it again when it has done as much as then. `about` says what there is to undo."""
         if self._undoing is None:
-            raise Misuse(f"cannot compensate `{key}`: write a method `undo` in {type(self).__name__}; run it with `play`")
+            raise Misuse(f"cannot undo `{key}`: write a method `undo` in {type(self).__name__}; start with `play`")
         return self._undoing.step(key, act, about=about, unknown=unknown, idempotent=idempotent)
 
     def undo(self, step: Undone) -> object:

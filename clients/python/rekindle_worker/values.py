@@ -257,7 +257,7 @@ def _find_changes(value: Any, changes: list[str]) -> None:
 def _check_distinct(mapping: dict[Any, Any]) -> None:
     for key in mapping:
         if not isinstance(key, str) and json.dumps(key) in mapping:
-            raise _Unsupported(f"the keys {key!r:.60} and {json.dumps(key)!r:.60} collide in JSON; use only string keys")
+            raise _Unsupported(f"the keys {key!r:.60} and {json.dumps(key)!r:.60} collide in JSON; use string keys")
 
 
 def _caller_level() -> int:

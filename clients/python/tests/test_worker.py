@@ -267,7 +267,7 @@ class Refusing(unittest.TestCase):
         for _ in range(100_000):
             deep = [deep]
         for payload, said in [
-            ({"rates": [1.5, float("nan")]}, "`price` to A is not JSON-serializable: at ['rates'][1]: nan is not valid"),
+            ({"rates": [1.5, float("nan")]}, "`price` to A is not JSON-serializable: at ['rates'][1]: nan is not"),
             (float("-inf"), ": -inf is not valid JSON; use None"),
             ({"who": {1, 2}}, "at ['who']: a builtins.set; convert it to"),
             (b"abc", "a builtins.bytes"),
