@@ -18,7 +18,7 @@ from .errors import Misuse, OutcomeUnknown, Stopped, TooLarge, WorkerError
 
 __all__ = ["Limits", "Message", "Mode", "Reader", "Worker", "Writer"]
 
-_GONE = "the connection to the agent was closed"
+_GONE = "the supervisor is gone"
 _ALIVE = b'{"type":"alive"}'
 # Seconds between two signs of life of a worker that sleeps.
 _LIVES = 0.25
@@ -513,4 +513,4 @@ class Worker:
     def _terminate(self, _number: int, _frame: Optional[FrameType]) -> None:
         # The line `stop` comes too: what cleans up because of one of the two is not disturbed by the other.
         if not self._main_thread_knows:
-            self._stop("it received SIGTERM")
+            self._stop("it was asked to end (SIGTERM)")

@@ -234,7 +234,7 @@ class Ending(unittest.TestCase):
         # The supervisor died in the middle of a line.
         torn = json.dumps(START).encode() + b"\n" + json.dumps(MESSAGE).encode()
         worker = Worker(io.BytesIO(torn), io.BytesIO())
-        with self.assertRaisesRegex(Stopped, "^the connection to the agent was closed$"):
+        with self.assertRaisesRegex(Stopped, "^the supervisor is gone$"):
             worker.receive()
 
     def test_after_a_stop_nothing_is_written(self) -> None:
