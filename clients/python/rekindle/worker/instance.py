@@ -16,6 +16,7 @@ from ..codecs.envelope import Body, Encoded, Part
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary
 from . import introspection, mistakes
+from .cancellation import Cancellation
 from .compensations import Compensation
 from .connection import Header
 from .introspection import Answer
@@ -23,6 +24,7 @@ from .mailbox import Mailbox
 from .progress import Progress
 from .scope import current_instance
 from .steps import Step
+from .tasks import RoleTask
 
 if TYPE_CHECKING:
     from .host import Host
@@ -35,6 +37,8 @@ _TIME_SLICE = 0.01
 _LOCAL_CHECKPOINT_INTERVAL = 0.1
 _LOG_CHARACTERS = 16_000
 _NO_VALUE: Encoded = ("", ())
+_SPREAD_CANCELLATION: tuple[str, Header, Body] = ("spread", {}, b"")
+"""Is queued like an answer, so that it takes effect when all tasks are blocked."""
 
 
 class Instance:
@@ -69,6 +73,7 @@ class Instance:
         self.aborted = False
         self._gone = False
         self._in_role = False
+        self._cancellation: Cancellation | None = None
         self._requests = 0
         self._credit_bytes = _INITIAL_CREDIT_BYTES
         self._credit_waiters: list[Answer] = []
@@ -80,7 +85,7 @@ class Instance:
         context = host.context.copy()
         context.run(current_instance.set, self)
         self._main = context.run(asyncio.Task, self._live(input, checkpoint), loop=self.loop)
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks: set[RoleTask] = set()
 
     # Frames to the agent
 
@@ -187,15 +192,19 @@ class Instance:
             self.mailbox.deliver(header, body)
         elif kind == "cancel":
             self._cancel(header.get("reason") or "the session was cancelled")
+        elif kind == "spread" and self._cancellation is not None:
+            self._cancellation.spread()
+            self.notify()
         elif (step := self.steps.get(header.get("request", 0))) is not None:
             step.receive(kind, header, body)
             self.notify()
         elif kind in ("fired", "child") and (timer := self.timers.pop(header["request"], None)) and not timer.done():
             timer.set_result((header, body))
+            self.notify()
 
     # Tasks
 
-    def adopt(self, task: asyncio.Task[Any]) -> None:
+    def adopt(self, task: RoleTask) -> None:
         """Tracks a task that the role's code created."""
         if not self._gone:
             self._concurrent = True
@@ -226,11 +235,11 @@ class Instance:
         return all(introspection.waits_for_agent(task, self, tasks) for task in (self._main, *tasks))
 
     def notify(self) -> None:
-        """Wakes the main task if it waits for steps, tasks or `cancel`."""
+        """Wakes the main task if it waits for steps, timers, tasks or `cancel`."""
         if self._changed is not None and not self._changed.done():
             self._changed.set_result(None)
 
-    def _on_task_done(self, task: asyncio.Task[Any]) -> None:
+    def _on_task_done(self, task: RoleTask) -> None:
         self._tasks.discard(task)
         if self.aborted and not task.cancelled():
             task.exception()
@@ -246,14 +255,18 @@ class Instance:
         while self.steps:
             await self._change()
 
-    async def _finish_cleanup(self) -> None:
-        """Waits while other tasks react to `cancel` with steps."""
+    async def _finish_cleanup(self, cancellation: Cancellation) -> None:
+        """Waits while other tasks react to `cancel` with steps, timers and child sessions."""
+        while not cancellation.has_spread:
+            await self._change()
+        cancellation.cancel_queued()
         while self._tasks:
             for _ in range(_UNWIND_ITERATIONS):
                 await asyncio.sleep(0)
-            if not self.steps:
+            has_timers = not all(timer.done() for timer in self.timers.values())
+            if not (self.steps or (has_timers and cancellation.is_cleaning_up())):
                 return
-            await self._finish_steps()
+            await self._change()
 
     async def _finish_tasks(self) -> None:
         for task in self._tasks:
@@ -301,8 +314,8 @@ class Instance:
         terminal = None if failure is None else _terminal_error(failure)
         # A replay does not repeat a crash, so cleanup that the crash triggers must have no recorded effects.
         self.closed = failure is not None and terminal is None and not self._stopping()
-        if self.cancelled:
-            await self._finish_cleanup()
+        if self._cancellation is not None:
+            await self._finish_cleanup(self._cancellation)
         elif self._tasks and failure is None:
             mistakes.report_unstarted_tasks(self, self._tasks)
         if self._tasks or self.steps:
@@ -384,8 +397,14 @@ class Instance:
         self.cancelled = True
         if self._in_role:
             self._main.cancel(reason)
-        for answer in self._forget_requests():
-            answer.cancel()
+        # Credit arrives outside the recorded order, so it must not let a waiting call through in the meantime.
+        for turn in self._credit_waiters:
+            turn.cancel()
+        self._cancellation = Cancellation(self._tasks, self._forget_requests())
+        if self._tasks:
+            self._answers.appendleft(_SPREAD_CANCELLATION)
+        else:
+            self._cancellation.spread()
         self.notify()
 
     def _abort(self, is_abandoned: bool) -> None:

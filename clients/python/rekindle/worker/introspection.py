@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from . import primitives
@@ -11,6 +12,8 @@ from .scope import current_instance
 
 if TYPE_CHECKING:
     from .instance import Instance
+
+_PRIMITIVE_MODULES = ("asyncio.locks", "asyncio.queues")
 
 
 class Answer(asyncio.Future[Any]):
@@ -42,6 +45,16 @@ def instances_with_timers(loop: Any) -> set[Instance | None]:
     return {handle._context.get(current_instance) for handle in loop._scheduled if not handle.cancelled()}
 
 
+def awaited_by(task: Any) -> object:
+    """The future for which `task` waits, if any."""
+    return task._fut_waiter
+
+
+def waits_for_primitive(task: Any) -> bool:
+    """Whether `task` waits for one of asyncio's locks, events or queues."""
+    return any(frame.f_globals.get("__name__") in _PRIMITIVE_MODULES for frame in _frames(task))
+
+
 def waits_for_agent(task: Any, instance: Instance, siblings: Collection[Any]) -> bool:
     """Whether `task` waits only for the agent or for `siblings`. False if that cannot be established."""
 
@@ -56,10 +69,9 @@ def waits_for_agent(task: Any, instance: Instance, siblings: Collection[Any]) ->
         return False
     if internal(waiter):
         return True
-    frame, coroutine = None, task.get_coro()
-    while hasattr(coroutine, "cr_frame"):
-        frame, coroutine = coroutine.cr_frame, coroutine.cr_await
-        if frame is not None and frame.f_globals.get("__name__") in ("asyncio.locks", "asyncio.queues"):
+    frame = None
+    for frame in _frames(task):
+        if frame.f_globals.get("__name__") in _PRIMITIVE_MODULES:
             return primitives.is_owned_by(frame.f_locals.get("self"), instance)
     if frame is None:
         return False
@@ -67,3 +79,11 @@ def waits_for_agent(task: Any, instance: Instance, siblings: Collection[Any]) ->
     if module == "asyncio.tasks" and frame.f_code.co_name == "_wait":
         return all(future.done() or internal(future) for future in frame.f_locals["fs"])
     return bool(module == "asyncio.taskgroups")
+
+
+def _frames(task: Any) -> Iterator[FrameType]:
+    """The frames of a suspended task, outermost first."""
+    coroutine = task.get_coro()
+    while (frame := getattr(coroutine, "cr_frame", None)) is not None:
+        yield frame
+        coroutine = coroutine.cr_await

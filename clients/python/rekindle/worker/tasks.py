@@ -16,12 +16,19 @@ from .scope import current_instance
 class RoleTask(asyncio.Task[Any]):
     """A task whose hash depends only on the role's position when it created the task."""
 
+    was_cancelled = False
+
     def __init__(self, coroutine: Any, hash: int, **options: Any) -> None:
         self._hash = hash
         super().__init__(coroutine, **options)
 
     def __hash__(self) -> int:
         return self._hash
+
+    def cancel(self, msg: Any = None) -> bool:
+        """Python 3.10 has no `cancelling`, so the task keeps its own record."""
+        self.was_cancelled = True
+        return super().cancel(msg)
 
 
 def create(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
