@@ -322,7 +322,12 @@ class Instance:
             await self._finish_tasks()
             for step in list(self.steps.values()):
                 step.abandon()
-            await self._finish_steps()
+                # The agent cannot apply the grace period, because it learns of the error only after the steps.
+                if terminal is not None:
+                    step.interrupt_after(self.host.app.cancel_grace_ms / 1000)
+        if self.steps:
+            with mistakes.report_slow_steps(self, failure):
+                await self._finish_steps()
         self.closed = True
         if failure is not None and not (self.cancelled and isinstance(failure, asyncio.CancelledError)):
             if terminal is None and not self._stopping():

@@ -7,13 +7,14 @@ import inspect
 import os
 import re
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from contextvars import Context
 from functools import partial
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet, ref
 
-from ..errors import printable
+from ..errors import printable, summary
 from .scope import current_instance
 
 if TYPE_CHECKING:
@@ -80,3 +81,22 @@ def report_unstarted_tasks(instance: Instance, tasks: Iterable[asyncio.Task[Any]
             instance.log(
                 "warning", f"the task `{coroutine.__qualname__}` never ran, because the role returned; await it first"
             )
+
+
+@contextmanager
+def report_slow_steps(instance: Instance, failure: BaseException | None) -> Iterator[None]:
+    """Warns if a role that has ended waits long for its steps. Until they end, nothing else shows its exception."""
+
+    def warn() -> None:
+        ending = "returned" if failure is None else f"raised {summary(failure)}"
+        if names := ", ".join(sorted({f"`{step.name}`" for step in instance.running_steps})):
+            instance.log(
+                "warning", f"the role has {ending}, but waits for its running steps: {names}; limit them with `timeout=`"
+            )
+
+    # The extra second keeps the warning away from steps that are about to be interrupted.
+    timer = instance.loop.call_later(instance.host.app.cancel_grace_ms / 1000 + 1, warn, context=Context())
+    try:
+        yield
+    finally:
+        timer.cancel()

@@ -68,7 +68,8 @@ class Step:
         """False while all attempts were replayed."""
         self._request = 0
         self._backing_off = False
-        self._timer: asyncio.TimerHandle | None = None
+        self._grace: float | None = None
+        self._timers: list[asyncio.TimerHandle] = []
         self._context = contextvars.copy_context()
 
     def begin_attempt(self) -> None:
@@ -93,6 +94,13 @@ class Step:
         self.answer.cancel()
         if self._backing_off and self.instance.steps.pop(self._request, None) is not None:
             self.instance.timers[self._request] = self.answer
+
+    def interrupt_after(self, grace: float) -> None:
+        """Lets the current attempt run for `grace` more seconds at most, unless it has a compensation."""
+        if self.on_success is None:
+            self._grace = grace
+            if self.is_running(self._request):
+                self._set_timer(grace, self._interrupt)
 
     def receive(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame for the current request."""
@@ -168,7 +176,9 @@ class Step:
         current_instance.set(None)
         current_step.set((self, request))
         if self.timeout is not None:
-            self._timer = self.instance.loop.call_later(self.timeout, self._time_out, request)
+            self._set_timer(self.timeout, self._time_out)
+        if self._grace is not None:
+            self._set_timer(self._grace, self._interrupt)
         # A partial of a partial is flattened, so `func` is the underlying function.
         code = getattr(call.func, "__code__", None)
         if code is not None and code.co_flags & inspect.CO_COROUTINE:
@@ -211,10 +221,19 @@ class Step:
         if task.cancelled():
             self._finish(request, None, asyncio.CancelledError())
 
-    def _time_out(self, request: int) -> None:
+    def _set_timer(self, delay: float, expire: Callable[[], None]) -> None:
+        self._timers.append(self.instance.loop.call_later(delay, expire))
+
+    def _time_out(self) -> None:
+        self._give_up(StepTimeout(f"step `{self.name}` did not finish within {self.timeout:g} s"))
+
+    def _interrupt(self) -> None:
+        self._give_up(OutcomeUnknown(f"step `{self.name}` was interrupted because the session is stopping"))
+
+    def _give_up(self, error: Exception) -> None:
         if self.task is not None:
             self.task.cancel()
-        self._finish(request, None, StepTimeout(f"step `{self.name}` did not finish within {self.timeout:g} s"))
+        self._finish(self._request, None, error)
 
     def is_running(self, request: int) -> bool:
         """Whether the attempt with this request number is still running."""
@@ -225,8 +244,8 @@ class Step:
             return
         self.instance.running_steps.remove(self)
         self.task = None
-        if self._timer is not None:
-            self._timer.cancel()
+        while self._timers:
+            self._timers.pop().cancel()
         retry = False
         if error is None:
             try:
