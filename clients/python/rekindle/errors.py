@@ -232,12 +232,26 @@ class Forbidden(ClientError):
     code = "FORBIDDEN"
 
 
+def terminal_error(error: BaseException) -> TerminalError | None:
+    """Finds a `TerminalError`, also inside the exception group of a `TaskGroup`."""
+    return next((leaf for leaf in _leaves(error) if isinstance(leaf, TerminalError)), None)
+
+
+def _leaves(error: BaseException) -> list[BaseException]:
+    """The exceptions in a group and its nested groups, or the exception itself."""
+    members = getattr(error, "exceptions", ()) if type(error).__name__.endswith("ExceptionGroup") else ()
+    return [leaf for member in members for leaf in _leaves(member)] or [error]
+
+
 def summary(error: BaseException) -> str:
     """Returns the type and message of an exception as one line of bounded length."""
     try:
         text = " ".join(str(error).split())
     except Exception:
         text = ""
+    # The message of a group gives only the number of its exceptions.
+    if (leaves := _leaves(error))[0] is not error:
+        text += ": " + "; ".join(dict.fromkeys(map(summary, leaves)))
     line = f"{type(error).__name__}: {text[:1000]}" if text else type(error).__name__
     return printable(line)
 

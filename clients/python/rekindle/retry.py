@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from .durations import Duration, seconds
-from .errors import TerminalError
+from .errors import terminal_error
 
 
 class Retry:
@@ -49,7 +49,7 @@ class Retry:
 
     def allows(self, error: BaseException, attempt: int) -> bool:
         """Whether another attempt follows after number `attempt`, counted from 1, raised `error`."""
-        if not isinstance(error, Exception) or isinstance(error, TerminalError):
+        if not isinstance(error, Exception) or terminal_error(error) is not None:
             return False
         if self.attempts is not None and attempt >= self.attempts:
             return False

@@ -14,7 +14,7 @@ from .. import codecs, hooks
 from ..codecs import failures
 from ..codecs.envelope import Body, Encoded, Part
 from ..context import Context
-from ..errors import Aborted, AppError, PayloadError, TerminalError, summary
+from ..errors import Aborted, AppError, PayloadError, TerminalError, summary, terminal_error
 from . import introspection, mistakes
 from .cancellation import Cancellation
 from .compensations import Compensation
@@ -311,7 +311,7 @@ class Instance:
             failure = error
         if self.aborted:
             raise Aborted
-        terminal = None if failure is None else _terminal_error(failure)
+        terminal = None if failure is None else terminal_error(failure)
         # A replay does not repeat a crash, so cleanup that the crash triggers must have no recorded effects.
         self.closed = failure is not None and terminal is None and not self._stopping()
         if self._cancellation is not None:
@@ -441,11 +441,3 @@ class Instance:
                 await asyncio.sleep(_RECANCEL_INTERVAL)
         self.host.write(self.id, '{"type":"aborted"}', ())
         self._leave()
-
-
-def _terminal_error(error: BaseException) -> TerminalError | None:
-    """Finds a `TerminalError`, also inside the exception group of a `TaskGroup`."""
-    if isinstance(error, TerminalError):
-        return error
-    members = getattr(error, "exceptions", ()) if type(error).__name__.endswith("ExceptionGroup") else ()
-    return next(filter(None, map(_terminal_error, members)), None)
