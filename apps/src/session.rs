@@ -373,7 +373,7 @@ impl Session {
             } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
                 role.life = Life::Absent(context.now);
             }
-            if !matches!(role.life, Life::Absent(at) if at <= context.now) || role.instance.awaits_provider {
+            if role.start_time().is_none_or(|at| at > context.now) {
                 continue;
             }
             // A checkpoint must not be committed ahead of the instance that replays towards it.
@@ -411,6 +411,9 @@ impl Session {
         };
         let mut before = state(self);
         loop {
+            if !self.context.borders.is_empty() {
+                self.slots.iter_mut().for_each(|slot| reshaping::hold_instead_of_restart(slot, network, &self.context));
+            }
             self.launch(out);
             for at in 0..self.slots.len() {
                 let slot = &mut self.slots[at];
@@ -429,6 +432,7 @@ impl Session {
                 }
             }
             let is_settled = std::mem::replace(&mut before, state(self)) == before
+                && !external::skip_outvoted(&mut self.slots, network, &mut self.context)
                 && !reshaping::release_laggards(&mut self.slots, network, &self.context)
                 && !reshaping::suspend_stuck_drain(&self.slots, network, &mut self.context)
                 && !failures::cut_starved_replays(&mut self.slots, &mut self.context);
@@ -572,8 +576,7 @@ impl Session {
     }
 
     fn deadline(&self) -> Option<EntryTime> {
-        let startable = self.roles().filter(|role| !role.instance.awaits_provider);
-        let restarts = startable.filter_map(|role| if let Life::Absent(at) = role.life { Some(at) } else { None });
+        let restarts = self.roles().filter_map(Role::start_time);
         // A held role does nothing that would bring its checkpoint up again.
         let held = self
             .slots
@@ -581,7 +584,6 @@ impl Session {
             .filter(|slot| slot.is_held() || slot.role.as_ref().is_some_and(|role| role.instance.has_stopped()));
         let checkpoints = held.filter_map(|slot| slot.candidate.as_ref()?.deadline(self.context.now));
         let own = restarts
-            .filter(|at| *at != NEVER)
             .chain(checkpoints)
             .chain(self.eviction_time())
             .min()

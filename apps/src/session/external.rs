@@ -1,6 +1,6 @@
 //! Plays an external role: it receives whatever is sent to it, and sends what clients signal.
 
-use rekindle_protocol::image::Direction;
+use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::{Network, Transition};
 use rekindle_statemachine::apps::journal::{Event, Question, Record, Signal};
 use rekindle_statemachine::apps::payload::Payload;
@@ -51,6 +51,28 @@ pub(super) fn is_outvoted(slot: &Slot, slots: &[Slot], network: &Network) -> boo
         slots[to.index()].track.progress.received.get(track.role) > track.progress.sent.get(to)
     };
     slot.role.is_none() && awaits_signal(track, network) && answers(track, network).all(is_discarded)
+}
+
+/// Closes the questions of outvoted members for which the next message has come. Returns whether there were any.
+///
+/// Otherwise a member's answer to the next question would be discarded in place of the missing one.
+pub(super) fn skip_outvoted(slots: &mut [Slot], network: &Network, context: &mut Context) -> bool {
+    let mut any = false;
+    for at in 0..slots.len() {
+        let track = &slots[at].track;
+        if context.stop.is_some() || track.recorded().is_some() || !is_outvoted(&slots[at], slots, network) {
+            continue;
+        }
+        let has_sent_more =
+            |peer: RoleId| slots[peer.index()].track.progress.sent.get(track.role) > track.progress.received.get(peer);
+        let Some(answer) = answers(track, network).find(|it| has_sent_more(it.edge.action.peer)) else { continue };
+        // Signals are numbered from 1.
+        let (role, label, time) = (track.role, answer.edge.action.label.clone(), track.progress.now);
+        let placeholder = Signal { number: 0, role, label, payload: Payload::default(), time, question: None };
+        perform(&mut slots[at].track, network, context, &placeholder);
+        any = true;
+    }
+    any
 }
 
 /// The oldest buffered signal that the protocol allows now.
@@ -108,10 +130,14 @@ fn receive(track: &mut Track, network: &Network, context: &mut Context) -> Optio
 fn signal(track: &mut Track, network: &Network, context: &mut Context) -> Option<()> {
     let signal = next_answer(track, network, context)?.clone();
     context.signals.retain(|other| other.number != signal.number);
+    perform(track, network, context, &signal);
+    Some(())
+}
+
+fn perform(track: &mut Track, network: &Network, context: &mut Context, signal: &Signal) {
     let event = Event::Signal(Box::new(signal.clone()));
     context.reporter.push_now(Record::Event { role: track.role, event: event.clone() });
     context.reporter.mark_choice();
-    send(track, network, context, &signal);
+    send(track, network, context, signal);
     track.pass(Some(event));
-    Some(())
 }

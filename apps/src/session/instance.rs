@@ -185,6 +185,16 @@ impl Instance {
         self.outbox.push_back((ticket, header, body));
     }
 
+    /// The number of frames that wait to be written.
+    pub(super) fn queued(&self) -> usize {
+        self.outbox.len()
+    }
+
+    /// Writes a frame ahead of all but the first `queued` of the waiting ones.
+    pub(super) fn write_ahead(&mut self, queued: usize, header: ToWorker) {
+        self.outbox.insert(queued, (Ticket::default(), header, Bytes::new()));
+    }
+
     /// The next frame that may be written.
     pub(super) fn next_frame(&mut self, reporter: &Reporter) -> Option<(ToWorker, Bytes)> {
         let (_, header, body) = self.outbox.pop_front_if(|(ticket, ..)| reporter.is_durable(*ticket))?;

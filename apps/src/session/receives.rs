@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_protocol::network::{Network, declared_name};
+use rekindle_protocol::image::{Direction, Edge, RoleId};
+use rekindle_protocol::network::{CRASH, Network, declared_name};
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::apps::revision::unknown_role;
 
@@ -159,7 +159,10 @@ impl Receiver<'_> {
         let (mut ready, mut last) = (false, transition.is_in_lane() && !in_fork);
         let more = match (receive.take, receive.from) {
             (Take::Each, Source::Family(family)) => {
-                !last && receive.gathered.len() + 1 < network.families[family].members.len()
+                let is_due = |peer| peer != from && receive.accepts(network, peer);
+                !last
+                    && receive.gathered.len() + 1 < network.families[family].members.len()
+                    && (in_fork || continues_sequence(self.track, network, &message.label, is_due))
             }
             (Take::Available, _) => {
                 ready = cursor.transitions_with(machine, from).any(|it| it.edge.action.direction == Direction::Send);
@@ -189,6 +192,23 @@ impl Receiver<'_> {
         self.instance.write_after(ticket, header, message.payload.data);
         Some((more, discarded))
     }
+}
+
+/// Whether a gather continues outside a fork, as in `foreach`: the same label comes next from a member that is due, at once or in
+/// reply to one message. A range with one member has no fork either, and ends here.
+fn continues_sequence(track: &Track, network: &Network, label: &str, is_due: impl Fn(RoleId) -> bool) -> bool {
+    let (machine, cursor) = (track.machine(network), &track.progress.cursor);
+    let brings_label = |edge: &Edge, peer| {
+        let action = &edge.action;
+        action.direction == Direction::Receive && action.peer == peer && (action.label == label || label == CRASH)
+    };
+    let edges = cursor.node().map_or(&[][..], |node| &machine.node(node).edges);
+    edges.iter().filter(|edge| is_due(edge.action.peer)).any(|edge| {
+        let peer = edge.action.peer;
+        brings_label(edge, peer)
+            || (edge.action.direction == Direction::Send
+                && machine.node(edge.to).edges.iter().any(|reply| brings_label(reply, peer)))
+    })
 }
 
 /// The violation of an idle, live instance that waits only for messages which the protocol does not allow now.

@@ -1,5 +1,6 @@
 //! Checks an instance's sends and requests as they arrive, and queues them.
 
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::limits;
@@ -17,18 +18,35 @@ const PENDING_REQUESTS: usize = 10_000;
 /// Of the hash that ends a child's id which would be too long.
 const HASH_CHARACTERS: usize = 32;
 
-/// A send to a family becomes one for each member.
-pub(super) fn send(instance: &mut Instance, network: &Network, to: String, label: String, payload: Payload) {
+/// The members that `W`, `W[*]` or `W[2..5]` stands for.
+fn members_named<'a>(network: &'a Network, name: &str) -> Option<&'a [RoleId]> {
+    if let Some(at) = family_named(network, name) {
+        return Some(&network.families[at].members);
+    }
+    let (family, range) = name.strip_suffix(']')?.split_once('[')?;
+    let (first, last) = range.split_once("..")?;
+    network.family(family)?.members.get(first.parse::<usize>().ok()?.checked_sub(1)?..last.parse().ok()?)
+}
+
+/// A send to a family or a range becomes one for each member except the sender.
+pub(super) fn send(
+    (from, instance): (RoleId, &mut Instance),
+    network: &Network,
+    to: String,
+    label: String,
+    payload: Payload,
+) {
     let digest = digest(&payload);
-    let Some(members) = family_named(network, &to).map(|at| &network.families[at].members) else {
+    let Some(members) = members_named(network, &to) else {
         return instance.actions.push_back(Action::Send { to, label, payload, digest, copies: 1 });
     };
-    instance.actions.extend(members.iter().map(|member| Action::Send {
+    let copies = members.len() - usize::from(members.contains(&from));
+    instance.actions.extend(members.iter().filter(|member| **member != from).map(|member| Action::Send {
         to: network.role_name(*member).to_owned(),
         label: label.clone(),
         payload: payload.clone(),
         digest,
-        copies: members.len(),
+        copies,
     }));
 }
 

@@ -7,13 +7,30 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, Participant};
-use rekindle_statemachine::apps::journal::Release;
+use rekindle_statemachine::apps::journal::{Checkpoint, Release};
 use rekindle_statemachine::apps::session::Reshape;
 
+use super::checkpoints::Candidate;
 use super::context::Context;
 use super::role::Life;
 use super::slot::Slot;
 use super::{checkpoints, draining, external, receives};
+
+/// Holds a role whose round the runtime has just ended, instead of restarting it.
+///
+/// A role that fails in every round restarts from the same checkpoint each time, and saves no other.
+pub(super) fn hold_instead_of_restart(slot: &mut Slot, network: &Network, context: &Context) {
+    let is_at_border = context.borders.iter().any(|border| stands_at(slot, slot.track.machine(network), border));
+    let Slot { track, candidate, role: Some(role), .. } = slot else { return };
+    let position = Some(track.progress.position);
+    let restarts = matches!(role.life, Life::Absent(_)) && !role.is_dormant();
+    if is_at_border && restarts && role.held_at != position && track.has_only_hidden_rounds() {
+        (role.held_at, role.instance.held) = (position, true);
+        let checkpoint =
+            Checkpoint { progress: track.progress.clone(), state: track.saved().cloned().unwrap_or_default() };
+        *candidate = Some(Candidate::new(checkpoint, None, context.now));
+    }
+}
 
 /// Lets the held roles continue that are behind the others, or all of them if no change is pending. Returns whether there were any.
 pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &Context) -> bool {

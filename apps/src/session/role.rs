@@ -38,6 +38,8 @@ pub(super) struct Role {
     pub(super) providers: Vec<RoleId>,
     /// Why its next instance starts, if that is a restart.
     pub(super) restart: Option<Restart>,
+    /// The position at which it was last held between two instances.
+    pub(super) held_at: Option<u64>,
     steps: StepLog,
     pub(super) failures: Failures,
     /// The position of its last exception, and the failed steps that may have caused it.
@@ -74,6 +76,7 @@ impl Role {
             instance: Instance::default(),
             providers: Vec::new(),
             restart: None,
+            held_at: None,
             steps: StepLog::new(begun),
             failures,
             blamed: (0, Vec::new()),
@@ -93,6 +96,14 @@ impl Role {
     /// Whether the role has nothing left to do, unless the session stops.
     pub(super) fn has_returned(&self) -> bool {
         self.life == Life::Finished || (self.life == Life::Running && self.instance.has_returned)
+    }
+
+    /// When its next instance starts, unless it has one or is kept from starting.
+    pub(super) fn start_time(&self) -> Option<EntryTime> {
+        match self.life {
+            Life::Absent(at) if at != NEVER && !self.instance.awaits_provider && !self.instance.held => Some(at),
+            _ => None,
+        }
     }
 
     pub(super) fn is_dormant(&self) -> bool {
@@ -158,7 +169,7 @@ impl Role {
                 return Ok(());
             }
             FromWorker::Send { to, label, content_type } => {
-                requests::send(instance, &context.network, to, label, payload(content_type));
+                requests::send((track.role, instance), &context.network, to, label, payload(content_type));
                 return Ok(());
             }
             FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),
@@ -291,7 +302,7 @@ impl Role {
         self.steps.abandon(track.role, &self.instance, context);
         self.steps.forget_open_attempts();
         self.instance.forget_requests();
-        self.instance.is_abandoned = true;
+        (self.instance.is_abandoned, self.instance.held) = (true, false);
         self.restart_at(context.now);
     }
 

@@ -172,7 +172,13 @@ impl Runner<'_> {
     fn save(&mut self, network: &Network, state: Payload) {
         let (machine, context) = (self.track.machine(network), &*self.context);
         let was_requested = std::mem::take(&mut self.instance.checkpoint_requested);
-        if self.track.recorded().is_some() || !self.track.may_checkpoint(machine) {
+        if !self.track.may_checkpoint(machine) {
+            return;
+        }
+        if !context.borders.is_empty() && self.track.is_at_hidden_end() {
+            self.track.keep_local(state.clone());
+        }
+        if self.track.recorded().is_some() {
             return;
         }
         let node = self.track.progress.cursor.head(machine);
@@ -200,6 +206,7 @@ impl Runner<'_> {
     /// Repeats the next recorded event, if the instance has come to it.
     fn replay(&mut self, network: &Network) -> Result<bool, Violation> {
         let Some(event) = self.track.recorded().cloned() else { return Ok(false) };
+        let queued = self.instance.queued();
         let repeated = match (event, self.instance.actions.front()) {
             (
                 Event::Sent { to: peer, edge, digest: recorded },
@@ -242,6 +249,11 @@ impl Runner<'_> {
         };
         if repeated {
             self.track.pass(None);
+            // The role may fail in every round. Then the checkpoint that follows this answer is its last chance to save for a resize.
+            if !self.context.borders.is_empty() && self.instance.queued() > queued && self.track.approaches_hidden_end()
+            {
+                self.instance.write_ahead(queued, ToWorker::Due { stop: false });
+            }
         } else if matches!(self.instance.actions.front(), Some(Action::Done { .. })) || self.is_stuck_in_replay() {
             return Err(self.divergence(network));
         }

@@ -18,7 +18,9 @@ pub(super) struct Slot {
 
 impl Slot {
     pub(super) fn is_held(&self) -> bool {
-        self.role.as_ref().is_some_and(|role| role.life == Life::Running && role.instance.held)
+        self.role
+            .as_ref()
+            .is_some_and(|role| matches!(role.life, Life::Running | Life::Absent(_)) && role.instance.held)
     }
 
     /// Whether only a message, a timer or a signal can make the role do anything.

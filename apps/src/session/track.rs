@@ -124,6 +124,38 @@ impl Track {
         self.events.get(usize::try_from(self.hidden.get(&position).unwrap_or(&position) - self.base.position).ok()?)
     }
 
+    /// The recorded events that an instance at this position sees. Hidden rounds are left out.
+    fn visible_from(&self, mut position: u64) -> impl Iterator<Item = &Event> {
+        std::iter::from_fn(move || {
+            while let Some(end) = self.hidden.get(&position) {
+                position = end + 1;
+            }
+            position += 1;
+            self.events.get(usize::try_from(position - 1 - self.base.position).ok()?)
+        })
+    }
+
+    fn ends_with_hidden_round(&self) -> bool {
+        self.events.last().is_some_and(|event| hidden_round(event, 0).is_some())
+    }
+
+    /// Whether the journal ends with hidden rounds, and the instance gets no further answer before them.
+    pub(super) fn approaches_hidden_end(&self) -> bool {
+        let is_action = |event: &Event| matches!(event, Event::Sent { .. } | Event::Output);
+        self.ends_with_hidden_round() && self.visible_from(self.progress.position).all(is_action)
+    }
+
+    /// Whether the instance has repeated everything except hidden rounds, with which the journal ends.
+    pub(super) fn is_at_hidden_end(&self) -> bool {
+        self.ends_with_hidden_round() && self.visible_from(self.progress.position).next().is_none()
+    }
+
+    /// Whether the role has only had hidden rounds since it saved, so that the saved state is its state after them.
+    pub(super) fn has_only_hidden_rounds(&self) -> bool {
+        let saved_at = self.local.as_ref().map_or(&self.base, |it| &it.progress).position;
+        self.ends_with_hidden_round() && self.visible_from(saved_at).next().is_none()
+    }
+
     /// The events that the role has passed since its checkpoint.
     fn passed(&self) -> &[Event] {
         let count = usize::try_from(self.progress.position - self.base.position).unwrap_or(usize::MAX);

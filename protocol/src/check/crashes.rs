@@ -144,9 +144,15 @@ impl<'a> Checker<'a> {
             self.handled.insert(node);
         } else if !reliable && !self.dead.contains(&to) {
             let message = format!("`{receiver}` waits here, and `{sender}` may have crashed");
-            let hint = format!(
-                "make it a branch of `choice at {sender}` with another one that begins with `crash() from {sender} to {receiver};`, or declare `reliable role {sender}`"
-            );
+            let hint = match sender.split_once('[') {
+                Some((family, _)) => format!(
+                    "write `par i in {family} {{ choice at {family}[i] {{ … }} or {{ crash() from {family}[i] to {receiver}; }} }}`, \
+                     or put `reliable` before `role {family}`"
+                ),
+                None => format!(
+                    "make it a branch of `choice at {sender}` with another one that begins with `crash() from {sender} to {receiver};`, or declare `reliable role {sender}`"
+                ),
+            };
             self.unhandled.push((node, Diagnostic::new(Code::CrashUnhandled, span, message).hint(hint)));
         }
     }

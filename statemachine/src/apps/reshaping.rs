@@ -86,6 +86,7 @@ pub(super) fn complete(
     let checkpoints = session.roles.iter().filter_map(|role| role.journal.checkpoint.as_ref());
     let now = checkpoints.map(|checkpoint| checkpoint.progress.now).max().unwrap_or(session.not_before);
     session.roles.resize_with(reshape.network.roles.len(), RoleState::default);
+    let mut joined = Vec::new();
     for (at, (role, new)) in session.roles.iter_mut().zip(&reshape.network.roles).enumerate() {
         let cursor = Cursor::at(new.loops.get(border).copied().unwrap_or(new.initial));
         let was_active = old.roles.get(at).is_some_and(|old| old.loops.contains_key(border));
@@ -107,7 +108,32 @@ pub(super) fn complete(
             ..Journal::default()
         };
         role.question = None;
+        joined.extend(
+            reshape.network.role_ids().nth(at).filter(|_| new.loops.contains_key(border) && at < old.roles.len()),
+        );
+    }
+    for role in joined {
+        empty_channels(&mut session.roles, role);
     }
     (session.revision, session.network) = (reshape.revision, Some(reshape.network));
     session.measure();
+}
+
+/// A member that was down before its removal has missed messages, and may have left some. Its successor gets none of them.
+fn empty_channels(roles: &mut [RoleState], member: RoleId) {
+    for peer in (0..).map(RoleId).take(roles.len()) {
+        let Ok([own, other]) = roles.get_disjoint_mut([member.index(), peer.index()]) else { continue };
+        // A peer with later events has no transition with the member, or its machine would have changed.
+        let is_at_checkpoint = other.journal.events.is_empty();
+        let checkpoints = own.journal.checkpoint.as_mut().zip(other.journal.checkpoint.as_mut());
+        let Some((own, its)) = checkpoints.filter(|_| is_at_checkpoint) else { continue };
+        let (own, its) = (&mut own.progress, &mut its.progress);
+        let inbound = own.received.get(peer).max(its.sent.get(member));
+        let outbound = own.sent.get(peer).max(its.received.get(member));
+        own.received.set(peer, inbound);
+        its.sent.set(member, inbound);
+        own.sent.set(peer, outbound);
+        its.received.set(member, outbound);
+        other.journal.stored.retain(|stored| stored.from != member);
+    }
 }

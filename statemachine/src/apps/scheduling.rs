@@ -11,7 +11,7 @@ use rekindle_protocol::mutants::Mutant;
 
 use super::command::{AppEffect, AppReply, Host, Refusal, Start, Tick};
 use super::history::{Kind, app_hash};
-use super::journal::{ChildOutcome, Recovery};
+use super::journal::{ChildOutcome, Recovery, Verdict};
 use super::payload::Payload;
 use super::revision::{self, LastTick, RevisionSpec, unknown_app};
 use super::saved::Saved;
@@ -238,6 +238,7 @@ pub(super) fn finish(
     let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
     let mut details = Details { result, ..Details::of(&session, &revision) };
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
+    details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
     context.state.history.add((&summary, &details), session.spilled_bytes, expires, context.effects);
     context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));

@@ -20,8 +20,9 @@ pub(super) fn run(args: &ProtocolAnalyze, output: &Output) -> Result<()> {
         || of.mode.is_some()
         || of.retention.is_some()
         || !of.role.is_empty();
-    let (image, mut deployment) = match deployed::subject(of)? {
-        Subject::Table(image, deployment) => (image, deployment),
+    let (image, mut deployment, has_settings) = match deployed::subject(of)? {
+        Subject::Table(image, deployment) => (image, deployment, true),
+        Subject::AppTable(image, deployment) => (image, deployment, false),
         Subject::App(_, reason) if needs_table => return Err(reason),
         Subject::App(network, _) => return app::print(&network, output),
     };
@@ -34,9 +35,10 @@ pub(super) fn run(args: &ProtocolAnalyze, output: &Output) -> Result<()> {
         return Ok(());
     }
     let policy: Vec<_> = deployment.roles.iter().map(|role| (role.mode, role.fresh_at_borders)).collect();
-    let advice = advise(&image, &deployment, &analysis);
+    let advice = has_settings.then(|| advise(&image, &deployment, &analysis)).flatten();
     let analysis = named_analysis(&analysis, advice.as_ref(), &image);
-    output.value(&Report { analysis, warnings: warnings(&image, &policy) }, text)
+    let warnings = if has_settings { warnings(&image, &policy) } else { Vec::new() };
+    output.value(&Report { analysis, warnings }, text)
 }
 
 #[derive(Serialize)]

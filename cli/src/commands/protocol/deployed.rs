@@ -16,6 +16,8 @@ use crate::args::ProtocolTable;
 
 pub(super) enum Subject {
     Table(Image, Deployment),
+    /// The protocol runs as an app, whose recovery settings cannot be chosen.
+    AppTable(Image, Deployment),
     /// The protocol runs as an app, and has no recovery table for this reason.
     App(Network, anyhow::Error),
 }
@@ -24,7 +26,7 @@ pub(super) enum Subject {
 pub(super) fn subject(args: &ProtocolTable) -> Result<Subject> {
     let deployed = rekindle_files::has_extension(&args.file, "toml");
     let mut subject = if deployed { from_deployment(args)? } else { from_module(args)? };
-    if let Subject::Table(image, deployment) = &mut subject {
+    if let Subject::Table(image, deployment) | Subject::AppTable(image, deployment) = &mut subject {
         apply_flags(args, image, deployment)?;
     }
     Ok(subject)
@@ -33,7 +35,7 @@ pub(super) fn subject(args: &ProtocolTable) -> Result<Subject> {
 /// Like [`subject`], for commands that need a recovery table.
 pub(super) fn read(args: &ProtocolTable) -> Result<(Image, Deployment)> {
     match subject(args)? {
-        Subject::Table(image, deployment) => Ok((image, deployment)),
+        Subject::Table(image, deployment) | Subject::AppTable(image, deployment) => Ok((image, deployment)),
         Subject::App(_, reason) => Err(reason),
     }
 }
@@ -59,7 +61,8 @@ fn from_deployment(args: &ProtocolTable) -> Result<Subject> {
 fn from_module(args: &ProtocolTable) -> Result<Subject> {
     let program = super::read(&args.file, &args.include, args.protocol.as_deref(), &args.sizes)?;
     if let Ok(image) = program.compile(args.protocol.as_deref()) {
-        return Ok(uniform(image, Mode::default()));
+        let deployment = uniform(&image, Mode::default());
+        return Ok(Subject::Table(image, deployment));
     }
     of_app(&program, args.protocol.as_deref())
 }
@@ -67,7 +70,10 @@ fn from_module(args: &ProtocolTable) -> Result<Subject> {
 /// Every role of an app replays.
 fn of_app(program: &Program, name: Option<&str>) -> Result<Subject> {
     match program.compile_for_analysis(name) {
-        Ok(image) => Ok(uniform(image, Mode::Replay)),
+        Ok(image) => {
+            let deployment = uniform(&image, Mode::Replay);
+            Ok(Subject::AppTable(image, deployment))
+        }
         Err(reason) => {
             let network = program.compile_network(name, program.sizes()).map_err(protocols::invalid)?;
             Ok(Subject::App(network, protocols::invalid(reason)))
@@ -75,9 +81,9 @@ fn of_app(program: &Program, name: Option<&str>) -> Result<Subject> {
     }
 }
 
-fn uniform(image: Image, mode: Mode) -> Subject {
+fn uniform(image: &Image, mode: Mode) -> Deployment {
     let roles = vec![RoleDeployment { mode, fresh_at_borders: false }; image.roles.len()];
-    Subject::Table(image, Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None })
+    Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None }
 }
 
 fn apply_flags(args: &ProtocolTable, image: &Image, deployment: &mut Deployment) -> Result<()> {

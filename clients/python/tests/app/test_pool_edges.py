@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import shutil
 from pathlib import Path
 
 import pytest
@@ -131,6 +132,42 @@ def test_only_the_member_that_kills_its_process_stays_down_and_a_resize_follows(
     assert next(rounds) == ["answer", "crash", "answer"]
     handle.resize(worker=4)
     assert next(labels for labels in rounds if len(labels) == 4) == ["answer", "crash", "answer", "answer"]
+
+
+def test_a_member_that_stayed_down_is_new_after_it_was_removed_and_added(start):
+    handle = start("Fragile")
+    rounds = handle.outputs("master")
+    assert [next(rounds)[1] for _ in range(3)] == ["crash"] * 3
+    handle.resize(worker=1)
+    assert ["answer"] in rounds
+    handle.resize(worker=3)
+    assert next(labels for labels in rounds if len(labels) == 3) == ["answer"] * 3
+
+
+@pytest.mark.parametrize("good", [0, 3])
+def test_a_pool_whose_members_fail_in_every_round_is_resized_and_upgraded(tmp_path, good):
+    source = Path(shutil.copytree(JOBS, tmp_path / "source")) / "broken.py"
+    with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+        cluster.deploy(source)
+        handle = client.start("broken", good, timeout=TIMEOUT)
+        outputs, seen = handle.outputs("writer"), []
+
+        def reaches(member, handled):
+            while not any(row[1:] == [member, handled] for row in seen):
+                seen.append(next(outputs))
+
+        reaches(1, None)
+        reaches(2, None)
+        handle.resize(worker=3)
+        reaches(3, None)
+        source.write_text(source.read_text().replace("IS_REPAIRED = False", "IS_REPAIRED = True"))
+        cluster.deploy(source)
+        handle.upgrade()
+        for member in (1, 2, 3):
+            reaches(member, good + 1)
+    assert len({item for item, _, _ in seen}) == len(seen)
+    counts = [handled for _, member, handled in seen if member == 1 and handled]
+    assert counts == list(range(1, len(counts) + 1))
 
 
 def test_a_member_whose_step_hangs_delays_neither_the_next_round_nor_its_removal(start):

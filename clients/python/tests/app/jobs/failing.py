@@ -32,8 +32,8 @@ async def worker(ctx):
         if PROTOCOL == "Ask":
             await ctx.output(ctx.size("worker"))
             continue
-        if ctx.index == 2 and PROTOCOL == "Fragile":
+        if ctx.index == 2 and PROTOCOL == "Fragile" and not ctx.joined:
             os.kill(os.getpid(), signal.SIGKILL)
-        if ctx.index == 2:
+        if ctx.index == 2 and PROTOCOL == "Straggle":
             await ctx.step("hang", threading.Event().wait, idempotent=True)
         await ctx.send("master", "answer", 1)
