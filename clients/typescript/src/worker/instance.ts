@@ -215,7 +215,12 @@ export class Instance {
     }
     this.closed = true;
     for (const answer of this.#answers()) answer.abandon();
-    for (const step of this.steps.values()) step.abandon();
+    const isTerminal = ending.status === "rejected" && ending.reason instanceof TerminalError;
+    for (const step of this.steps.values()) {
+      step.abandon();
+      // The agent cannot apply the grace period, because it learns of the error only after the steps.
+      if (isTerminal) step.interruptAfter(this.app.cancelGraceMs);
+    }
     await this.#until(() => this.steps.size === 0 && this.outbox.isEmpty);
     if (ending.status === "fulfilled") return { result: ending.value };
     const error: unknown = ending.reason;

@@ -45,6 +45,9 @@ export class Step {
   #backingOff = false;
   /** False while all attempts were replayed. */
   #hasRun = false;
+  #graceMs: number | undefined;
+  /** Starts the grace period of the running attempt. */
+  #startGrace: ((ms: number) => void) | undefined;
 
   constructor(
     private readonly instance: Instance,
@@ -73,6 +76,13 @@ export class Step {
   abandon(): void {
     this.answer.abandon();
     if (this.#backingOff) this.instance.steps.delete(this.#request);
+  }
+
+  /** Lets the current attempt run for `graceMs` more at most, unless it has a compensation. */
+  interruptAfter(graceMs: number): void {
+    if (this.plan.onSuccess !== undefined) return;
+    this.#graceMs = graceMs;
+    this.#startGrace?.(graceMs);
   }
 
   /** Handles a frame for the current request. */
@@ -117,9 +127,11 @@ export class Step {
         return attempt.controller.signal;
       },
     };
+    const timers: (() => void)[] = [];
     const finish = (conclude: () => void): void => {
       if (!instance.running.delete(attempt)) return;
-      clearTimer?.();
+      this.#startGrace = undefined;
+      for (const clear of timers) clear();
       conclude();
       instance.notify();
     };
@@ -128,7 +140,14 @@ export class Step {
       finish(() => this.#threw(error));
       attempt.controller.abort(error);
     };
-    const clearTimer = plan.timeoutMs === undefined ? undefined : after(plan.timeoutMs, timeOut);
+    const interrupt = (): void => {
+      const error = new OutcomeUnknown(`step \`${plan.name}\` was interrupted because the session is stopping`);
+      finish(() => this.#complete("unknown", NO_VALUE, summary(error)));
+      attempt.controller.abort(error);
+    };
+    if (plan.timeoutMs !== undefined) timers.push(after(plan.timeoutMs, timeOut));
+    this.#startGrace = (ms) => void timers.push(after(ms, interrupt));
+    if (this.#graceMs !== undefined) this.#startGrace(this.#graceMs);
     instance.running.add(attempt);
     this.#caller
       .runInAsyncScope(() => scope.run({ instance, attempt }, async () => await run(argument)))
