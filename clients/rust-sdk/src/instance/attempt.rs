@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use super::compensations::Undo;
 use crate::error::{BoxError, Error, ErrorKind, Result, is_terminal, summary};
@@ -12,6 +13,8 @@ use crate::frames::{Outcome, Port, ToAgent};
 use crate::panics;
 use crate::payload::{Encode, Payload};
 use crate::retry::Retry;
+
+const CANCEL_GRACE: Duration = Duration::from_secs(5);
 
 /// The function of a step. The inner error means that the effect has happened but its result cannot be saved.
 pub(crate) type Action = Arc<dyn Fn() -> BoxFuture<'static, Result<Result<Payload, Error>>> + Send + Sync>;
@@ -34,6 +37,13 @@ pub(crate) struct Options {
     pub(crate) undo: Option<Undo>,
     /// The `order` of the step that this one undoes.
     pub(crate) compensates: Option<u64>,
+}
+
+impl Options {
+    /// How long a stopping session waits for a running attempt. There is no limit if a compensation is involved.
+    pub(crate) fn grace(&self) -> Option<Duration> {
+        (self.undo.is_none() && self.compensates.is_none()).then_some(self.cancel_grace.unwrap_or(CANCEL_GRACE))
+    }
 }
 
 /// The recorded error of an attempt. It includes the decision to retry, because the original error is gone on replay.
@@ -71,6 +81,8 @@ pub(crate) struct Attempt {
     pub(crate) idempotency_key: String,
     /// An earlier incarnation began the attempt and recorded no outcome.
     pub(crate) interrupted: bool,
+    /// Notified when the role has failed terminally.
+    pub(crate) role_failed: Arc<Notify>,
 }
 
 impl Attempt {
@@ -80,12 +92,26 @@ impl Attempt {
         let action = if this.interrupted && !options.idempotent { options.unknown.as_ref() } else { Some(action) };
         let (outcome, error, payload) = match action {
             None => (Outcome::Unknown, Some(this.plan.unknown_outcome().to_string()), Payload::default()),
-            Some(action) => match CURRENT.scope(Arc::clone(&this), this.call(action)).await {
-                Ok(result) => (Outcome::Ok, None, result),
-                Err(failure) => (Outcome::Error, Some(failure.message.clone()), failure.encode().unwrap_or_default()),
+            Some(action) => tokio::select! {
+                biased;
+                returned = CURRENT.scope(Arc::clone(&this), this.call(action)) => match returned {
+                    Ok(result) => (Outcome::Ok, None, result),
+                    Err(failure) => {
+                        (Outcome::Error, Some(failure.message.clone()), failure.encode().unwrap_or_default())
+                    }
+                },
+                reason = this.interruption() => (Outcome::Unknown, Some(reason), Payload::default()),
             },
         };
         this.port.write_with(ToAgent::Complete { request, outcome, error }, payload);
+    }
+
+    /// Returns the text of the error once the role has failed terminally and the grace period has passed.
+    async fn interruption(&self) -> String {
+        let Some(grace) = self.plan.options.grace() else { return std::future::pending().await };
+        self.role_failed.notified().await;
+        tokio::time::sleep(grace).await;
+        format!("step `{}` was interrupted because the session is stopping", self.plan.name)
     }
 
     async fn call(&self, action: &Action) -> Result<Payload, Failure> {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::channel::oneshot;
+use tokio::sync::Notify;
 
 use super::attempt::{Attempt, Failure, Plan};
 use super::compensations::{Compensation, Completed};
@@ -16,8 +17,6 @@ use crate::error::Error;
 use crate::frames::{Outcome, Start, ToAgent};
 use crate::payload::{Payload, milliseconds};
 
-const CANCEL_GRACE_MS: u64 = 5_000;
-
 type Answer = Result<Payload, Error>;
 
 struct Pending {
@@ -26,6 +25,7 @@ struct Pending {
     backing_off: bool,
     /// False while all attempts were replayed.
     has_run: bool,
+    role_failed: Arc<Notify>,
     answer: oneshot::Sender<Answer>,
 }
 
@@ -38,7 +38,14 @@ impl Steps {
         let (answer, receiver) = oneshot::channel();
         self.next_attempt(
             requests,
-            Pending { plan: plan.into(), attempt: 0, backing_off: false, has_run: false, answer },
+            Pending {
+                plan: plan.into(),
+                attempt: 0,
+                backing_off: false,
+                has_run: false,
+                role_failed: Arc::default(),
+                answer,
+            },
         );
         receiver
     }
@@ -55,7 +62,8 @@ impl Steps {
         step.has_run = true;
         let idempotency_key = progress::uuid(progress::derive(start, &format!("step/{}", step.plan.key)));
         let (plan, port) = (Arc::clone(&step.plan), requests.port.clone());
-        Some(Attempt { plan, port, request, number: step.attempt, idempotency_key, interrupted })
+        let role_failed = Arc::clone(&step.role_failed);
+        Some(Attempt { plan, port, request, number: step.attempt, idempotency_key, interrupted, role_failed })
     }
 
     /// Handles `result`. Uses only what was recorded, so that the first run and a replay behave alike.
@@ -101,6 +109,13 @@ impl Steps {
         }
     }
 
+    /// Starts the grace period of the current attempts. One that is not running yet starts it when it runs.
+    pub(crate) fn start_grace(&self) {
+        for step in self.0.values() {
+            step.role_failed.notify_one();
+        }
+    }
+
     /// Whether any step has an attempt ahead or in flight.
     pub(crate) fn is_pending(&self) -> bool {
         self.0.values().any(|step| !(step.backing_off && step.answer.is_canceled()))
@@ -115,8 +130,7 @@ impl Steps {
             attempt,
             begin: !options.idempotent || options.undo.is_some(),
             compensates: options.compensates,
-            grace_ms: (options.undo.is_none() && options.compensates.is_none())
-                .then(|| options.cancel_grace.map_or(CANCEL_GRACE_MS, milliseconds)),
+            grace_ms: options.grace().map(milliseconds),
         });
         self.0.insert(request, Pending { attempt, backing_off: false, ..step });
     }
