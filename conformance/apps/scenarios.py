@@ -226,8 +226,15 @@ async def stuck(ctx: Context, job: Job) -> Any:
         await job.wait_for(name)
         return f"undo {name}"
 
+    async def fail() -> None:
+        if job.value == "fail":
+            await ctx.step("trigger", job.wait_for, "fail")
+            raise rekindle.TerminalError("out of stock")
+
     try:
-        await asyncio.gather(ctx.step("slow", wait, "slow", compensate=job.record), ctx.step("hung", wait, "hung"))
+        await asyncio.gather(
+            ctx.step("slow", wait, "slow", compensate=job.record), ctx.step("hung", wait, "hung"), fail()
+        )
     finally:
         await ctx.step("cleanup", job.record, "cleanup")
 

@@ -207,10 +207,16 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
       return `undo ${name}`;
     };
     const compensate = (line: string): void => void job.record(line);
+    const fail = async (): Promise<void> => {
+      if (job.value !== "fail") return;
+      await ctx.step("trigger", ({ signal }) => job.waitFor("fail", signal));
+      throw new TerminalError("out of stock");
+    };
     try {
       await Promise.all([
         ctx.step("slow", ({ signal }) => wait("slow", signal), { compensate }),
         ctx.step("hung", ({ signal }) => wait("hung", signal)),
+        fail(),
       ]);
     } finally {
       await ctx.step("cleanup", () => job.record("cleanup"));

@@ -139,6 +139,19 @@ def test_cancel_interrupts_a_hung_step_and_waits_for_one_with_a_compensation(ses
     assert not handle.status().recoveries
 
 
+def test_a_terminal_error_interrupts_a_hung_step_and_waits_for_one_with_a_compensation(session):
+    handle = session.start("stuck", value="fail")
+    until(lambda: len(session.effects()) == 2)
+    (session.directory / "fail").touch()
+    until(lambda: any(step.name == "hung" and step.errors for step in handle.status().steps))
+    (session.directory / "slow").touch()
+    with pytest.raises(rekindle.SessionFailed, match="out of stock"):
+        result(handle)
+    assert sorted(session.effects()[:2]) == ["hung", "slow"]
+    assert session.effects()[2:] == ["cleanup", "undo slow"]
+    assert not handle.status().recoveries
+
+
 def test_terminate_runs_neither(session):
     handle = session.start("saga")
     reaches(handle, "waiting")

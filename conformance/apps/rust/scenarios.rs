@@ -197,9 +197,22 @@ pub(crate) async fn stuck(ctx: &Context, job: &Job) -> Result {
     let own = job.clone();
     let slow = ctx.step("slow", wait("slow")).compensate(move |line: String| ready(own.record(&line).map(drop)));
     let hung = ctx.step("hung", wait("hung")).cancel_grace(SHORT);
-    let (slow, hung) = tokio::join!(slow.into_future(), hung.into_future());
+    let both = async {
+        let (slow, hung) = tokio::join!(slow.into_future(), hung.into_future());
+        slow.and(hung).map(drop)
+    };
+    let ending = if job.value == "fail" {
+        let trigger = ctx.step("trigger", job.with(|job| job.wait_for("fail")));
+        tokio::select! {
+            biased;
+            ended = both => ended,
+            waited = trigger.into_future() => waited.and(Err(Error::terminal("out of stock"))),
+        }
+    } else {
+        both.await
+    };
     job.effect(ctx, "cleanup", "cleanup").await?;
-    Ok(slow.and(hung).map(drop)?)
+    Ok(ending?)
 }
 
 pub(crate) async fn broken(ctx: &Context, job: &Job) -> Result<&'static str> {
