@@ -23,6 +23,9 @@ from .scope import current_instance, current_step
 if TYPE_CHECKING:
     from .instance import Instance
 
+# Not `Step.attempt`, because a thread that has timed out may still run during the next attempt.
+_attempt: contextvars.ContextVar[int] = contextvars.ContextVar("rekindle_attempt")
+
 
 def idempotency_key() -> str:
     """Returns a UUID that identifies the running step, to pass to an external system.
@@ -37,6 +40,19 @@ def idempotency_key() -> str:
         raise UsageError("`rekindle.idempotency_key()` is only available inside a function that `ctx.step` runs")
     step = scope[0]
     return str(step.instance.progress.derive_uuid(f"step/{step.key}"))
+
+
+def step_attempt() -> int:
+    """Returns the number of the running step's attempt, starting at 1.
+
+    Each retry increments it. An attempt that runs again after a crash keeps its number.
+
+    Raises:
+        UsageError: No step is running.
+    """
+    if current_step.get() is None:
+        raise UsageError("`rekindle.step_attempt()` is only available inside a function that `ctx.step` runs")
+    return _attempt.get()
 
 
 class Step:
@@ -175,6 +191,7 @@ class Step:
     def _launch(self, request: int, call: partial[Any], context: contextvars.Context) -> None:
         current_instance.set(None)
         current_step.set((self, request))
+        _attempt.set(self.attempt)
         if self.timeout is not None:
             self._set_timer(self.timeout, self._time_out)
         if self._grace is not None:
