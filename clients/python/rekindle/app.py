@@ -193,7 +193,7 @@ class App:
         settings |= _present(count=_count("count", count), image=image)
         calls = None
         if isinstance(checkpoint_every, (timedelta, str)):
-            settings["checkpoint_interval_ms"] = milliseconds(checkpoint_every, "checkpoint_every")
+            settings["checkpoint_interval_ms"] = _checkpoint_interval_ms(checkpoint_every)
         else:
             calls = _count("checkpoint_every", checkpoint_every)
         settings |= replication.settings(standby, replicas, restart_every, restart_above, relies_on)
@@ -325,6 +325,15 @@ def _spread(spread: object) -> str | None:
     if not isinstance(spread, str):
         raise AppError(f'`spread` must be True or the name of a label, such as "zone", but is {spread!r}')
     return spread
+
+
+def _checkpoint_interval_ms(interval: timedelta | str) -> int:
+    try:
+        return milliseconds(interval, "checkpoint_every")
+    except ValueError:
+        raise AppError(
+            f'`checkpoint_every` must be a number of calls, such as 100, or a duration, such as "5m", but is {interval!r}'
+        ) from None
 
 
 def _labels(labels: object) -> dict[str, Any]:

@@ -10,6 +10,7 @@ from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import children, codecs, pools
+from .app import App
 from .durations import Duration, milliseconds, seconds
 from .errors import Aborted, Timeout, UsageError, printable
 from .message import Message, member_index
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from random import Random
     from uuid import UUID
 
-    from .app import App, Role
+    from .app import Role
     from .hooks import Recovery
     from .worker.instance import Instance
     from .worker.mailbox import Delivery
@@ -295,6 +296,11 @@ class Context:
     ) -> tuple[Answer | None, Answer | None, Any]:
         instance = self._enter(call)
         if not isinstance(app, str):
+            if not isinstance(app, App):
+                raise UsageError(
+                    f"`ctx.{call}` takes an app or an app's name, but got {app!r}; "
+                    "to run a function, use `ctx.step(name, function)`"
+                )
             type = app.first_role.result_type if type is None else type
             app = app.name
         timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))

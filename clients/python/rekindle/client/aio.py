@@ -192,7 +192,7 @@ class AsyncHandle:
 
     async def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
         """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""
-        await _call(Attempts(self._router), "Control", messages.resize(self.id, {**(sizes or {}), **more}))
+        await _call(Attempts(self._router), "Control", messages.resize(self.id, sizes, more))
 
     async def delete(self) -> None:
         """Removes a finished session from the history, which frees its id."""

@@ -118,13 +118,17 @@ def control(id: str, action: str, reason: str = "") -> pb.AppControlRequest:
     return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=f"APP_ACTION_{action}", reason=reason)
 
 
-def resize(id: str, sizes: Mapping[str, int]) -> pb.AppControlRequest:
+def resize(id: str, sizes: Mapping[str, int] | None, more: Mapping[str, int]) -> pb.AppControlRequest:
     """Builds the request of `resize`."""
-    return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=pb.APP_ACTION_RESIZE, sizes=_sizes(sizes))
+    sizes = _sizes(sizes) | _sizes(more)
+    return pb.AppControlRequest(request_id=os.urandom(16), id=id, action=pb.APP_ACTION_RESIZE, sizes=sizes)
 
 
 def _sizes(sizes: Mapping[str, int] | None) -> dict[str, int]:
+    if not (sizes is None or isinstance(sizes, Mapping)):
+        raise InvalidRequest(f'`sizes` must map families to numbers, such as {{"worker": 4}}, but is {sizes!r}')
     for family, size in (sizes or {}).items():
+        _text(family, "a family's name")
         if type(size) is not int or not 1 <= size < 1 << 32:
             raise InvalidRequest(f"the size of `{family}` must be a positive integer, but is {size!r}")
     return dict(sizes or {})
@@ -201,6 +205,8 @@ def _payload(value: Any, what: str) -> pb.Payload:
 
 
 def _labels(labels: Mapping[str, object] | None) -> dict[str, str]:
+    if not (labels is None or isinstance(labels, Mapping)):
+        raise InvalidRequest(f'`labels` must map names to values, such as {{"team": "search"}}, but is {labels!r}')
     return {_text(key, "a label's name"): _text(str(text), "a label") for key, text in (labels or {}).items()}
 
 
