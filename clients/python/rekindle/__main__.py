@@ -103,6 +103,8 @@ def _test(
     report = runner.execute(plan, crash, events, progress=ProgressPrinter())
     content_type, body = codecs.join(codecs.encode(report.result))
     print(body.decode() if content_type == codecs.JSON else "null" if report.result is None else repr(report.result))
+    if report.inconclusive:
+        print(runner.explain_inconclusive(report.inconclusive), file=sys.stderr)
     print(f"ok: the same result and outputs after each of {report.crashes} crashes", file=sys.stderr)
 
 

@@ -50,6 +50,8 @@ class Report:
     """The number of runs with a crash."""
     events: dict[str, list[str]] = field(default_factory=dict)
     """A description of each event, by role. `crash` and `kill` count these."""
+    inconclusive: int = 0
+    """The number of further runs, which were not compared because the crash left the outcome of a step unknown."""
 
 
 def run(
@@ -195,14 +197,16 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
         baseline = loop.run_until_complete(Session(plan, cluster, loop, death, None).run())
         if death is not None:
             _check_death(baseline, death)
-        crashes = 0
+        crashes = inconclusive = 0
         points = _crash_points(baseline, crash, max_crashes)
         for done, (point, description) in enumerate(points):
             if progress is not None:
                 progress(done, len(points))
             try:
                 outcome = loop.run_until_complete(Session(plan, cluster, loop, point, baseline).run())
-                if not outcome.inconclusive:
+                if outcome.inconclusive:
+                    inconclusive += 1
+                else:
                     _compare(baseline, outcome)
                     crashes += 1
             except RekindleError as error:
@@ -213,6 +217,8 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
             ending = baseline.error.code.lower().replace("_", " ")
             verdict = f"all {crashes} crash runs ended the same way ({ending}), with the same outputs"
             baseline.error.args = (f"{baseline.error}\n{verdict}",)
+        if inconclusive:
+            baseline.error.args = (f"{baseline.error}\n{explain_inconclusive(inconclusive)}",)
         raise baseline.error
     return Report(
         result=codecs.decode(*baseline.result, plan.app.first_role.result_type if baseline.result[0] else None),
@@ -222,6 +228,15 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
         elapsed=timedelta(milliseconds=baseline.elapsed_ms),
         crashes=crashes,
         events=baseline.events,
+        inconclusive=inconclusive,
+    )
+
+
+def explain_inconclusive(count: int) -> str:
+    """Explains why fewer runs were compared than there are crash points."""
+    return (
+        f"{count} crash {'run was' if count == 1 else 'runs were'} inconclusive: the crash interrupted a step that has "
+        "neither `idempotent=True` nor `unknown=`, so the step raises OutcomeUnknown"
     )
 
 

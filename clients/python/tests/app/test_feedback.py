@@ -39,6 +39,13 @@ def test_test_prints_progress_and_limits_the_crash_points(tmp_path):
     assert lines[-1] == "ok: the same result and outputs after each of 2 crashes"
 
 
+def test_test_accounts_for_inconclusive_runs(tmp_path):
+    lines = cli("test", write_quote(tmp_path, APP.replace("idempotent=True, ", ""))).stderr.splitlines()
+    total = int(next(line for line in lines if "; testing" in line).split()[-3])
+    assert lines[-2].startswith("1 crash run was inconclusive") and "`idempotent=True`" in lines[-2]
+    assert lines[-1] == f"ok: the same result and outputs after each of {total - 1} crashes"
+
+
 def test_run_reports_retries_and_deadlines(tmp_path):
     process = cli("run", write_quote(tmp_path))
     assert process.stdout == '"silent"\n'
