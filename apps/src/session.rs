@@ -411,9 +411,7 @@ impl Session {
         };
         let mut before = state(self);
         loop {
-            if !self.context.borders.is_empty() {
-                self.slots.iter_mut().for_each(|slot| reshaping::hold_instead_of_restart(slot, network, &self.context));
-            }
+            reshaping::hold_instead_of_restarts(&mut self.slots, network, &self.context);
             self.launch(out);
             for at in 0..self.slots.len() {
                 let slot = &mut self.slots[at];

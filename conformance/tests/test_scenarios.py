@@ -131,6 +131,8 @@ def test_cancel_interrupts_a_hung_step_and_waits_for_one_with_a_compensation(ses
     handle = session.start("stuck")
     until(lambda: len(session.effects()) == 2)
     handle.cancel()
+    with pytest.raises(rekindle.Timeout):
+        handle.result(timeout=0.5)
     (session.directory / "slow").touch()
     with pytest.raises(rekindle.SessionCancelled):
         result(handle)

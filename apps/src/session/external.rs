@@ -1,6 +1,6 @@
 //! Plays an external role: it receives whatever is sent to it, and sends what clients signal.
 
-use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition};
 use rekindle_statemachine::apps::journal::{Event, Question, Record, Signal};
 use rekindle_statemachine::apps::payload::Payload;
@@ -64,8 +64,8 @@ pub(super) fn skip_outvoted(slots: &mut [Slot], network: &Network, context: &mut
             continue;
         }
         let has_sent_more =
-            |peer: RoleId| slots[peer.index()].track.progress.sent.get(track.role) > track.progress.received.get(peer);
-        let Some(answer) = answers(track, network).find(|it| has_sent_more(it.edge.action.peer)) else { continue };
+            |peer: &Slot| peer.track.progress.sent.get(track.role) > track.progress.received.get(peer.track.role);
+        let Some(answer) = answers(track, network).next().filter(|_| slots.iter().any(has_sent_more)) else { continue };
         // Signals are numbered from 1.
         let (role, label, time) = (track.role, answer.edge.action.label.clone(), track.progress.now);
         let placeholder = Signal { number: 0, role, label, payload: Payload::default(), time, question: None };

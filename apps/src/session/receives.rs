@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rekindle_protocol::image::{Direction, Edge, RoleId};
+use rekindle_protocol::image::{Direction, Edge, RoleId, StateId};
 use rekindle_protocol::network::{CRASH, Network, declared_name};
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::apps::revision::unknown_role;
@@ -202,13 +202,19 @@ fn continues_sequence(track: &Track, network: &Network, label: &str, is_due: imp
         let action = &edge.action;
         action.direction == Direction::Receive && action.peer == peer && (action.label == label || label == CRASH)
     };
-    let edges = cursor.node().map_or(&[][..], |node| &machine.node(node).edges);
-    edges.iter().filter(|edge| is_due(edge.action.peer)).any(|edge| {
+    let Some(node) = cursor.node().map(|node| machine.node(node)) else { return false };
+    let is_next = |edge: &Edge| {
         let peer = edge.action.peer;
-        brings_label(edge, peer)
-            || (edge.action.direction == Direction::Send
-                && machine.node(edge.to).edges.iter().any(|reply| brings_label(reply, peer)))
-    })
+        let is_request = || {
+            edge.action.direction == Direction::Send
+                && machine.node(edge.to).edges.iter().any(|it| brings_label(it, peer))
+        };
+        is_due(peer) && (brings_label(edge, peer) || is_request())
+    };
+    let is_lane_due = |lane: &StateId| {
+        machine.node(*lane).edges.iter().any(|it| is_due(it.action.peer) && brings_label(it, it.action.peer))
+    };
+    node.edges.iter().any(is_next) || node.forks.iter().any(|fork| fork.lanes.iter().all(is_lane_due))
 }
 
 /// The violation of an idle, live instance that waits only for messages which the protocol does not allow now.

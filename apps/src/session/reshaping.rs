@@ -5,6 +5,8 @@
 //!
 //! One record then makes the change.
 
+use std::collections::BTreeSet;
+
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, Participant};
 use rekindle_statemachine::apps::journal::{Checkpoint, Release};
@@ -16,10 +18,22 @@ use super::role::Life;
 use super::slot::Slot;
 use super::{checkpoints, draining, external, receives};
 
-/// Holds a role whose round the runtime has just ended, instead of restarting it.
+/// Holds the roles whose round the runtime has just ended, instead of restarting them.
 ///
-/// A role that fails in every round restarts from the same checkpoint each time, and saves no other.
-pub(super) fn hold_instead_of_restart(slot: &mut Slot, network: &Network, context: &Context) {
+/// A role that fails in every round restarts from the same checkpoint each time, and saves no other. A role on which others rely is
+/// not held, because they could not reach the border while it is down.
+pub(super) fn hold_instead_of_restarts(slots: &mut [Slot], network: &Network, context: &Context) {
+    if context.borders.is_empty() {
+        return;
+    }
+    let roles = slots.iter().filter_map(|slot| slot.role.as_ref());
+    let providers: BTreeSet<RoleId> = roles.flat_map(|role| &role.providers).copied().collect();
+    for slot in slots.iter_mut().filter(|slot| !providers.contains(&slot.track.role)) {
+        hold_instead_of_restart(slot, network, context);
+    }
+}
+
+fn hold_instead_of_restart(slot: &mut Slot, network: &Network, context: &Context) {
     let is_at_border = context.borders.iter().any(|border| stands_at(slot, slot.track.machine(network), border));
     let Slot { track, candidate, role: Some(role), .. } = slot else { return };
     let position = Some(track.progress.position);

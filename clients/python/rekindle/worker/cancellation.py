@@ -21,6 +21,7 @@ class Cancellation:
         self._tasks = tasks
         self._answers = answers
         self._queued = [task for task in tasks if introspection.waits_for_primitive(task)]
+        self._next_in_turn = [task for task in self._queued if introspection.waits_for_turn(task)]
         self._reached: list[RoleTask] = []
         self.has_spread = False
 
@@ -28,13 +29,18 @@ class Cancellation:
         """Cancels the calls that asyncio has not reached. All tasks must be blocked."""
         pending = set(self._answers)
         self._reached = [it for it in self._tasks if it.was_cancelled or introspection.awaited_by(it) in pending]
+        # The other queued tasks wait until the role has ended, because its cleanup may need a queue's consumer.
+        self._cancel(self._next_in_turn)
         for answer in self._answers:
             answer.cancel()
         self.has_spread = True
 
     def cancel_queued(self) -> None:
         """Cancels the tasks that waited for a lock or a queue. They would otherwise start work as others release it."""
-        for task in self._queued:
+        self._cancel(self._queued)
+
+    def _cancel(self, tasks: list[RoleTask]) -> None:
+        for task in tasks:
             if not task.was_cancelled:
                 task.cancel()
                 self._reached.append(task)

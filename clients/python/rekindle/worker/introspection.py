@@ -55,6 +55,11 @@ def waits_for_primitive(task: Any) -> bool:
     return any(frame.f_globals.get("__name__") in _PRIMITIVE_MODULES for frame in _frames(task))
 
 
+def waits_for_turn(task: Any) -> bool:
+    """Whether `task` waits to acquire a lock or a semaphore."""
+    return any(it.f_globals.get("__name__") == "asyncio.locks" and it.f_code.co_name == "acquire" for it in _frames(task))
+
+
 def waits_for_agent(task: Any, instance: Instance, siblings: Collection[Any]) -> bool:
     """Whether `task` waits only for the agent or for `siblings`. False if that cannot be established."""
 

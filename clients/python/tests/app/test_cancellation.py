@@ -22,6 +22,8 @@ async def clean_up(ctx, cleaned, number):
     except asyncio.CancelledError:
         await ctx.sleep(number)
         await ctx.step("clean", cleaned.add, number)
+        # Every run with a crash must have the same outputs.
+        await ctx.output(number)
         raise
 
 
@@ -63,7 +65,8 @@ def test_a_task_in_nested_groups_is_cancelled_once(solo, depth):
     assert cleaned == {1}
 
 
-def test_tasks_that_wait_for_their_turn_do_not_start_after_a_cancel(solo):
+@pytest.mark.parametrize("has_cleanup", [False, True])
+def test_tasks_that_wait_for_their_turn_do_not_start_after_a_cancel(solo, has_cleanup):
     begun = set()
 
     async def role(ctx):
@@ -75,8 +78,12 @@ def test_tasks_that_wait_for_their_turn_do_not_start_after_a_cancel(solo):
                 if number == 0:
                     await ctx.sleep("1d")
 
-        for task in asyncio.as_completed([work(number) for number in range(5)]):
-            await task
+        try:
+            for task in asyncio.as_completed([work(number) for number in range(5)]):
+                await task
+        finally:
+            if has_cleanup:
+                await ctx.sleep(5)
 
     cancelled(solo(role))
     assert begun == {0}

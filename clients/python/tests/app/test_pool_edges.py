@@ -147,7 +147,7 @@ def test_a_member_that_stayed_down_is_new_after_it_was_removed_and_added(start):
 @pytest.mark.parametrize("good", [0, 3])
 def test_a_pool_whose_members_fail_in_every_round_is_resized_and_upgraded(tmp_path, good):
     source = Path(shutil.copytree(JOBS, tmp_path / "source")) / "broken.py"
-    with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+    with Cluster(tmp_path, nodes=1, blobs=tmp_path / "blobs") as cluster, cluster.client() as client:
         cluster.deploy(source)
         handle = client.start("broken", good, timeout=TIMEOUT)
         outputs, seen = handle.outputs("writer"), []

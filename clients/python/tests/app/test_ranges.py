@@ -52,6 +52,21 @@ def test_a_gather_ends_with_its_range(size):
     assert testing.run(app, sizes={"W": size}, crash="everywhere") == expected
 
 
+@pytest.mark.parametrize("size", [2, 3])
+def test_a_gather_covers_a_member_and_the_range_after_it(size):
+    app = app_of("Split")
+
+    @app.role("a")
+    async def a(ctx):
+        return len(await ctx.gather("W"))
+
+    @app.role("W")
+    async def member(ctx):
+        await ctx.send("a", "y")
+
+    assert testing.run(app, sizes={"W": size}) == size
+
+
 def test_an_external_member_that_missed_a_quorum_votes_in_the_next(tmp_path):
     with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
         cluster.deploy(JOBS / "voting.py")

@@ -17,7 +17,7 @@ async def reader(ctx):
 @app.role("worker", count=2, checkpoint_every="1h")
 async def worker(ctx, good: int):
     # The padding sends the checkpoint to the blob store.
-    handled, padding = ctx.restored or (0, bytes(100_000))
+    handled, padding = ctx.restored or (0, bytes(700_000))
     while True:
         await ctx.checkpoint((handled, padding))
         item = await ctx.receive("reader")

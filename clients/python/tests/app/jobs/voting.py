@@ -11,6 +11,14 @@ async def chair(ctx):
     rounds = []
     for _ in range(2):
         await ctx.send("voter[*]", "ask")
-        rounds.append([message.payload for message in await ctx.gather("voter")])
+        await ctx.send("tally", "count")
+        rounds.append((await ctx.receive("tally")).payload)
     await ctx.send("voter[*]", "end")
+    await ctx.send("tally", "end")
     return rounds
+
+
+@app.role("tally")
+async def tally(ctx):
+    while (await ctx.receive("chair")).label == "count":
+        await ctx.send("chair", "votes", [message.payload for message in await ctx.gather("voter")])
