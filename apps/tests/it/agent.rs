@@ -1,6 +1,6 @@
 //! An agent's engine with its stream to the leader. A test decides when each side takes the next item of that stream.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
@@ -8,6 +8,7 @@ use rekindle_apps::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::Report;
+use rekindle_statemachine::apps::spread::{DelegationId, Stage};
 use rekindle_statemachine::ids::Generation;
 
 use crate::world::Cluster;
@@ -16,21 +17,26 @@ use crate::world::Cluster;
 pub(crate) trait Workers: Default {
     fn spawn(&mut self, _process: ProcessId) {}
     fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>);
-    fn kill(&mut self, process: ProcessId);
+    /// Returns false if the agent cannot reach the process, and so learns of no exit.
+    fn kill(&mut self, process: ProcessId) -> bool;
 }
 
 pub(crate) struct Agent<W> {
     pub(crate) host: Host,
     pub(crate) engine: Engine,
     pub(crate) workers: W,
+    /// Those of its workers that run on other agents.
+    pub(crate) remote: BTreeMap<ProcessId, DelegationId>,
+    /// Its requests to close a delegation, on their way to the leader.
+    pub(crate) requests: VecDeque<(DelegationId, Stage)>,
     to_leader: VecDeque<Report>,
     from_leader: VecDeque<ToAgent>,
 }
 
 impl<W: Workers> Agent<W> {
     pub(crate) fn new(host: Host) -> Self {
-        let (engine, workers, to_leader, from_leader) = Default::default();
-        Agent { host, engine, workers, to_leader, from_leader }
+        let (engine, workers, remote, requests, to_leader, from_leader) = Default::default();
+        Agent { host, engine, workers, remote, requests, to_leader, from_leader }
     }
 
     /// It loses its memory and its workers.
@@ -41,6 +47,7 @@ impl<W: Workers> Agent<W> {
     /// The stream breaks, and a new one starts.
     pub(crate) fn reconnect(&mut self, cluster: &Cluster) {
         self.to_leader.clear();
+        self.requests.clear();
         self.from_leader.clear();
         let sessions: BTreeSet<Generation> = cluster.machine.app_index().hosted(&self.host).collect();
         for session in &sessions {
@@ -85,7 +92,8 @@ impl<W: Workers> Agent<W> {
         let mut killed = Vec::new();
         for effect in self.engine.poll(cluster.now).0 {
             match effect {
-                Effect::Spawn { process, .. } => {
+                Effect::Spawn { process, remote, .. } => {
+                    self.remote.extend(remote.map(|remote| (process, remote.1.id(remote.0))));
                     self.workers.spawn(process);
                     let header = FromWorker::Hello { protocol: VERSION };
                     self.engine.accept(
@@ -97,6 +105,7 @@ impl<W: Workers> Agent<W> {
                 Effect::Kill(process) => killed.push(process),
                 Effect::Write(process, frame) => self.workers.write(process, frame),
                 Effect::Tell(ToLeader::Report(report)) => self.to_leader.push_back(report),
+                Effect::Tell(ToLeader::Delegation(id, stage)) => self.requests.push_back((id, stage)),
                 Effect::Tell(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
             }
         }
@@ -106,8 +115,10 @@ impl<W: Workers> Agent<W> {
     }
 
     pub(crate) fn kill(&mut self, process: ProcessId, cluster: &Cluster) {
-        self.workers.kill(process);
-        self.engine.exited(process, "was killed", cluster.now);
+        if self.workers.kill(process) {
+            self.remote.remove(&process);
+            self.engine.exited(process, "was killed", cluster.now);
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod agent;
 mod audit;
+mod delegates;
 mod jobs;
 mod replication;
 mod rules;

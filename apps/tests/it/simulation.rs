@@ -18,6 +18,7 @@ use rekindle_statemachine::ids::Generation;
 
 use crate::agent::{Agent, Workers, send_directives};
 use crate::audit;
+use crate::delegates::Delegates;
 use crate::worker::{GLITCH, Instance, Outside};
 use crate::world::{self, Cluster};
 
@@ -28,12 +29,12 @@ const STEPS: usize = 30_000;
 pub(crate) const FAULTY_COPY: usize = 2;
 
 #[derive(Default)]
-struct Process {
+pub(crate) struct Process {
     inbox: VecDeque<Frame<ToWorker>>,
-    instances: BTreeMap<InstanceId, Instance>,
+    pub(crate) instances: BTreeMap<InstanceId, Instance>,
 }
 
-type Processes = BTreeMap<ProcessId, Process>;
+pub(crate) type Processes = BTreeMap<ProcessId, Process>;
 
 struct World {
     random: StdRng,
@@ -44,6 +45,8 @@ struct World {
     fired: BTreeSet<(Generation, String)>,
     is_replicated: bool,
     has_standby: bool,
+    /// Set if sessions are spread.
+    delegates: Option<Delegates>,
 }
 
 impl Workers for Processes {
@@ -52,11 +55,14 @@ impl Workers for Processes {
     }
 
     fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>) {
-        self.get_mut(&process).expect("it exists").inbox.push_back(frame);
+        // The stream to a remote process may have broken.
+        if let Some(process) = self.get_mut(&process) {
+            process.inbox.push_back(frame);
+        }
     }
 
-    fn kill(&mut self, process: ProcessId) {
-        self.remove(&process);
+    fn kill(&mut self, process: ProcessId) -> bool {
+        self.remove(&process).is_some()
     }
 }
 
@@ -65,10 +71,22 @@ impl World {
         let mut random = StdRng::seed_from_u64(seed);
         let (durable_messages, max_concurrent) = (random.random_bool(0.2), random.random_bool(0.3).then_some(2));
         let mut cluster = Cluster::with(RevisionSpec { durable_messages, max_concurrent, ..spec.clone() });
-        let agents = ["east", "west"].map(|name| Agent::new(cluster.register(name, 1))).into();
+        let delegates = spec.spread.as_ref().map(|_| Delegates::default());
+        let names = &["east", "west", "north"][..2 + usize::from(delegates.is_some())];
+        let agents = names.iter().map(|name| Agent::new(cluster.register(name, 1))).collect();
         let (outside, created, fired) = Default::default();
         let is_replicated = spec.roles.iter().any(|role| role.replicas.is_some());
-        World { random, cluster, agents, outside, created, fired, is_replicated, has_standby: spec.has_standby() }
+        World {
+            random,
+            cluster,
+            agents,
+            outside,
+            created,
+            fired,
+            is_replicated,
+            has_standby: spec.has_standby(),
+            delegates,
+        }
     }
 
     fn step(&mut self, faulty: bool) {
@@ -87,15 +105,20 @@ impl World {
             _ if faulty => self.fault(at),
             _ => self.agents[at].engine.set_draining(false),
         }
+        if let Some(delegates) = &mut self.delegates {
+            delegates.step(&mut self.cluster, &mut self.agents, faulty, &mut self.random);
+        }
         send_directives(&mut self.cluster, &mut self.agents);
         self.agents[at].poll(&self.cluster);
-        if self.has_standby {
-            self.require_single_instances(at);
+        if self.has_standby || self.delegates.is_some() {
+            self.require_single_instances();
         }
     }
 
-    fn require_single_instances(&mut self, at: usize) {
-        let instances = self.agents[at].workers.values().flat_map(|process| process.instances.values());
+    fn require_single_instances(&mut self) {
+        let connected = self.agents.iter().flat_map(|agent| agent.workers.values());
+        let processes = connected.chain(self.delegates.iter().flat_map(Delegates::orphans));
+        let instances = processes.flat_map(|process| process.instances.values());
         let mut acting = BTreeSet::new();
         if let Some(twice) =
             instances.filter(|it| !it.gone).filter_map(|it| it.identity.as_ref()).find(|it| !acting.insert(*it))
@@ -152,7 +175,8 @@ impl World {
     fn wake(&mut self, at: usize) {
         let sessions = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
         if let Some(session) = sessions.map(|session| session.generation).choose(&mut self.random) {
-            drop(self.cluster.apply(AppCommand::Wake { session, host: Some(self.agents[at].host.clone()) }));
+            let host = self.delegates.is_none().then(|| self.agents[at].host.clone());
+            drop(self.cluster.apply(AppCommand::Wake { session, host }));
         }
     }
 
@@ -185,8 +209,12 @@ impl World {
 
     fn fault(&mut self, at: usize) {
         let name = SESSIONS[self.random.random_range(0..SESSIONS.len())];
+        let fault = self.random.random_range(0..40);
+        if let Some(delegates) = self.delegates.as_mut().filter(|_| (10..13).contains(&fault)) {
+            delegates.lose_agent(&mut self.agents, at);
+        }
         let agent = &mut self.agents[at];
-        match self.random.random_range(0..40) {
+        match fault {
             0..10 => {
                 if let Some(process) = agent.workers.keys().copied().choose(&mut self.random) {
                     agent.kill(process, &self.cluster);

@@ -1,4 +1,4 @@
-//! A session with a role on another agent: the state machine and the home agent's engine, without workers.
+//! Sessions with roles on other agents: single rules without workers, and the simulation.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Seat, Share, Stage};
 use rekindle_statemachine::ids::SessionSecret;
 
-use crate::world::{Cluster, id, spec_of, start};
+use crate::simulation::simulate;
+use crate::world::{self, Cluster, id, spec_of, start};
 
 const PROTOCOL: &str = "global protocol Pair(role near, role far) { ping() from near to far; }";
 
@@ -146,6 +147,17 @@ fn a_session_gives_up_its_agents_if_a_role_finds_none() {
     world.cluster.now.0 += 30_000;
     assert_eq!(world.settle(), []);
     assert_eq!((&world.session().phase, world.session().unplaced().count()), (&Phase::Ready, 0));
+}
+
+#[test]
+fn no_spread_role_runs_twice_at_once_or_charges_twice_whatever_fails() {
+    let mut causes = Vec::new();
+    for seed in 0..std::env::var("SEEDS").map_or(60, |seeds| seeds.parse().expect("a number")) {
+        let mut spec = RevisionSpec { spread: Some("host".to_owned()), ..world::spec() };
+        spec.roles[1].replicas = (seed % 4 == 3).then_some(3);
+        causes.extend(simulate(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}")).1);
+    }
+    assert!(causes.iter().any(|cause| cause.contains("was lost with the connection to agent")));
 }
 
 #[test]

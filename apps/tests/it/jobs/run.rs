@@ -56,8 +56,9 @@ impl Workers for Instances {
         self.running.entry(frame.instance).or_insert_with(new).1.push_back(frame);
     }
 
-    fn kill(&mut self, victim: ProcessId) {
+    fn kill(&mut self, victim: ProcessId) -> bool {
         self.running.retain(|_, (process, ..)| *process != victim);
+        true
     }
 }
 
