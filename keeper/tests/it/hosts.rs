@@ -46,7 +46,8 @@ fn a_program_whose_name_is_cut_inside_a_character_is_stopped_and_killed() {
     let program = directory.path().join("обработчик");
     std::os::unix::fs::symlink("/bin/sh", &program).expect("a link");
     let connection = keeper_without_groups();
-    let script = format!("setsid {} -c 'echo $$; while :; do sleep 1000; done' & wait", program.display());
+    // A shell whose child is stopped between `vfork` and `exec` never shows as stopped, so it starts no command after `echo`.
+    let script = format!("setsid {} -c 'sleep 1000 & echo $$; wait' & wait", program.display());
     let daemon = pid(&mut start(&connection, 1, &script));
     connection.order(&Order::Lease { until_ms: 0 }).expect("an order");
     until("it to be stopped", || is_stopped(daemon));
