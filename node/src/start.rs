@@ -49,8 +49,9 @@ use crate::membership::peers;
 use crate::membership::round_trips::RoundTrips;
 use crate::net::connector::Connector;
 use crate::raft::consensus::{self, Consensus, Engine, Leadership};
-use crate::runtime::exit;
+use crate::runtime::simulation::is_simulated;
 use crate::runtime::threads::Threads;
+use crate::runtime::{exit, memory};
 use crate::services::MESSAGE_LIMIT;
 use crate::services::agents::AgentsService;
 use crate::services::apps::AppsService;
@@ -388,6 +389,11 @@ fn services(
         stop: stop.clone(),
         participation,
     };
+    if !is_simulated() {
+        let (consensus, applied) = (consensus.clone(), cluster.replica.applied());
+        let indexes = move || (*applied.borrow(), consensus.progress().snapshot);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(memory::trim_at_rest(indexes)));
+    }
     let routes = reflection::add(Routes::new(health_service.max_decoding_message_size(HEALTH_QUESTION)));
     add_applications(routes, &cluster, relay, tasks)
         .add_service(InterceptedService::new(

@@ -1,11 +1,13 @@
 //! Linux facilities that the standard library lacks.
 //!
 //! * [`exit`] ends the process without running exit handlers.
+//! * [`heap`] returns free memory to the kernel.
 //! * [`KillSwitch`] makes the kernel kill a process group when this process dies.
 //! * [`load`] measures CPU overload, and [`priority`] protects the processes that hold leases from it.
 //! * [`Mapping`] reads memory that another process shares.
 //! * [`read_proc`] reads a text file of `/proc`.
 
+pub mod heap;
 mod kill_switch;
 pub mod load;
 mod mapping;

@@ -2,6 +2,7 @@
 
 pub mod clock;
 pub(crate) mod exit;
+pub(crate) mod memory;
 pub mod mutants;
 pub(crate) mod priority;
 pub(crate) mod simulation;
