@@ -166,6 +166,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/services/changes.rs", "next", &[For("events of sessions")]),
     ("node/src/services/watch.rs", "next", &[For("events of a session")]),
     ("node/src/start.rs", "report_health", &[For("changes of the leadership")]),
+    ("node/src/runtime/memory.rs", "trim_at_rest", &[For("the node to be at rest")]),
     ("node/src/raft/disk_watchdog.rs", "watch", &[For("a disk, looked at")]),
     ("node/src/storage/free_space.rs", "watch", &[For("free space, looked at")]),
     ("node/src/storage/writer.rs", "run", &[For("writes")]),

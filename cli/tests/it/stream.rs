@@ -59,6 +59,12 @@ impl Site {
         Self::with(deployment, &A.replace("ITEMS", &ITEMS.to_string()), b)
     }
 
+    /// Like [`Site::start`], but A slows down until [`Site::completed`], so that the session outlasts the commands of a test.
+    pub(crate) fn paced(deployment: &str, b: &str) -> Self {
+        let pause = "  [ $number -lt 30 ] || [ -e hurry ] || sleep 0.25\ndone\n";
+        Self::with(deployment, &A.replace("ITEMS", &ITEMS.to_string()).replace("done\n", pause), b)
+    }
+
     /// With scripts for both.
     pub(crate) fn with(deployment: &str, a: &str, b: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
@@ -145,6 +151,7 @@ impl Site {
 
     /// Every number came once and in order, to the process of `B` that got to the end.
     pub(crate) fn completed(&self) -> Value {
+        fs::write(self.path("hurry"), "").expect("written");
         let mut session = Value::Null;
         wait_for("the end of the session", || {
             session = self.session().unwrap_or_default();
