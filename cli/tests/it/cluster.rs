@@ -1,6 +1,5 @@
 //! Three nodes as processes, each with a log.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::process::Stdio;
 use std::time::Duration;
@@ -28,13 +27,8 @@ impl Site {
     }
 
     pub(crate) fn start_with(flags: &'static [&'static str]) -> Self {
-        let mut ports = BTreeSet::new();
-        while ports.len() < NODES {
-            ports.insert(free_port());
-        }
-        let ports: Vec<u16> = ports.into_iter().collect();
+        let ports = [(); NODES].map(|()| free_port());
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let ports = ports.try_into().expect("a port for each node");
         let mut site = Site { folder, ports, flags, nodes: [const { None }; NODES] };
         for node in 0..NODES {
             site.run(node);

@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use crate::support::{Running, finish, free_port, last_json, rekindle, wait_for};
 
 const ITEMS: usize = 300;
+const LOG_END_BYTES: usize = 2_000;
 const PROTOCOL: &str = r"
 module Stream;
 global protocol Stream(role A, role B) {
@@ -29,6 +30,7 @@ while [ $number -lt ITEMS ]; do
   echo '{"type":"receive"}'
   read message || exit 1
   case "$message" in *'"payload":'$number'}') ;; *) exit 3;; esac
+  if [ $number -lt 30 ] || [ -e hurry ]; then :; elif [ $number -lt 200 ]; then sleep 0.02; else sleep 0.6; fi
 done
 echo '{"type":"send","to":"B","label":"done","payload":null}'
 "#;
@@ -54,15 +56,9 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// With a script for B.
+    /// With a script for B. A slows down until [`Site::completed`], so that the session outlasts the commands of a test.
     pub(crate) fn start(deployment: &str, b: &str) -> Self {
         Self::with(deployment, &A.replace("ITEMS", &ITEMS.to_string()), b)
-    }
-
-    /// Like [`Site::start`], but A slows down until [`Site::completed`], so that the session outlasts the commands of a test.
-    pub(crate) fn paced(deployment: &str, b: &str) -> Self {
-        let pause = "  [ $number -lt 30 ] || [ -e hurry ] || sleep 0.25\ndone\n";
-        Self::with(deployment, &A.replace("ITEMS", &ITEMS.to_string()).replace("done\n", pause), b)
     }
 
     /// With scripts for both.
@@ -161,6 +157,22 @@ impl Site {
         let expected: String = (1..=ITEMS).map(|number| format!("{number}\n")).collect();
         assert_eq!(fs::read_to_string(self.path("all")).expect("B has come to the end"), expected);
         session
+    }
+}
+
+/// A failed test shows the end of each log, because the folder is deleted with it.
+impl Drop for Site {
+    #[allow(clippy::print_stderr, reason = "the test harness shows it with the failure")]
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            return;
+        }
+        let files = fs::read_dir(self.folder.path()).into_iter().flatten().flatten().map(|entry| entry.path());
+        for log in files.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
+            let text = fs::read_to_string(&log).unwrap_or_default();
+            let end = &text[text.ceil_char_boundary(text.len().saturating_sub(LOG_END_BYTES))..];
+            eprintln!("--- {}\n{end}", log.display());
+        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! Processes that a test starts, and ends again however it ends.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{LazyLock, mpsc};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -140,14 +141,20 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// A port on loopback that is free now, outside the range that the system hands out by itself.
+/// A loopback port that no other test of this run gets, below the range of ephemeral ports.
+///
+/// A port is unbound while its process starts or restarts, so ports are handed out in turn. The probe connects instead of binding,
+/// because a child that another thread is spawning would hold on to a listener until its `exec`.
 pub(crate) fn free_port() -> u16 {
-    loop {
-        let port = rand::random_range(20_000..30_000);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
+    static NEXT: LazyLock<AtomicU16> = LazyLock::new(|| AtomicU16::new(rand::random_range(10_000..25_000)));
+    let mut ports = std::iter::repeat_with(|| NEXT.fetch_add(1, Ordering::Relaxed));
+    ports.find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()).expect("an endless iterator")
+}
+
+#[test]
+fn no_port_is_handed_out_twice() {
+    let ports: std::collections::BTreeSet<u16> = (0..500).map(|_| free_port()).collect();
+    assert_eq!(ports.len(), 500);
 }
 
 /// Processes that have an environment variable of this value.
