@@ -23,7 +23,7 @@ class Price(Generic[Then]):
 
     amount: float
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @final
@@ -60,7 +60,7 @@ class End(typed.End):
 
 
 State = Union[SendOrderOrBye, End]
-"""Where a handler may leave the role."""
+"""The states that a handler may return."""
 
 
 class Role(typed.Role):
@@ -75,4 +75,4 @@ class Role(typed.Role):
 
     @abstractmethod
     def send_order_or_bye(self, at: SendOrderOrBye) -> State:
-        """Goes on where A sends `order(Item)` or `bye()` to B."""
+        """Continues where A sends `order(Item)` or `bye()` to B."""

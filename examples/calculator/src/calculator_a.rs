@@ -11,10 +11,10 @@ use rekindle_worker::typed::{Connection, DeserializeOwned, Error, Failure, Mode,
 
 /// A receives `add(Operands)`, `sub(Operands)`, `mul(Operands)` or 2 others from C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveAddOrOther(Connection);
 
-/// What may come in [`ReceiveAddOrOther`].
+/// The messages that can arrive in [`ReceiveAddOrOther`].
 #[derive(Debug)]
 pub enum AddOrOther {
     /// `add(Operands)` from C.
@@ -62,7 +62,7 @@ impl ReceiveAddOrOther {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -70,7 +70,7 @@ impl ReceiveAddOrOther {
 
 /// A sends `value(Number)` to C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendValue(Connection);
 
 impl SendValue {
@@ -80,7 +80,7 @@ impl SendValue {
         Ok(ReceiveAddOrOther(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -88,7 +88,7 @@ impl SendValue {
 
 /// A sends `value(Number)` or `undefined()` to C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendValueOrUndefined(Connection);
 
 impl SendValueOrUndefined {
@@ -104,7 +104,7 @@ impl SendValueOrUndefined {
         Ok(ReceiveAddOrOther(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -112,7 +112,7 @@ impl SendValueOrUndefined {
 
 /// A sends `bye()` to C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendBye(Connection);
 
 impl SendBye {
@@ -122,7 +122,7 @@ impl SendBye {
         Ok(End(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -130,17 +130,17 @@ impl SendBye {
 
 /// The role is done.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct End(Connection);
 
 impl End {
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
 }
 
-/// Where a handler may leave the role.
+/// The states that a handler may return.
 #[derive(Debug)]
 pub enum State {
     ReceiveAddOrOther(ReceiveAddOrOther),
@@ -162,18 +162,18 @@ impl From<End> for State {
 /// A worker, with a handler for each state in which a process may begin: the start and the borders
 /// of the protocol.
 pub trait Role {
-    /// What is saved before handlers, and given to the next process after a crash.
+    /// The state that is saved before each handler and restored after a crash.
     type Saved: Serialize + DeserializeOwned;
 
-    /// Where the worker keeps it.
+    /// Returns that state.
     fn saved(&mut self) -> &mut Self::Saved;
 
-    /// Goes on where A receives `add(Operands)`, `sub(Operands)`, `mul(Operands)` or 2 others from
-    /// C.
+    /// Continues where A receives `add(Operands)`, `sub(Operands)`, `mul(Operands)` or 2 others
+    /// from C.
     fn receive_add_or_other(&mut self, at: ReceiveAddOrOther) -> Result<State, Failure>;
 }
 
-/// Plays the role to its end.
+/// Runs the role to its end.
 pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     at.check_mode(Mode::Replay)?;
     at.restore(role.saved())?;
@@ -189,7 +189,7 @@ pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     }
 }
 
-/// Where this process begins.
+/// The state in which this process starts.
 fn begin(at: Connection) -> Result<State, Error> {
     match at.state() {
         "5|7|9|11|14" => Ok(ReceiveAddOrOther(at).into()),

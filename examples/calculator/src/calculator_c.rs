@@ -11,7 +11,7 @@ use rekindle_worker::typed::{Connection, Error, Failure, Mode};
 
 /// C sends `constants()` to K.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendConstants(Connection);
 
 impl SendConstants {
@@ -21,7 +21,7 @@ impl SendConstants {
         Ok(ReceivePi(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -29,7 +29,7 @@ impl SendConstants {
 
 /// C receives `pi(Number)` from K.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceivePi(Connection);
 
 impl ReceivePi {
@@ -46,7 +46,7 @@ impl ReceivePi {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -54,7 +54,7 @@ impl ReceivePi {
 
 /// C receives `e(Number)` from K.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveE(Connection);
 
 impl ReceiveE {
@@ -71,7 +71,7 @@ impl ReceiveE {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -79,7 +79,7 @@ impl ReceiveE {
 
 /// C receives `phi(Number)` from K.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceivePhi(Connection);
 
 impl ReceivePhi {
@@ -96,7 +96,7 @@ impl ReceivePhi {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -104,7 +104,7 @@ impl ReceivePhi {
 
 /// C sends `add(Operands)`, `sub(Operands)`, `mul(Operands)` or 2 others to A.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendAddOrOther(Connection);
 
 impl SendAddOrOther {
@@ -138,7 +138,7 @@ impl SendAddOrOther {
         Ok(ReceiveBye(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -146,7 +146,7 @@ impl SendAddOrOther {
 
 /// C receives `value(Number)` from A.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveValue(Connection);
 
 impl ReceiveValue {
@@ -163,7 +163,7 @@ impl ReceiveValue {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -171,10 +171,10 @@ impl ReceiveValue {
 
 /// C receives `value(Number)` or `undefined()` from A.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveValueOrUndefined(Connection);
 
-/// What may come in [`ReceiveValueOrUndefined`].
+/// The messages that can arrive in [`ReceiveValueOrUndefined`].
 #[derive(Debug)]
 pub enum ValueOrUndefined {
     /// `value(Number)` from A.
@@ -201,7 +201,7 @@ impl ReceiveValueOrUndefined {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -209,7 +209,7 @@ impl ReceiveValueOrUndefined {
 
 /// C receives `bye()` from A.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveBye(Connection);
 
 impl ReceiveBye {
@@ -225,7 +225,7 @@ impl ReceiveBye {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -233,17 +233,17 @@ impl ReceiveBye {
 
 /// The role is done.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct End(Connection);
 
 impl End {
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
 }
 
-/// Where a handler may leave the role.
+/// The states that a handler may return.
 #[derive(Debug)]
 pub enum State {
     SendConstants(SendConstants),
@@ -264,11 +264,11 @@ impl From<End> for State {
 
 /// A worker. Each process begins at the start of the protocol.
 pub trait Role {
-    /// Goes on where C sends `constants()` to K.
+    /// Continues where C sends `constants()` to K.
     fn send_constants(&mut self, at: SendConstants) -> Result<State, Failure>;
 }
 
-/// Plays the role to its end.
+/// Runs the role to its end.
 pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     at.check_mode(Mode::Restart)?;
     let mut state = begin(at)?;
@@ -280,7 +280,7 @@ pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     }
 }
 
-/// Where this process begins.
+/// The state in which this process starts.
 fn begin(at: Connection) -> Result<State, Error> {
     match at.state() {
         "1" => Ok(SendConstants(at).into()),

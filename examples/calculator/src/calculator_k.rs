@@ -11,7 +11,7 @@ use rekindle_worker::typed::{Connection, Error, Failure, Mode};
 
 /// K receives `constants()` from C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveConstants(Connection);
 
 impl ReceiveConstants {
@@ -27,7 +27,7 @@ impl ReceiveConstants {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -35,7 +35,7 @@ impl ReceiveConstants {
 
 /// K sends `pi(Number)` to C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendPi(Connection);
 
 impl SendPi {
@@ -45,7 +45,7 @@ impl SendPi {
         Ok(SendE(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -53,7 +53,7 @@ impl SendPi {
 
 /// K sends `e(Number)` to C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendE(Connection);
 
 impl SendE {
@@ -63,7 +63,7 @@ impl SendE {
         Ok(SendPhi(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -71,7 +71,7 @@ impl SendE {
 
 /// K sends `phi(Number)` to C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendPhi(Connection);
 
 impl SendPhi {
@@ -81,7 +81,7 @@ impl SendPhi {
         Ok(End(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -89,17 +89,17 @@ impl SendPhi {
 
 /// The role is done.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct End(Connection);
 
 impl End {
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
 }
 
-/// Where a handler may leave the role.
+/// The states that a handler may return.
 #[derive(Debug)]
 pub enum State {
     ReceiveConstants(ReceiveConstants),
@@ -139,22 +139,22 @@ impl From<End> for State {
     }
 }
 
-/// A worker, with a handler for each state: a process may begin in any.
+/// A worker, with a handler for each state in which a process may start.
 pub trait Role {
-    /// Goes on where K receives `constants()` from C.
+    /// Continues where K receives `constants()` from C.
     fn receive_constants(&mut self, at: ReceiveConstants) -> Result<State, Failure>;
 
-    /// Goes on where K sends `pi(Number)` to C.
+    /// Continues where K sends `pi(Number)` to C.
     fn send_pi(&mut self, at: SendPi) -> Result<State, Failure>;
 
-    /// Goes on where K sends `e(Number)` to C.
+    /// Continues where K sends `e(Number)` to C.
     fn send_e(&mut self, at: SendE) -> Result<State, Failure>;
 
-    /// Goes on where K sends `phi(Number)` to C.
+    /// Continues where K sends `phi(Number)` to C.
     fn send_phi(&mut self, at: SendPhi) -> Result<State, Failure>;
 }
 
-/// Plays the role to its end.
+/// Runs the role to its end.
 pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     at.check_mode(Mode::Stateless)?;
     let mut state = begin(at)?;
@@ -169,7 +169,7 @@ pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     }
 }
 
-/// Where this process begins.
+/// The state in which this process starts.
 fn begin(at: Connection) -> Result<State, Error> {
     match at.state() {
         "1" => Ok(ReceiveConstants(at).into()),

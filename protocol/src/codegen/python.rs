@@ -85,7 +85,7 @@ fn message_class(code: &mut Code, message: &Message<'_>) {
         code.line(1, &format!("{name}: {}", given(shape)));
     }
     code.line(1, "then: Then");
-    code.line(1, "\"\"\"The state after it.\"\"\"");
+    code.line(1, "\"\"\"The next state.\"\"\"");
 }
 
 fn state_class(code: &mut Code, model: &Model<'_>, place: &Place<'_>) {
@@ -162,7 +162,7 @@ fn unions(code: &mut Code, model: &Model<'_>) {
     let rests = model.handlers().map(|(place, _)| place.class.clone()).chain(model.ends.then(|| END.to_owned()));
     let rests: Vec<String> = rests.collect();
     code.bracketed(0, &Bracketed { head: "State = Union[", items: &rests, tail: "]" });
-    code.line(0, "\"\"\"Where a handler may leave the role.\"\"\"");
+    code.line(0, "\"\"\"The states that a handler may return.\"\"\"");
 }
 
 fn role_class(code: &mut Code, model: &Model<'_>) {
@@ -172,7 +172,7 @@ fn role_class(code: &mut Code, model: &Model<'_>) {
             "A worker, with a handler for each state in which a process may begin: the start and the borders of the \
              protocol. `state` is saved before them."
         }
-        Mode::Stateless => "A worker, with a handler for each state: a process may begin in any.",
+        Mode::Stateless => "A worker, with a handler for each state in which a process may start.",
     };
     class(code, &[], "Role(typed.Role)", text);
     code.lines(1, &format!("\nmode = \"{}\"", model.mode_name()));
@@ -183,7 +183,7 @@ fn role_class(code: &mut Code, model: &Model<'_>) {
         code.line(1, "@abstractmethod");
         let parameters = ["self".to_owned(), format!("at: {}", place.class)];
         code.bracketed(1, &Bracketed { head: &format!("def {handler}("), items: &parameters, tail: ") -> State:" });
-        docstring(code, 2, &format!("Goes on where {} {}.", model.role, model.describe(place)));
+        docstring(code, 2, &format!("Continues where {} {}.", model.role, model.describe(place)));
     }
 }
 

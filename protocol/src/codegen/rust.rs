@@ -73,7 +73,7 @@ fn token(code: &mut Code, name: &str, text: &str) {
     code.line(0, "");
     code.prose(0, "/// ", text);
     code.line(0, "#[derive(Debug)]");
-    code.line(0, "#[must_use = \"a handler goes on with it or returns it\"]");
+    code.line(0, "#[must_use = \"a handler must continue from this state or return it\"]");
     code.line(0, &format!("pub struct {name}(Connection);"));
 }
 
@@ -97,14 +97,14 @@ fn state(code: &mut Code, model: &Model<'_>, place: &Place<'_>) {
 }
 
 fn connection(code: &mut Code) {
-    code.line(1, "/// The connection, for what is no event.");
+    code.line(1, "/// The connection, for steps, outputs and other calls.");
     code.lines(1, "pub fn connection(&mut self) -> &mut Connection {\n    &mut self.0\n}");
 }
 
 /// The enum of what may come.
 fn received(code: &mut Code, model: &Model<'_>, place: &Place<'_>, union: &str) {
     code.line(0, "");
-    code.prose(0, "/// ", &format!("What may come in [`{}`].", place.class));
+    code.prose(0, "/// ", &format!("The messages that can arrive in [`{}`].", place.class));
     code.line(0, "#[derive(Debug)]");
     code.line(0, &format!("pub enum {union} {{"));
     for (message, then) in model.events(place, Direction::Receive) {
@@ -218,7 +218,7 @@ fn arm(code: &mut Code, depth: usize, pattern: &str, value: &str) {
 
 /// The enum of the states in which a handler may leave the role.
 fn rests(code: &mut Code, model: &Model<'_>) {
-    code.lines(0, "\n/// Where a handler may leave the role.\n#[derive(Debug)]\npub enum State {");
+    code.lines(0, "\n/// The states that a handler may return.\n#[derive(Debug)]\npub enum State {");
     let classes: Vec<&str> = rest_classes(model).collect();
     for class in &classes {
         code.line(1, &format!("{class}({class}),"));
@@ -244,20 +244,20 @@ fn role(code: &mut Code, model: &Model<'_>) {
             "A worker, with a handler for each state in which a process may begin: the start and the borders of the \
              protocol."
         }
-        Mode::Stateless => "A worker, with a handler for each state: a process may begin in any.",
+        Mode::Stateless => "A worker, with a handler for each state in which a process may start.",
     };
     code.prose(0, "/// ", text);
     code.line(0, "pub trait Role {");
     if saves(model) {
-        code.line(1, "/// What is saved before handlers, and given to the next process after a crash.");
-        code.lines(1, "type Saved: Serialize + DeserializeOwned;\n\n/// Where the worker keeps it.");
+        code.line(1, "/// The state that is saved before each handler and restored after a crash.");
+        code.lines(1, "type Saved: Serialize + DeserializeOwned;\n\n/// Returns that state.");
         code.line(1, "fn saved(&mut self) -> &mut Self::Saved;");
     }
     for (index, (place, handler)) in model.handlers().enumerate() {
         if index > 0 || saves(model) {
             code.line(0, "");
         }
-        code.prose(1, "/// ", &format!("Goes on where {} {}.", model.role, model.describe(place)));
+        code.prose(1, "/// ", &format!("Continues where {} {}.", model.role, model.describe(place)));
         let class = &place.class;
         let (short, gives) = (format!("fn {handler}(&mut self, at: {class})"), "-> Result<State, Failure>;");
         let whole = format!("{short} {gives}");
@@ -277,7 +277,7 @@ fn role(code: &mut Code, model: &Model<'_>) {
 }
 
 fn play(code: &mut Code, model: &Model<'_>) {
-    code.lines(0, "\n/// Plays the role to its end.");
+    code.lines(0, "\n/// Runs the role to its end.");
     code.line(0, "pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {");
     let mode = match model.mode {
         Mode::Restart => "Restart",
@@ -306,7 +306,7 @@ fn play(code: &mut Code, model: &Model<'_>) {
     }
     code.lines(
         0,
-        "        };\n    }\n}\n\n/// Where this process begins.\nfn begin(at: Connection) -> Result<State, Error> {",
+        "        };\n    }\n}\n\n/// The state in which this process starts.\nfn begin(at: Connection) -> Result<State, Error> {",
     );
     code.line(1, "match at.state() {");
     let names = model.handlers().map(|(place, _)| place.name).chain(model.ends.then_some("end"));

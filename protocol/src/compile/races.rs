@@ -46,7 +46,7 @@ impl Races<'_> {
                 };
                 if !machine.steps(step.to).is_empty() && fork.lanes.iter().any(is_open) {
                     let name = self.projector.name();
-                    let message = format!("`{name}` cannot tell when a part of this `par` is over");
+                    let message = format!("`{name}` cannot tell when a part of this `par` has ended");
                     let finding = Diagnostic::new(Code::UnfinishedRole, fork.span, message);
                     return Err(finding.hint(format!("send `{name}` a last message in every branch of the part")));
                 }

@@ -22,7 +22,7 @@ class UnnamedFromType(Generic[Then]):
     """`()` from Type."""
 
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -33,7 +33,7 @@ class UnnamedFromSelf(Generic[Then]):
     then_: Any
     none: Any
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ class SendImport(Generic[Then]):
     """`SendImport()` from 2nd."""
 
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,7 @@ class StateMessage(Generic[Then]):
     """`State()` from 2nd."""
 
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -58,7 +58,7 @@ class EndMessage(Generic[Then]):
 
     elements: List[Any]
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @final
@@ -350,7 +350,7 @@ class End(typed.End):
 
 
 State = Union[SendImportToType, End]
-"""Where a handler may leave the role."""
+"""The states that a handler may return."""
 
 
 class Role(typed.Role):
@@ -363,4 +363,4 @@ class Role(typed.Role):
 
     @abstractmethod
     def send_import_to_type(self, at: SendImportToType) -> State:
-        """Goes on where type sends `import()` to Type."""
+        """Continues where type sends `import()` to Type."""

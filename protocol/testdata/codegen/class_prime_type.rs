@@ -11,7 +11,7 @@ use rekindle_worker::typed::{Connection, Error, Failure, Mode, Serialize, Value}
 
 /// type sends `import()` to Type.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendImportToType(Connection);
 
 impl SendImportToType {
@@ -21,7 +21,7 @@ impl SendImportToType {
         Ok(SendImportToSelf(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -29,7 +29,7 @@ impl SendImportToType {
 
 /// type sends `import(int, int)` to self.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendImportToSelf(Connection);
 
 impl SendImportToSelf {
@@ -43,7 +43,7 @@ impl SendImportToSelf {
         Ok(ReceiveUnnamedFromType(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -51,7 +51,7 @@ impl SendImportToSelf {
 
 /// type receives `()` from Type.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveUnnamedFromType(Connection);
 
 impl ReceiveUnnamedFromType {
@@ -67,7 +67,7 @@ impl ReceiveUnnamedFromType {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -75,7 +75,7 @@ impl ReceiveUnnamedFromType {
 
 /// type receives `(from, then, None)` from self.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveUnnamedFromSelf(Connection);
 
 impl ReceiveUnnamedFromSelf {
@@ -92,7 +92,7 @@ impl ReceiveUnnamedFromSelf {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -100,7 +100,7 @@ impl ReceiveUnnamedFromSelf {
 
 /// type sends `None(type)`, `none(match)`, `True(self)` or 2 others to Type.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendNoneOrOther(Connection);
 
 impl SendNoneOrOther {
@@ -145,7 +145,7 @@ impl SendNoneOrOther {
         Ok(SendTheNameOfThisMessageIsSoLongThToSelf(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -153,7 +153,7 @@ impl SendNoneOrOther {
 
 /// type sends `2x(2y)` to self.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct Send2x(Connection);
 
 impl Send2x {
@@ -163,7 +163,7 @@ impl Send2x {
         Ok(SendEnd(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -171,7 +171,7 @@ impl Send2x {
 
 /// type sends `2x'(2y)` to self.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct Send2xPrime(Connection);
 
 impl Send2xPrime {
@@ -181,7 +181,7 @@ impl Send2xPrime {
         Ok(SendState(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -189,7 +189,7 @@ impl Send2xPrime {
 
 /// type sends `2X(2y)` to self.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct Send2X(Connection);
 
 impl Send2X {
@@ -199,7 +199,7 @@ impl Send2X {
         Ok(SendRole(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -207,7 +207,7 @@ impl Send2X {
 
 /// type sends `__(2y)` to self.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendUnnamedToSelf(Connection);
 
 impl SendUnnamedToSelf {
@@ -217,7 +217,7 @@ impl SendUnnamedToSelf {
         Ok(SendThen(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -225,7 +225,7 @@ impl SendUnnamedToSelf {
 
 /// type sends `theNameOfThisMessageIsSoLongThatNoLineHasRoomForItAndOthers(T)` to self.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendTheNameOfThisMessageIsSoLongThToSelf(Connection);
 
 impl SendTheNameOfThisMessageIsSoLongThToSelf {
@@ -243,7 +243,7 @@ impl SendTheNameOfThisMessageIsSoLongThToSelf {
         Ok(SendTheNameOfThisMessageIsSoLongThTo2nd(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -251,7 +251,7 @@ impl SendTheNameOfThisMessageIsSoLongThToSelf {
 
 /// type sends `end()` to 2nd.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendEnd(Connection);
 
 impl SendEnd {
@@ -261,7 +261,7 @@ impl SendEnd {
         Ok(ReceiveSendImport(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -269,7 +269,7 @@ impl SendEnd {
 
 /// type sends `state()` to 2nd.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendState(Connection);
 
 impl SendState {
@@ -279,7 +279,7 @@ impl SendState {
         Ok(ReceiveSendImport(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -287,7 +287,7 @@ impl SendState {
 
 /// type sends `role()` to 2nd.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendRole(Connection);
 
 impl SendRole {
@@ -297,7 +297,7 @@ impl SendRole {
         Ok(ReceiveSendImport(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -305,7 +305,7 @@ impl SendRole {
 
 /// type sends `then()` to 2nd.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendThen(Connection);
 
 impl SendThen {
@@ -315,7 +315,7 @@ impl SendThen {
         Ok(ReceiveSendImport(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -325,7 +325,7 @@ impl SendThen {
 /// `theNameOfThisMessageIsSoLongThatNoLineHasRoomForItAndOthers(TheNameOfThisTypeIsSoLongThatNoLineHasRoomForItAndOthers,
 /// T)` to 2nd.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendTheNameOfThisMessageIsSoLongThTo2nd(Connection);
 
 impl SendTheNameOfThisMessageIsSoLongThTo2nd {
@@ -346,7 +346,7 @@ impl SendTheNameOfThisMessageIsSoLongThTo2nd {
         Ok(ReceiveSendImport(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -354,7 +354,7 @@ impl SendTheNameOfThisMessageIsSoLongThTo2nd {
 
 /// type receives `SendImport()` from 2nd.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveSendImport(Connection);
 
 impl ReceiveSendImport {
@@ -370,7 +370,7 @@ impl ReceiveSendImport {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -378,7 +378,7 @@ impl ReceiveSendImport {
 
 /// type receives `State()` from 2nd.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveStateMessage(Connection);
 
 impl ReceiveStateMessage {
@@ -394,7 +394,7 @@ impl ReceiveStateMessage {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -402,7 +402,7 @@ impl ReceiveStateMessage {
 
 /// type receives `End(a, b, c, d, e, f, g, h, i, j, k, l, m, n, o, p, q, r)` from 2nd.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveEndMessage(Connection);
 
 impl ReceiveEndMessage {
@@ -419,7 +419,7 @@ impl ReceiveEndMessage {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -427,17 +427,17 @@ impl ReceiveEndMessage {
 
 /// The role is done.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct End(Connection);
 
 impl End {
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
 }
 
-/// Where a handler may leave the role.
+/// The states that a handler may return.
 #[derive(Debug)]
 pub enum State {
     SendImportToType(SendImportToType),
@@ -458,11 +458,11 @@ impl From<End> for State {
 
 /// A worker. Each process begins at the start of the protocol.
 pub trait Role {
-    /// Goes on where type sends `import()` to Type.
+    /// Continues where type sends `import()` to Type.
     fn send_import_to_type(&mut self, at: SendImportToType) -> Result<State, Failure>;
 }
 
-/// Plays the role to its end.
+/// Runs the role to its end.
 pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     at.check_mode(Mode::Restart)?;
     let mut state = begin(at)?;
@@ -474,7 +474,7 @@ pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     }
 }
 
-/// Where this process begins.
+/// The state in which this process starts.
 fn begin(at: Connection) -> Result<State, Error> {
     match at.state() {
         "1" => Ok(SendImportToType(at).into()),

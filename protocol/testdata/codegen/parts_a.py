@@ -22,7 +22,7 @@ class Tick(Generic[Then]):
     """`tick()` from C."""
 
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -31,7 +31,7 @@ class Answer(Generic[Then]):
 
     value: str
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -39,7 +39,7 @@ class Left(Generic[Then]):
     """`left()` from B."""
 
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -47,7 +47,7 @@ class Right(Generic[Then]):
     """`right()` from C."""
 
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @final
@@ -218,7 +218,7 @@ class End(typed.End):
 AnswerOrTick = Union[Answer[ReceiveTick], Tick[SendTockOrReceiveAnswer]]
 LeftOrRight = Union[Left[ReceiveRight], Right[ReceiveLeft]]
 State = Union[SendQuestionOrReceiveTick, ReceiveLeftOrRight, End]
-"""Where a handler may leave the role."""
+"""The states that a handler may return."""
 
 
 class Role(typed.Role):
@@ -237,10 +237,10 @@ class Role(typed.Role):
         self,
         at: SendQuestionOrReceiveTick,
     ) -> State:
-        """Goes on where A sends `question(string)` to B, or receives `tick()`
-        from C.
+        """Continues where A sends `question(string)` to B, or receives
+        `tick()` from C.
         """
 
     @abstractmethod
     def receive_left_or_right(self, at: ReceiveLeftOrRight) -> State:
-        """Goes on where A receives `left()` from B, or `right()` from C."""
+        """Continues where A receives `left()` from B, or `right()` from C."""

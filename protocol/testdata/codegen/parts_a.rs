@@ -11,7 +11,7 @@ use rekindle_worker::typed::{Connection, DeserializeOwned, Error, Failure, Mode,
 
 /// A sends `question(string)` to B, or receives `tick()` from C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendQuestionOrReceiveTick(Connection);
 
 impl SendQuestionOrReceiveTick {
@@ -33,7 +33,7 @@ impl SendQuestionOrReceiveTick {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -41,10 +41,10 @@ impl SendQuestionOrReceiveTick {
 
 /// A receives `answer(string)` from B, or `tick()` from C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveAnswerOrTick(Connection);
 
-/// What may come in [`ReceiveAnswerOrTick`].
+/// The messages that can arrive in [`ReceiveAnswerOrTick`].
 #[derive(Debug)]
 pub enum AnswerOrTick {
     /// `answer(string)` from B.
@@ -71,7 +71,7 @@ impl ReceiveAnswerOrTick {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -79,7 +79,7 @@ impl ReceiveAnswerOrTick {
 
 /// A sends `question(string)` to B, or `tock()` to C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendQuestionOrTock(Connection);
 
 impl SendQuestionOrTock {
@@ -95,7 +95,7 @@ impl SendQuestionOrTock {
         Ok(SendQuestion(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -103,7 +103,7 @@ impl SendQuestionOrTock {
 
 /// A receives `tick()` from C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveTick(Connection);
 
 impl ReceiveTick {
@@ -119,7 +119,7 @@ impl ReceiveTick {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -127,7 +127,7 @@ impl ReceiveTick {
 
 /// A sends `tock()` to C, or receives `answer(string)` from B.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendTockOrReceiveAnswer(Connection);
 
 impl SendTockOrReceiveAnswer {
@@ -150,7 +150,7 @@ impl SendTockOrReceiveAnswer {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -158,7 +158,7 @@ impl SendTockOrReceiveAnswer {
 
 /// A sends `question(string)` to B.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendQuestion(Connection);
 
 impl SendQuestion {
@@ -168,7 +168,7 @@ impl SendQuestion {
         Ok(ReceiveAnswer(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -176,7 +176,7 @@ impl SendQuestion {
 
 /// A sends `tock()` to C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendTock(Connection);
 
 impl SendTock {
@@ -186,7 +186,7 @@ impl SendTock {
         Ok(ReceiveLeftOrRight(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -194,7 +194,7 @@ impl SendTock {
 
 /// A receives `answer(string)` from B.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveAnswer(Connection);
 
 impl ReceiveAnswer {
@@ -211,7 +211,7 @@ impl ReceiveAnswer {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -219,10 +219,10 @@ impl ReceiveAnswer {
 
 /// A receives `left()` from B, or `right()` from C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveLeftOrRight(Connection);
 
-/// What may come in [`ReceiveLeftOrRight`].
+/// The messages that can arrive in [`ReceiveLeftOrRight`].
 #[derive(Debug)]
 pub enum LeftOrRight {
     /// `left()` from B.
@@ -248,7 +248,7 @@ impl ReceiveLeftOrRight {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -256,7 +256,7 @@ impl ReceiveLeftOrRight {
 
 /// A receives `right()` from C.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveRight(Connection);
 
 impl ReceiveRight {
@@ -272,7 +272,7 @@ impl ReceiveRight {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -280,7 +280,7 @@ impl ReceiveRight {
 
 /// A receives `left()` from B.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveLeft(Connection);
 
 impl ReceiveLeft {
@@ -296,7 +296,7 @@ impl ReceiveLeft {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -304,17 +304,17 @@ impl ReceiveLeft {
 
 /// The role is done.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct End(Connection);
 
 impl End {
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
 }
 
-/// Where a handler may leave the role.
+/// The states that a handler may return.
 #[derive(Debug)]
 pub enum State {
     SendQuestionOrReceiveTick(SendQuestionOrReceiveTick),
@@ -343,23 +343,23 @@ impl From<End> for State {
 /// A worker, with a handler for each state in which a process may begin: the start and the borders
 /// of the protocol.
 pub trait Role {
-    /// What is saved before handlers, and given to the next process after a crash.
+    /// The state that is saved before each handler and restored after a crash.
     type Saved: Serialize + DeserializeOwned;
 
-    /// Where the worker keeps it.
+    /// Returns that state.
     fn saved(&mut self) -> &mut Self::Saved;
 
-    /// Goes on where A sends `question(string)` to B, or receives `tick()` from C.
+    /// Continues where A sends `question(string)` to B, or receives `tick()` from C.
     fn send_question_or_receive_tick(
         &mut self,
         at: SendQuestionOrReceiveTick,
     ) -> Result<State, Failure>;
 
-    /// Goes on where A receives `left()` from B, or `right()` from C.
+    /// Continues where A receives `left()` from B, or `right()` from C.
     fn receive_left_or_right(&mut self, at: ReceiveLeftOrRight) -> Result<State, Failure>;
 }
 
-/// Plays the role to its end.
+/// Runs the role to its end.
 pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     at.check_mode(Mode::Replay)?;
     at.restore(role.saved())?;
@@ -379,7 +379,7 @@ pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     }
 }
 
-/// Where this process begins.
+/// The state in which this process starts.
 fn begin(at: Connection) -> Result<State, Error> {
     match at.state() {
         "1|3" => Ok(SendQuestionOrReceiveTick(at).into()),

@@ -23,7 +23,7 @@ class Price(Generic[Then]):
 
     amount: float
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -31,7 +31,7 @@ class SoldOut(Generic[Then]):
     """`sold_out()` from Seller."""
 
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -40,7 +40,7 @@ class Sent(Generic[Then]):
 
     parcels: Dict[str, List[str]]
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @final
@@ -94,7 +94,7 @@ class End(typed.End):
 
 PriceOrSoldOut = Union[Price[SendOrderOrPay], SoldOut[SendOrderOrPay]]
 State = Union[SendOrderOrPay, End]
-"""Where a handler may leave the role."""
+"""The states that a handler may return."""
 
 
 class Role(typed.Role):
@@ -109,6 +109,6 @@ class Role(typed.Role):
 
     @abstractmethod
     def send_order_or_pay(self, at: SendOrderOrPay) -> State:
-        """Goes on where Customer sends `order(Item)` or `pay(Amount, Account)`
-        to Seller.
+        """Continues where Customer sends `order(Item)` or `pay(Amount,
+        Account)` to Seller.
         """

@@ -11,7 +11,7 @@ use rekindle_worker::typed::{Connection, DeserializeOwned, Error, Failure, Mode,
 
 /// Customer sends `order(Item)` or `pay(Amount, Account)` to Seller.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendOrderOrPay(Connection);
 
 impl SendOrderOrPay {
@@ -27,7 +27,7 @@ impl SendOrderOrPay {
         Ok(ReceiveSent(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -35,10 +35,10 @@ impl SendOrderOrPay {
 
 /// Customer receives `price(Amount)` or `sold_out()` from Seller.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceivePriceOrSoldOut(Connection);
 
-/// What may come in [`ReceivePriceOrSoldOut`].
+/// The messages that can arrive in [`ReceivePriceOrSoldOut`].
 #[derive(Debug)]
 pub enum PriceOrSoldOut {
     /// `price(Amount)` from Seller.
@@ -65,7 +65,7 @@ impl ReceivePriceOrSoldOut {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -73,7 +73,7 @@ impl ReceivePriceOrSoldOut {
 
 /// Customer receives `sent(Parcels)` from Seller.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveSent(Connection);
 
 impl ReceiveSent {
@@ -90,7 +90,7 @@ impl ReceiveSent {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -98,17 +98,17 @@ impl ReceiveSent {
 
 /// The role is done.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct End(Connection);
 
 impl End {
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
 }
 
-/// Where a handler may leave the role.
+/// The states that a handler may return.
 #[derive(Debug)]
 pub enum State {
     SendOrderOrPay(SendOrderOrPay),
@@ -130,17 +130,17 @@ impl From<End> for State {
 /// A worker, with a handler for each state in which a process may begin: the start and the borders
 /// of the protocol.
 pub trait Role {
-    /// What is saved before handlers, and given to the next process after a crash.
+    /// The state that is saved before each handler and restored after a crash.
     type Saved: Serialize + DeserializeOwned;
 
-    /// Where the worker keeps it.
+    /// Returns that state.
     fn saved(&mut self) -> &mut Self::Saved;
 
-    /// Goes on where Customer sends `order(Item)` or `pay(Amount, Account)` to Seller.
+    /// Continues where Customer sends `order(Item)` or `pay(Amount, Account)` to Seller.
     fn send_order_or_pay(&mut self, at: SendOrderOrPay) -> Result<State, Failure>;
 }
 
-/// Plays the role to its end.
+/// Runs the role to its end.
 pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     at.check_mode(Mode::Checkpoint)?;
     at.restore(role.saved())?;
@@ -156,7 +156,7 @@ pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     }
 }
 
-/// Where this process begins.
+/// The state in which this process starts.
 fn begin(at: Connection) -> Result<State, Error> {
     match at.state() {
         "1|4" => Ok(SendOrderOrPay(at).into()),

@@ -23,7 +23,7 @@ class Order(Generic[Then]):
 
     item: float
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @dataclass(frozen=True)
@@ -33,7 +33,7 @@ class Pay(Generic[Then]):
     amount: float
     account: Any
     then: Then
-    """The state after it."""
+    """The next state."""
 
 
 @final
@@ -103,11 +103,11 @@ State = Union[
     SendSent,
     End,
 ]
-"""Where a handler may leave the role."""
+"""The states that a handler may return."""
 
 
 class Role(typed.Role):
-    """A worker, with a handler for each state: a process may begin in any."""
+    """A worker, with a handler for each state in which a process may start."""
 
     mode = "stateless"
     handlers = {
@@ -119,20 +119,20 @@ class Role(typed.Role):
 
     @abstractmethod
     def receive_order_or_pay(self, at: ReceiveOrderOrPay) -> State:
-        """Goes on where Seller receives `order(Item)` or `pay(Amount,
+        """Continues where Seller receives `order(Item)` or `pay(Amount,
         Account)` from Customer.
         """
 
     @abstractmethod
     def send_price_or_sold_out(self, at: SendPriceOrSoldOut) -> State:
-        """Goes on where Seller sends `price(Amount)` or `sold_out()` to
+        """Continues where Seller sends `price(Amount)` or `sold_out()` to
         Customer.
         """
 
     @abstractmethod
     def send_transfer(self, at: SendTransfer) -> State:
-        """Goes on where Seller sends `transfer(Amount)` to Bank."""
+        """Continues where Seller sends `transfer(Amount)` to Bank."""
 
     @abstractmethod
     def send_sent(self, at: SendSent) -> State:
-        """Goes on where Seller sends `sent(Parcels)` to Customer."""
+        """Continues where Seller sends `sent(Parcels)` to Customer."""

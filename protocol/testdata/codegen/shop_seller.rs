@@ -11,10 +11,10 @@ use rekindle_worker::typed::{Connection, Error, Failure, Mode, Value};
 
 /// Seller receives `order(Item)` or `pay(Amount, Account)` from Customer.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct ReceiveOrderOrPay(Connection);
 
-/// What may come in [`ReceiveOrderOrPay`].
+/// The messages that can arrive in [`ReceiveOrderOrPay`].
 #[derive(Debug)]
 pub enum OrderOrPay {
     /// `order(Item)` from Customer.
@@ -42,7 +42,7 @@ impl ReceiveOrderOrPay {
         }
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -50,7 +50,7 @@ impl ReceiveOrderOrPay {
 
 /// Seller sends `price(Amount)` or `sold_out()` to Customer.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendPriceOrSoldOut(Connection);
 
 impl SendPriceOrSoldOut {
@@ -66,7 +66,7 @@ impl SendPriceOrSoldOut {
         Ok(ReceiveOrderOrPay(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -74,7 +74,7 @@ impl SendPriceOrSoldOut {
 
 /// Seller sends `transfer(Amount)` to Bank.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendTransfer(Connection);
 
 impl SendTransfer {
@@ -84,7 +84,7 @@ impl SendTransfer {
         Ok(SendSent(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -92,7 +92,7 @@ impl SendTransfer {
 
 /// Seller sends `sent(Parcels)` to Customer.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct SendSent(Connection);
 
 impl SendSent {
@@ -105,7 +105,7 @@ impl SendSent {
         Ok(End(at))
     }
 
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
@@ -113,17 +113,17 @@ impl SendSent {
 
 /// The role is done.
 #[derive(Debug)]
-#[must_use = "a handler goes on with it or returns it"]
+#[must_use = "a handler must continue from this state or return it"]
 pub struct End(Connection);
 
 impl End {
-    /// The connection, for what is no event.
+    /// The connection, for steps, outputs and other calls.
     pub fn connection(&mut self) -> &mut Connection {
         &mut self.0
     }
 }
 
-/// Where a handler may leave the role.
+/// The states that a handler may return.
 #[derive(Debug)]
 pub enum State {
     ReceiveOrderOrPay(ReceiveOrderOrPay),
@@ -163,22 +163,22 @@ impl From<End> for State {
     }
 }
 
-/// A worker, with a handler for each state: a process may begin in any.
+/// A worker, with a handler for each state in which a process may start.
 pub trait Role {
-    /// Goes on where Seller receives `order(Item)` or `pay(Amount, Account)` from Customer.
+    /// Continues where Seller receives `order(Item)` or `pay(Amount, Account)` from Customer.
     fn receive_order_or_pay(&mut self, at: ReceiveOrderOrPay) -> Result<State, Failure>;
 
-    /// Goes on where Seller sends `price(Amount)` or `sold_out()` to Customer.
+    /// Continues where Seller sends `price(Amount)` or `sold_out()` to Customer.
     fn send_price_or_sold_out(&mut self, at: SendPriceOrSoldOut) -> Result<State, Failure>;
 
-    /// Goes on where Seller sends `transfer(Amount)` to Bank.
+    /// Continues where Seller sends `transfer(Amount)` to Bank.
     fn send_transfer(&mut self, at: SendTransfer) -> Result<State, Failure>;
 
-    /// Goes on where Seller sends `sent(Parcels)` to Customer.
+    /// Continues where Seller sends `sent(Parcels)` to Customer.
     fn send_sent(&mut self, at: SendSent) -> Result<State, Failure>;
 }
 
-/// Plays the role to its end.
+/// Runs the role to its end.
 pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     at.check_mode(Mode::Stateless)?;
     let mut state = begin(at)?;
@@ -193,7 +193,7 @@ pub fn play(mut role: impl Role, at: Connection) -> Result<(), Failure> {
     }
 }
 
-/// Where this process begins.
+/// The state in which this process starts.
 fn begin(at: Connection) -> Result<State, Error> {
     match at.state() {
         "1|4" => Ok(ReceiveOrderOrPay(at).into()),
