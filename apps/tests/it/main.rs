@@ -6,6 +6,7 @@ mod delegates;
 mod jobs;
 mod replication;
 mod rules;
+mod seeds;
 mod simulation;
 mod spread;
 mod worker;

@@ -6,6 +6,7 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
 use rekindle_statemachine::apps::summary::Status;
 
+use crate::seeds::seeds;
 use crate::simulation::{FAULTY_COPY, simulate};
 use crate::worker::GLITCH;
 use crate::world::{self, Cluster};
@@ -34,7 +35,7 @@ fn with_voting() -> RevisionSpec {
 
 /// Returns the causes of the recoveries.
 fn explore(spec: &RevisionSpec) -> Vec<String> {
-    let seeds = 0..std::env::var("SEEDS").map_or(40, |seeds| seeds.parse().expect("a number"));
+    let seeds = seeds(40);
     let runs = seeds.map(|seed| simulate(seed, spec).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
     let (statuses, causes): (Vec<_>, Vec<_>) = runs.unzip();
     for status in [Status::Completed, Status::Cancelled] {

@@ -19,6 +19,7 @@ use rekindle_statemachine::ids::Generation;
 use crate::agent::{Agent, Workers, send_directives};
 use crate::audit;
 use crate::delegates::Delegates;
+use crate::seeds::seeds;
 use crate::worker::{GLITCH, Instance, Outside};
 use crate::world::{self, Cluster};
 
@@ -273,7 +274,7 @@ pub(crate) fn simulate(seed: u64, spec: &RevisionSpec) -> Result<(Vec<Status>, V
 #[test]
 fn orders_are_charged_once_or_compensated_whatever_fails() {
     let (spec, mut outcomes) = (world::spec(), Vec::new());
-    for seed in 0..std::env::var("SEEDS").map_or(300, |seeds| seeds.parse().expect("a number")) {
+    for seed in seeds(300) {
         outcomes.extend(run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
     }
     for status in [Status::Completed, Status::Cancelled, Status::TimedOut] {

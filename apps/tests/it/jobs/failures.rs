@@ -76,7 +76,9 @@ fn needs_repair(ctx: Ctx) -> Body {
 fn resume_repeats_a_failed_step_although_others_ended_after_it() {
     for_seeds(&solo(), needs_repair, &Value::Null, |run| {
         IS_REPAIRED.set(false);
-        assert!(run.finish_or_pause(|_| ()).is_some_and(|reason| reason.contains("the step failed")));
+        let reason = run.finish_or_pause(|_| ());
+        // The last of the failures may be an injected kill.
+        assert!(reason.as_ref().is_some_and(|it| it.contains("(failure 3 at the same place)")), "{reason:?}");
         IS_REPAIRED.set(true);
         // A fault may interrupt the repeated step, or hide from a replay that the other steps do not depend on it.
         let has_finished = (0..5).any(|_| {

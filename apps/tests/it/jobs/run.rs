@@ -19,6 +19,7 @@ use serde_json::Value;
 
 use super::sdk::{Instance, Program};
 use crate::agent::{Agent, Workers, send_directives};
+use crate::seeds::seeds;
 use crate::world::{self, Cluster};
 
 pub(super) const SESSION: &str = "job";
@@ -64,7 +65,7 @@ impl Workers for Instances {
 
 /// Calls `test` with a run for each seed. `SEEDS=N` runs more of them.
 pub(super) fn for_seeds(spec: &RevisionSpec, program: Program, input: &Value, mut test: impl FnMut(&mut Run)) {
-    for seed in 0..std::env::var("SEEDS").map_or(20, |seeds| seeds.parse().expect("a number")) {
+    for seed in seeds(20) {
         let mut run = Run::new(spec.clone(), program, input, seed);
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| test(&mut run)));
         assert!(
