@@ -10,6 +10,7 @@
 
 mod cursor;
 mod pool;
+mod stranded;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::cursor::{Cursor, Transition};
 pub use self::pool::Pool;
+pub use self::stranded::IsSilent;
 use crate::image::{Action, Edge, Image, RoleId, StateId};
 
 /// The label of the receive edge that a role takes when the sender has crashed and its messages are exhausted.
@@ -205,6 +207,11 @@ impl Participant {
     pub fn node(&self, id: StateId) -> &Node {
         static FINAL: Node = Node { edges: Vec::new(), forks: Vec::new(), fallbacks: Vec::new(), may_end: false };
         self.nodes.get(id.index()).unwrap_or(&FINAL)
+    }
+
+    /// Code cannot jump: after a branch that the runtime takes, its role must have ended or be back where it has been before.
+    pub fn code_can_continue(&self, choice: StateId, fallback: &Fallback) -> bool {
+        self.node(fallback.to).is_final() || !self.reaches(self.initial, choice, Some(fallback.to))
     }
 
     /// Whether a path leads from one node to another without passing `avoided`.

@@ -116,7 +116,34 @@ impl Context {
     /// Whether a message has come that the protocol lets the role receive now.
     pub(super) fn has_message_for(&self, track: &Track) -> bool {
         let mut transitions = track.progress.cursor.transitions(track.machine(&self.network));
-        transitions.any(|it| self.receivable(track, &self.network, it.edge.action.peer).is_some())
+        transitions.any(|it| self.news(track, &self.network, it.edge.action.peer).is_some())
+    }
+
+    /// Like [`Context::receivable`], but without a repeated `crash` that would only take the role round a loop in which nothing new
+    /// has arrived for it.
+    pub(super) fn news<'a>(&self, track: &Track, network: &'a Network, from: RoleId) -> Option<Transition<'a>> {
+        let (machine, progress) = (track.machine(network), &track.progress);
+        let has_no_news = |peer| {
+            self.next_message(track, peer).is_none()
+                && (!self.channels.is_closed(peer) || progress.crashed.contains(&peer))
+        };
+        let is_futile = |to| {
+            self.is_silent(track, from)
+                && (machine.is_stranded_at(to, &has_no_news) || progress.cursor.is_stranded(machine, &has_no_news))
+        };
+        self.receivable(track, network, from).filter(|it| !is_futile(it.edge.to))
+    }
+
+    /// Whether a role can only receive `crash` from now on. It counts as finished, as it does for the checker.
+    pub(super) fn is_stranded(&self, track: &Track) -> bool {
+        track.progress.cursor.is_stranded(track.machine(&self.network), &|peer| self.is_silent(track, peer))
+    }
+
+    /// It depends on what the role has received, so a replay gets the same answer. The channels matter if the peer has joined again.
+    fn is_silent(&self, track: &Track, peer: RoleId) -> bool {
+        track.progress.crashed.contains(&peer)
+            && self.channels.is_closed(peer)
+            && self.next_message(track, peer).is_none()
     }
 
     /// The message that a role is handling, with its sender and its number in their channel.
@@ -144,6 +171,11 @@ impl Context {
         let from = transition.edge.action.peer;
         let next = self.next_message(track, from).map(|(message, ticket)| (message.clone(), ticket));
         let discarded = track.follow(network, transition);
+        if next.is_none() {
+            track.progress.crashed.insert(from);
+        } else {
+            track.progress.crashed.remove(&from);
+        }
         for &peer in discarded.iter().chain(next.as_ref().map(|_| &from)) {
             self.channels.get_mut(peer, track.role).mark_delivered(track.progress.received.add(peer));
         }
@@ -170,7 +202,8 @@ impl Context {
     }
 
     pub(super) fn report_recovery(&mut self, role: RoleId, cause: String) {
-        let recovery = Recovery { time: self.now, cause: truncated(cause), role: Some(role) };
+        let stays_down = self.channels.is_closed(role);
+        let recovery = Recovery { time: self.now, cause: truncated(cause), role: Some(role), stays_down };
         self.reporter.push_soon(Record::Recovery(recovery), self.now);
     }
 

@@ -111,7 +111,8 @@ fn replay(track: &mut Track, network: &Network, context: &mut Context, event: &E
 
 fn receive(track: &mut Track, network: &Network, context: &mut Context) -> Option<()> {
     let transitions = track.progress.cursor.transitions(track.machine(network));
-    let transition = transitions.into_iter().find_map(|it| context.receivable(track, network, it.edge.action.peer))?;
+    let arrived = transitions.filter_map(|it| context.news(track, network, it.edge.action.peer));
+    let transition = arrived.min_by_key(|it| track.progress.crashed.contains(&it.edge.action.peer))?;
     let from = transition.edge.action.peer;
     let (message, ..) = context.receive(track, network, transition);
     context.record(track, Event::Received { from, more: false });

@@ -72,7 +72,7 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
 
     let on_failure = branches::on_failure(track, network, context);
     let mut cause = cause;
-    if track.machine(network).may_crash && charged && is_running && track.recorded().is_none() {
+    if track.machine(network).may_crash && on_failure.is_none() && charged && is_running && track.recorded().is_none() {
         role.restart_at(NEVER);
         branches::put_down(slot, context);
         cause += "; it stays down, and its peers take their `crash` branches";

@@ -103,8 +103,9 @@ impl Receiver<'_> {
         let has_several_senders = senders.len() > 1;
         let mut busy = draining::busy(self.track, self.network, self.context, &senders);
         senders.retain(|from| self.is_there(*from));
-        // Those that were received from least often come first, so that none starves.
-        senders.sort_by_key(|sender| self.track.progress.received.get(*sender));
+        // Those that were received from least often come first, so that none starves. A repeated `crash` is always there.
+        let progress = &self.track.progress;
+        senders.sort_by_key(|sender| (progress.crashed.contains(sender), progress.received.get(*sender)));
         let Some(at) = senders.first().and_then(|from| request_for(self.instance, self.network, *from)) else {
             return false;
         };
@@ -146,7 +147,16 @@ impl Receiver<'_> {
     }
 
     fn is_there(&self, from: RoleId) -> bool {
+        // A gather or a named receive gets a repeated `crash`, because the role may still have work in other lanes.
+        let insists = || {
+            let request = request_for(self.instance, self.network, from).map(|at| &self.instance.receives[at]);
+            request.is_some_and(|it| it.take == Take::Each || matches!(it.from, Source::Role(_)))
+                && !self.context.is_stranded(self.track)
+        };
         self.context.receivable(self.track, self.network, from).is_some()
+            && (self.track.progress.crashed.is_empty()
+                || self.context.news(self.track, self.network, from).is_some()
+                || insists())
     }
 
     /// Returns whether the request stays open, and whether a quorum has discarded messages.
@@ -157,6 +167,7 @@ impl Receiver<'_> {
         let (machine, cursor) = (self.track.machine(network), &self.track.progress.cursor);
         let (in_fork, receive) = (cursor.node().is_none(), &self.instance.receives[at]);
         let (mut ready, mut last) = (false, transition.is_in_lane() && !in_fork);
+        let has_crashed = self.track.progress.crashed.contains(&from);
         let more = match (receive.take, receive.from) {
             (Take::Each, Source::Family(family)) => {
                 let is_due = |peer| peer != from && receive.accepts(network, peer);
@@ -167,6 +178,7 @@ impl Receiver<'_> {
             (Take::Available, _) => {
                 ready = cursor.transitions_with(machine, from).any(|it| it.edge.action.direction == Direction::Send);
                 last |= !in_fork && !cursor.transitions(machine).any(|it| receive.covers(network, it.edge.action.peer));
+                last |= self.context.is_stranded(self.track);
                 in_fork && has_more(self)
             }
             _ => false,
@@ -181,7 +193,8 @@ impl Receiver<'_> {
             taken: self.track.progress.taken,
             more,
             ready,
-            ended: receive.take == Take::Available && (last || cursor.transitions_with(machine, from).next().is_none()),
+            ended: receive.take == Take::Available
+                && (last || has_crashed || cursor.transitions_with(machine, from).next().is_none()),
             last: last && receive.take == Take::Available,
         };
         if !more {

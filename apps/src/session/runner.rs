@@ -1,7 +1,7 @@
 //! Runs one instance of a role against the protocol and the role's journal.
 
 use rekindle_protocol::image::Direction;
-use rekindle_protocol::network::{Network, Transition};
+use rekindle_protocol::network::{Network, Transition, declared_name};
 use rekindle_statemachine::apps::journal::{Checkpoint, ChildOutcome, Event, FiredTimer, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
@@ -100,11 +100,13 @@ impl Runner<'_> {
         };
         let counts = !self.track.was_ended();
         let is_result = counts && self.track.role == self.context.spec.result_role_in(network);
+        let is_at_end =
+            self.track.progress.cursor.is_final(self.track.machine(network)) || self.context.is_stranded(self.track);
         let error = error.filter(|_| counts);
         let error = error.or_else(|| result.check("its result").err().filter(|_| is_result).map(|it| it.to_string()));
         if let Some(error) = error {
             self.context.fail(truncated(format!("role `{}` failed: {error}", network.role_name(self.track.role))));
-        } else if self.context.stop.is_none() && !self.track.progress.cursor.is_final(self.track.machine(network)) {
+        } else if self.context.stop.is_none() && !is_at_end {
             return Err(format!("it returned, but the protocol requires it to {}", self.track.expected(network)));
         } else if is_result {
             self.context.result = result;
@@ -199,7 +201,12 @@ impl Runner<'_> {
             |peer| (0..).zip(self.track.progress.cursor.transitions_with(self.track.machine(network), peer)).find(fits);
         network.role(to).and_then(allowed).ok_or_else(|| {
             let (label, to) = (excerpt(label, limits::NAME_BYTES), excerpt(to, limits::NAME_BYTES));
-            format!("it sent `{label}` to `{to}`, but the protocol requires it to {}", self.track.expected(network))
+            let family = network.family(declared_name(&to)).filter(|_| network.role(&to).is_none());
+            let reason = match family.map(|family| (&family.name, family.members.len())) {
+                Some((name, size)) => format!("the members of that family are `{name}[1]` to `{name}[{size}]`"),
+                None => format!("the protocol requires it to {}", self.track.expected(network)),
+            };
+            format!("it sent `{label}` to `{to}`, but {reason}")
         })
     }
 

@@ -32,9 +32,8 @@ impl Slot {
     pub(super) fn is_complete(&self, context: &Context) -> bool {
         let (track, machine) = (&self.track, self.track.machine(&context.network));
         let rests = || {
-            machine.on_demand
-                && track.recorded().is_none()
-                && track.progress.cursor.may_end(machine)
+            track.recorded().is_none()
+                && ((machine.on_demand && track.progress.cursor.may_end(machine)) || context.is_stranded(track))
                 && !context.has_message_for(track)
         };
         track.progress.down

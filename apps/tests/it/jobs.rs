@@ -1,5 +1,6 @@
 //! Families, pools, runtime-taken branches, on-demand roles, resizing and child sessions, under faults.
 
+mod crashes;
 mod cuts;
 mod failures;
 mod run;
@@ -493,35 +494,6 @@ fn a_session_completes_without_the_external_members_that_its_quorum_did_not_need
         run.finish(|_| ());
         assert_eq!(run.outputs("chair"), (0..20).map(|round| json!([round, round])).collect::<Vec<_>>());
         assert_eq!((run.status(), run.outputs("judge").len()), (Status::Completed, 1));
-    });
-}
-
-const SENSOR: &str = "global protocol Sensor(reliable role logger, role sensor) {
-  rec Next {
-    choice at sensor { value(int) from sensor to logger; continue Next; } or { crash from sensor to logger; }
-  }
-}";
-
-fn sense(ctx: Ctx) -> Body {
-    Box::pin(async move {
-        if ctx.role == "sensor" {
-            (0..10).for_each(|value| ctx.send("logger", "value", value));
-            return Err("broken".to_owned());
-        }
-        let mut values = Vec::new();
-        while let Some(message) = Some(ctx.receive("sensor").await).filter(|it| it.label != "crash") {
-            values.push(message.value);
-        }
-        Ok(values.into())
-    })
-}
-
-#[test]
-fn peers_get_a_crashed_role_s_messages_and_then_take_their_crash_branch() {
-    for_seeds(&patient(spec_of(SENSOR, &[], &[])), sense, &Value::Null, |run| {
-        run.kills_workers = false;
-        run.finish(|_| ());
-        assert_eq!(run.result(), json!((0..10).collect::<Vec<_>>()));
     });
 }
 

@@ -96,8 +96,9 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         trigger: branch.trigger.source(),
         question: branch.question.unwrap_or(0),
     };
-    let recovery = |Recovery { time, cause, role }| {
+    let recovery = |Recovery { time, cause, role, stays_down }| {
         let with_code = (0..).map(RoleId).zip(roles).filter(|(_, role)| !role.external).map(|(id, _)| id);
+        let with_code = with_code.filter(|id| !(stays_down && role == Some(*id)));
         let (restarted, unaffected): (Vec<_>, Vec<_>) = with_code.partition(|id| role.is_none_or(|only| only == *id));
         let [restarted, unaffected] = [restarted, unaffected].map(|ids| ids.into_iter().map(name).collect());
         v1::AppRecovery { time_ms: time.0, cause, restarted, unaffected }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::stranded::{IsSilent, Path};
 use super::{Fallback, Fork, Participant};
 use crate::image::{Direction, Edge, RoleId, StateId};
 
@@ -69,6 +70,15 @@ impl Cursor {
             Some(((_, fork), open)) => rests(&fork.join) && open.lanes.iter().all(rests),
             None => rests(&self.node),
         }
+    }
+
+    /// Whether the role can only receive `crash` from now on, and never reach its end.
+    pub fn is_stranded(&self, role: &Participant, is_silent: IsSilent<'_>) -> bool {
+        let Some(((_, fork), open)) = self.forks(role).next().zip(self.open.as_ref()) else {
+            return role.is_stranded_at(self.node, is_silent);
+        };
+        role.crash_paths(&open.lanes, is_silent)
+            .is_some_and(|lanes| lanes == Path::Loops || role.is_stranded_at(fork.join, is_silent))
     }
 
     pub fn fallbacks<'a>(&self, role: &'a Participant) -> &'a [Fallback] {

@@ -6,7 +6,7 @@
 //!
 //! Invariant: a report carries the events of all roles up to the moment it was made, so every durable event has durable causes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
@@ -94,12 +94,26 @@ pub struct Progress {
     pub joined: u64,
     /// The role never runs again: it crashed under a protocol with `crash` branches, or a resize removed it.
     pub down: bool,
+    /// The peers from which the role has received `crash`, and nothing since.
+    pub crashed: BTreeSet<RoleId>,
 }
 
 impl Progress {
     pub fn start(cursor: Cursor, now: EntryTime) -> Self {
         let (sent, received) = (Counts::default(), Counts::default());
-        Progress { position: 0, cursor, sent, received, outputs: 0, streamed: 0, now, taken: 0, joined: 0, down: false }
+        Progress {
+            position: 0,
+            cursor,
+            sent,
+            received,
+            outputs: 0,
+            streamed: 0,
+            now,
+            taken: 0,
+            joined: 0,
+            down: false,
+            crashed: BTreeSet::new(),
+        }
     }
 }
 
@@ -286,8 +300,10 @@ pub struct Question {
 pub struct Recovery {
     pub time: EntryTime,
     pub cause: String,
-    /// The role that restarted; every role if `None`.
+    /// The role that failed; every role if `None`.
     pub role: Option<RoleId>,
+    /// The role was not restarted, and its peers take their `crash` branches.
+    pub stays_down: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -91,12 +91,10 @@ pub fn check_size(network: &Network) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Code cannot jump: after a branch that the runtime takes, its role must have ended or be back where it has been before.
 fn check_fallbacks(role: &Participant) -> Result<(), Refusal> {
     let choices = (0..).map(rekindle_protocol::image::StateId).zip(&role.nodes);
     for (choice, fallback) in choices.flat_map(|(id, node)| node.fallbacks.iter().map(move |it| (id, it))) {
-        let always_passed = !role.reaches(role.initial, choice, Some(fallback.to));
-        if !role.node(fallback.to).is_final() && !always_passed {
+        if !role.code_can_continue(choice, fallback) {
             let label = fallback.sends.first().map_or("", |send| &send.label);
             return Err(Refusal::Invalid(format!(
                 "role `{}` has code, which cannot continue after the runtime has sent `{label}` for it\n\

@@ -177,7 +177,12 @@ pub(super) fn wake(
     let cluster = context.cluster;
     context.change(generation, |session, _, effects| {
         if let Some(agent) = lost {
-            session.note_recovery(Recovery { time: now, cause: format!("agent `{agent}` was lost"), role: None });
+            session.note_recovery(Recovery {
+                time: now,
+                cause: format!("agent `{agent}` was lost"),
+                role: None,
+                stays_down: false,
+            });
             session.epoch_after_loss.0 = session.epoch.0 + 1;
             session.phase = if session.pause.is_some() { Phase::Paused } else { Phase::Ready };
         }

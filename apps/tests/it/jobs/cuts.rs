@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_protocol::network::Network;
-use rekindle_statemachine::apps::command::{AppCommand, SignalRequest};
+use rekindle_statemachine::apps::command::{Action, AppCommand, SignalRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use serde_json::{Value, json};
@@ -21,6 +21,7 @@ use self::observer::{Coverage, Observer};
 use super::run::{Run, SESSION, for_seeds};
 use super::sdk::{Body, Ctx};
 use super::{SCORE, TRAIN, VOTE, patient};
+use crate::seeds::seeds;
 use crate::world::{Cluster, id, spec_of, try_spec_of};
 
 /// A round of the outer loop can end with nothing but messages that the runtime sent.
@@ -81,19 +82,27 @@ fn check(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
     player::follow(network.clone());
     let mut observer = Observer::new(&network, coverage);
     let mut run = Run::new(spec, player::play, &json!(seed), seed);
-    let watch = |run: &mut Run, seen| observer.observe(&run.cluster, seen).map(|()| disturb(run, &network));
+    let watch = |run: &mut Run, seen| {
+        observer.observe(&run.cluster, seen)?;
+        if player::is_endless() {
+            drop(run.cluster.control(SESSION, Action::Terminate));
+        } else {
+            disturb(run, &network);
+        }
+        Ok(())
+    };
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run.watch(|_| (), watch)));
-    let outcome = outcome.unwrap_or_else(|_| panic!("seed {seed}: {text}"));
+    let outcome = outcome.unwrap_or_else(|_| Err("it panicked".to_owned()));
+    coverage.endless_runs += usize::from(player::is_endless());
     outcome.map_err(|error| format!("seed {seed}: {text}\n{error}"))
 }
 
 #[test]
 fn stored_messages_and_restart_positions_equal_brute_force() {
-    let (mut coverage, seeds) = (Coverage::default(), std::env::var("SEEDS").ok());
-    for seed in 0..seeds.map_or(200, |seeds| seeds.parse().expect("a number")) {
-        check(seed, &mut coverage).unwrap_or_else(|error| panic!("{error}"));
-    }
+    let mut coverage = Coverage::default();
+    let failures: Vec<String> = seeds(200).filter_map(|seed| check(seed, &mut coverage).err()).collect();
     println!("{coverage:#?}");
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
     let Coverage { lines_with_stored_messages, lines_with_hidden_rounds, restarts_alone, .. } = coverage;
     assert!(lines_with_stored_messages.min(lines_with_hidden_rounds).min(restarts_alone) > 0);
 }

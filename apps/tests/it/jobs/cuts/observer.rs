@@ -28,6 +28,8 @@ pub(super) struct Coverage {
     /// Restart positions that were compared: after a new assignment, and after the failure of a worker.
     pub(super) restarts_together: usize,
     pub(super) restarts_alone: usize,
+    /// Runs that were terminated, because their protocol has no end after a crash.
+    pub(super) endless_runs: usize,
 }
 
 pub(super) struct Observer<'a> {

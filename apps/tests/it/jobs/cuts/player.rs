@@ -1,14 +1,14 @@
 //! A role that can play any part of any protocol. Its choices and payloads depend on everything that it has received, so a
 //! replay with a wrong message differs from the journal.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_apps::frames::Take;
 use rekindle_protocol::image::Direction;
-use rekindle_protocol::network::{Cursor, Network, Transition, split_member};
+use rekindle_protocol::network::{CRASH, Cursor, Network, Transition, split_member};
 use rekindle_statemachine::shared::Shared;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -18,16 +18,25 @@ use crate::jobs::sdk::{Body, Ctx};
 
 /// Until it has had so many events, a role prefers to stay in its loops.
 const EVENTS: u64 = 24;
+/// A role that has sent after so many `crash` messages is in a loop that only the crashed role could have ended.
+const CRASH_ROUNDS: u64 = 60;
 /// Two such payloads in transit make a checkpoint wait for its receiver's.
 const LARGE_BYTES: usize = 9 << 10;
 
 thread_local! {
     static NETWORK: RefCell<Option<Shared<Network>>> = const { RefCell::new(None) };
+    static IS_ENDLESS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Sets the protocol of this thread's players.
 pub(super) fn follow(network: Shared<Network>) {
     NETWORK.set(Some(network));
+    IS_ENDLESS.set(false);
+}
+
+/// Whether the protocol makes a role send for ever. A role that only receives `crash` does not count: the runtime must end that.
+pub(super) fn is_endless() -> bool {
+    IS_ENDLESS.get()
 }
 
 #[derive(Serialize, Deserialize)]
@@ -36,6 +45,8 @@ pub(super) struct State {
     pub(super) events: u64,
     cursor: Cursor,
     digest: u64,
+    /// Sends that directly followed a `crash` message, and whether the next one would.
+    crash_rounds: (u64, bool),
 }
 
 pub(super) fn play(ctx: Ctx) -> Body {
@@ -43,8 +54,8 @@ pub(super) fn play(ctx: Ctx) -> Body {
     Box::pin(async move {
         let id = network.role(&ctx.role).expect("a role");
         let role = &network.roles[id.index()];
-        let first =
-            State { events: 0, cursor: Cursor::at(role.initial), digest: number(&ctx.input) << 8 | u64::from(id.0) };
+        let digest = number(&ctx.input) << 8 | u64::from(id.0);
+        let first = State { events: 0, cursor: Cursor::at(role.initial), digest, crash_rounds: (0, false) };
         let mut state = serde_json::from_value(ctx.restored.clone()).unwrap_or(first);
         while !state.cursor.is_final(role) {
             ctx.checkpoint(json!(state));
@@ -60,6 +71,8 @@ pub(super) fn play(ctx: Ctx) -> Body {
                 ctx.send(network.role_name(action.peer), &action.label, json!([state.digest, padding]));
                 state.cursor.take(role, send);
                 state.events += 1;
+                state.crash_rounds = (state.crash_rounds.0 + u64::from(state.crash_rounds.1), false);
+                IS_ENDLESS.set(IS_ENDLESS.get() || state.crash_rounds.0 > CRASH_ROUNDS);
                 continue;
             }
             let family = |it: &Transition<'_>| Some(split_member(network.role_name(it.edge.action.peer))?.0);
@@ -70,6 +83,7 @@ pub(super) fn play(ctx: Ctx) -> Body {
                 let receive = state.cursor.find(role, Direction::Receive, peer, &message.label);
                 state.cursor.take(role, receive.expect("the protocol allows it"));
                 state.digest = state.digest.rotate_left(7) ^ number(&message.value[0]);
+                state.crash_rounds.1 |= message.label == CRASH;
                 state.events += 1;
             }
         }
