@@ -123,7 +123,9 @@ pub fn report(error: &anyhow::Error, status: Option<u8>, output: &Output) -> Exi
     } else {
         // It may repeat what others named.
         let text = printable::lines(&failure.text(), MAX_ERROR_CHARS);
-        say_error(&format!("{} {text}", output.paint_error(Tone::Bad, "error:")));
+        // A diagnostic that a node has rendered brings its own label.
+        let label = output.paint_error(Tone::Bad, "error:");
+        say_error(&if text.starts_with("error[") { text.to_string() } else { format!("{label} {text}") });
     }
     if output.format() == Format::Json
         && let Err(error) = output.value(&failure, Failure::text)

@@ -28,6 +28,8 @@ pub struct Program {
     demand: Demand,
     /// By the name of a family or of a size parameter.
     pub(crate) sizes: BTreeMap<String, u16>,
+    /// The roles and families that are known to have code.
+    pub(crate) roles_with_code: Vec<String>,
 }
 
 /// Whether somebody still waits for what is being found out.
@@ -119,6 +121,7 @@ pub fn load_as(
         warnings: Vec::new(),
         demand: Demand(Arc::new(|| true)),
         sizes: BTreeMap::new(),
+        roles_with_code: Vec::new(),
     };
     names::check(&program, &links, &mut findings);
     findings.sort_by_key(|finding| finding.span);
@@ -157,6 +160,12 @@ impl Program {
     #[must_use]
     pub fn with_sizes(self, sizes: BTreeMap<String, u16>) -> Self {
         Program { sizes, ..self }
+    }
+
+    /// Also rejects the runtime-taken branches after which the code of these roles or families could not continue.
+    #[must_use]
+    pub fn with_code_for(self, roles_with_code: Vec<String>) -> Self {
+        Program { roles_with_code, ..self }
     }
 
     /// What [`Program::with_sizes`] has set.

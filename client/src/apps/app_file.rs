@@ -53,11 +53,17 @@ impl AppFile {
         let read = |path: &str| protocols::module(&self.directory.join(path).to_string_lossy());
         read(&main).with_context(|| format!("cannot read the protocol {main}"))?;
         let program = load(&main, &[], &mut |path| read(path).ok()).map_err(protocols::invalid)?;
-        let (program, name) = (program.with_sizes(self.sizes()), self.get::<String>("global_protocol"));
+        let program = program.with_sizes(self.sizes()).with_code_for(self.roles_with_code());
+        let name = self.get::<String>("global_protocol");
         // A family without a `count` gets its size from each start.
         let sizes = program.typical_sizes(name.as_deref()).unwrap_or_else(|| self.sizes());
         program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)?;
         Ok(program.sources().iter().map(|source| (source.path.clone(), source.text.clone())).collect())
+    }
+
+    fn roles_with_code(&self) -> Vec<String> {
+        let roles: BTreeMap<String, serde_json::Value> = self.get("roles").unwrap_or_default();
+        roles.into_iter().filter(|(_, role)| role["external"] != true).map(|(name, _)| name).collect()
     }
 
     /// The `count` of each family that has one.

@@ -190,7 +190,7 @@ class App:
         settings = self._role_defaults | _role_settings(hosting, processes, max_concurrent)
         if image is not None and not (isinstance(image, str) and re.fullmatch(r"\w[\w.:/@-]*", image)):
             raise AppError(f'`image` must name a container image, such as "python:3.12", but is {image!r}')
-        settings |= _present(count=_count("count", count), image=image)
+        settings |= _present(count=_count("count", count, of=name), image=image)
         calls = None
         if isinstance(checkpoint_every, (timedelta, str)):
             settings["checkpoint_interval_ms"] = _checkpoint_interval_ms(checkpoint_every)
@@ -233,7 +233,7 @@ class App:
 
     def external(self, name: str, *, count: int | None = None) -> None:
         """Declares a role, or a family of `count` roles, without code. Clients send its messages with `signal`."""
-        self._declare(name, _present(external=True, count=_count("count", count)))
+        self._declare(name, _present(external=True, count=_count("count", count, of=name)))
         self.externals.append(name)
 
     def include(self, file: str | os.PathLike[str], roles: Iterable[str] | None = None) -> None:
@@ -313,9 +313,10 @@ def _present(**settings: Any) -> dict[str, Any]:
     return {key: value for key, value in settings.items() if value is not None}
 
 
-def _count(name: str, value: int | None, least: int = 1) -> int | None:
+def _count(name: str, value: int | None, least: int = 1, of: str | None = None) -> int | None:
     if value is not None and (type(value) is not int or value < least):
-        raise AppError(f"`{name}` must be an integer of at least {least}, but is {value!r}")
+        role = f"role `{of}`: " if of else ""
+        raise AppError(f"{role}`{name}` must be an integer of at least {least}, but is {value!r}")
     return value
 
 

@@ -10,7 +10,7 @@ use crate::diagnostics::Diagnostic;
 use crate::global::{FamilyInfo, Global, NodeId};
 use crate::image::{Action, Edge, RoleId, StateId};
 use crate::local::ActKind;
-use crate::network::{Fallback, Family, Fork, Network, Node, Participant, Trigger};
+use crate::network::{Fallback, Family, Fork, Network, Node, Participant, Trigger, declared_name};
 use crate::program::Program;
 
 impl Program {
@@ -27,7 +27,8 @@ impl Program {
                 let mut projector = Projector::new(self, global, &parts, role, ordered);
                 let machine = projector.machine(&global.root)?;
                 Races { projector: &projector, reordered }.check(&machine)?;
-                Emitter { projector: &projector, nodes: Vec::new(), heads: BTreeMap::new() }.participant(&machine)
+                Emitter { projector: &projector, nodes: Vec::new(), heads: BTreeMap::new(), branches: Vec::new() }
+                    .participant(&machine)
             };
             // In index order, a multicast or a gather is exactly what the checks have accepted.
             match participant(false).or_else(|finding| participant(true).map_err(|_| finding)) {
@@ -89,6 +90,8 @@ struct Emitter<'a> {
     projector: &'a Projector<'a>,
     nodes: Vec<Node>,
     heads: Heads,
+    /// Each runtime-taken branch: its node, and its number there and in the projector.
+    branches: Vec<(StateId, usize, usize)>,
 }
 
 impl Emitter<'_> {
@@ -110,6 +113,18 @@ impl Emitter<'_> {
             nodes: self.nodes,
             loops: BTreeMap::new(),
         };
+        let name = declared_name(&participant.name);
+        let has_code = self.projector.program.roles_with_code.iter().any(|role| role == name);
+        for (choice, at, fallback) in self.branches.into_iter().filter(|_| has_code) {
+            if !participant.code_can_continue(choice, &participant.node(choice).fallbacks[at]) {
+                let message =
+                    format!("`{name}` has code, which cannot continue after the runtime has taken this branch");
+                let finding = Diagnostic::new(Code::RuntimeBranch, self.projector.fallbacks[fallback].span, message);
+                return Err(
+                    finding.hint("let the branch end the role or `continue` its loop, or make the role external")
+                );
+            }
+        }
         Ok((participant, self.heads))
     }
 
@@ -154,7 +169,10 @@ impl Emitter<'_> {
                     self.heads.entry(id).and_modify(|known| *known = head.min(*known)).or_insert(head);
                 }
                 Symbol::Head(_) => {}
-                Symbol::Fallback(fallback) => node.fallbacks.push(self.fallback(machine, state, fallback, ids)?),
+                Symbol::Fallback(fallback) => {
+                    self.branches.push((ids[&state], node.fallbacks.len(), fallback));
+                    node.fallbacks.push(self.fallback(machine, state, fallback, ids)?);
+                }
             }
         }
         Ok(node)

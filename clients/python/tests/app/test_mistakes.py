@@ -132,3 +132,22 @@ def test_the_session_log_reports_work_that_is_lost_or_not_durable(tmp_path):
     assert "a timer of asyncio (3600 s)" in timer
     assert "careless.py:17: `ctx.step` did nothing" in forgotten
     assert "`Context.output` never ran" in task
+
+
+def test_a_branch_after_which_code_cannot_continue_is_reported_at_its_line(tmp_path):
+    (tmp_path / "jump.scr").write_text(
+        "global protocol Jump(role a, role b) {\n"
+        "  choice at a { x() from a to b; }\n"
+        "  or after 1s { y() from a to b; }\n"
+        "  z() from b to a;\n"
+        "}\n"
+    )
+    (tmp_path / "jump.py").write_text(
+        "import rekindle\n"
+        "app = rekindle.App('jump', protocol='jump.scr')\n"
+        "app.external('b')\n"
+        "@app.role('a')\n"
+        "async def a(ctx): ...\n"
+    )
+    error = cli("run", tmp_path / "jump.py", status=1).stderr
+    assert error.startswith("error[S044]: `a` has code") and "jump.scr:3:" in error
