@@ -24,3 +24,10 @@ def test_a_pool_with_a_dead_letter_a_deadline_and_children(cluster, language, cr
     assert session.crashes() == ["gathered", "member", "sink", "started"]
     if language != "rust":
         assert (tmp_path / ("recovered-crash" if crash == "kill" else "recovered-exception")).exists()
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_a_pool_continues_without_its_crashed_members(cluster, language):
+    handle = cluster.client.start(cluster.deploy(LANGUAGES[language].format("crashes")), ITEMS)
+    assert result(handle) == ITEMS[1:]
+    assert [recovery.restarted for recovery in handle.status().recoveries if recovery.restarted] == []

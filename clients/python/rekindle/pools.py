@@ -29,6 +29,17 @@ class _Position:
     holding: dict[str, int] = field(default_factory=dict)
     """The number of the item that each busy member has."""
     size: int = 0
+    retired: set[str] = field(default_factory=set)
+    """The members that have been told to stop, have ended or have crashed. The others are `active`."""
+
+    def retire(self, member: str) -> bool:
+        """Returns whether the member was active."""
+        self.holding.pop(member, None)
+        if member in self.retired:
+            return False
+        self.retired.add(member)
+        self.active -= 1
+        return True
 
     def start_at_head(self, family: str, size: int, asks_first: bool) -> None:
         """At the start and after a resize, every lane is at the head of its loop."""
@@ -37,6 +48,7 @@ class _Position:
         held = self.holding.items() if asks_first else ()
         self.holding = {member: item for member, item in held if (member_index(member) or 0) <= size}
         self.active = self.size = size
+        self.retired = set()
 
 
 async def dispatch(
@@ -79,8 +91,7 @@ async def dispatch(
             own_calls += 1
             if item is None:
                 await ctx.send(member, pool["stop"])
-                position.holding.pop(member, None)
-                position.active -= 1
+                position.retire(member)
             else:
                 await ctx._send_encoded(member, pool["item"], item)
                 position.holding[member] = position.taken
@@ -97,15 +108,18 @@ async def dispatch(
             if header.get("content_type") and sender in position.holding:
                 replies.append(Message(sender, header["label"], header["content_type"], body, type))
                 replies[-1].item = position.holding[sender]
-            if header.get("ready"):
-                position.free.append(sender)
-            elif header.get("ended") and position.holding.pop(sender, None) is not None:
-                position.active -= 1
+            if not header.get("ended"):
+                if header.get("ready"):
+                    position.free.append(sender)
+            elif position.retire(sender) and header.get("ready") and not header.get("last"):
+                # A crashed member gets no item, but its lane may have to be ended.
+                own_calls += 1
+                await ctx.send(sender, pool["stop"])
         if pool["asks_first"]:
             # A resize needs a checkpoint with every lane at the head of its loop, which here is after the sends.
             await feed_free_members()
         if may_save and progress.calls == own_calls and position.active and not replies:
-            counts = (position.active, position.taken, position.holding, size)
+            counts = (position.active, position.taken, position.holding, size, position.retired)
             progress.dispatching = (source.digest, list(position.free), position.label, *counts)
             try:
                 await ctx.checkpoint(None if state is ... else state)

@@ -134,6 +134,7 @@ impl<'a> Family<'a> {
             // A member's next request may carry its reply to the item that it got before the resize.
             position.holding.retain(|member, _| pool.asks_first && index_of(member).is_some_and(|it| it <= info.size));
             (position.size, position.active) = (info.size, info.size);
+            position.retired.clear();
         }
         let mut source = Source::resume(items.into_iter(), position.sent, position.digest.as_deref())?;
         let mut replies: Vec<(usize, Message)> = Vec::new();
@@ -148,8 +149,7 @@ impl<'a> Family<'a> {
                 own_calls += 1;
                 let Some(item) = source.take()? else {
                     context.send(&member, &pool.stop, &()).await?;
-                    position.holding.remove(&member);
-                    position.active -= 1;
+                    position.retire(&member);
                     continue;
                 };
                 context.send(&member, &pool.item, &item).await?;
@@ -173,10 +173,12 @@ impl<'a> Family<'a> {
             }
             (saves_after_sends, own_calls) = (pool.asks_first, own_calls + 1);
             for message in self.batch("dispatch", Take::Available).await? {
-                position.free.extend(message.ready.then(|| message.sender.clone()));
+                position.free.extend((message.ready && !message.ended).then(|| message.sender.clone()));
                 let item = position.holding.get(&message.sender).copied();
-                if message.ended && position.holding.remove(&message.sender).is_some() {
-                    position.active -= 1;
+                // A crashed member gets no item, but its lane may have to be ended.
+                if message.ended && position.retire(&message.sender) && message.ready && !message.last {
+                    own_calls += 1;
+                    context.send(&message.sender, &pool.stop, &()).await?;
                 }
                 replies.extend(item.filter(|_| !message.payload.content_type.is_empty()).map(|item| (item, message)));
             }

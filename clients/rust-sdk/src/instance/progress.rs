@@ -6,7 +6,7 @@
 //! A role that resumes inside `dispatch` produces the items again. So that checkpoint does not save the current draws,
 //! but those at the role's own last checkpoint and those on entry to `dispatch`.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -31,8 +31,11 @@ pub(crate) struct Position {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Dispatching {
     pub(crate) free: VecDeque<String>,
-    /// The members that have not been told to stop.
+    /// The number of members that are not retired.
     pub(crate) active: usize,
+    /// The members that have been told to stop, have ended or have crashed.
+    #[serde(default)]
+    pub(crate) retired: BTreeSet<String>,
     pub(crate) sent: usize,
     /// The number of the item that each member got last.
     pub(crate) holding: BTreeMap<String, usize>,
@@ -44,6 +47,16 @@ pub(crate) struct Dispatching {
     pub(crate) digest: Option<String>,
     /// The item label of the pool.
     pub(crate) label: Option<String>,
+}
+
+impl Dispatching {
+    /// Returns whether the member was active.
+    pub(crate) fn retire(&mut self, member: &str) -> bool {
+        self.holding.remove(member);
+        let was_active = self.retired.insert(member.to_owned());
+        self.active -= usize::from(was_active);
+        was_active
+    }
 }
 
 #[derive(Default)]

@@ -11,8 +11,10 @@ import { Source } from "./source.js";
 /** What a checkpoint inside `dispatch` saves. One from an earlier release lacks the optional keys. */
 export interface Dispatching {
   free: string[];
-  /** The members that have not been told to stop. */
+  /** The number of members that are not retired. */
   active: number;
+  /** The members that have been told to stop, have ended or have crashed. */
+  retired?: Set<string>;
   sent: number;
   /** The number of the item that each busy member has. */
   holding: Map<string, number>;
@@ -67,8 +69,7 @@ export async function dispatch(
       const item = await source.take();
       ownCalls += 1;
       await feeder.send(member, item === undefined ? pool.stop : pool.item, item ?? NO_VALUE);
-      position.holding.delete(member);
-      if (item === undefined) position.active -= 1;
+      if (item === undefined) retire(position, member);
       else position.holding.set(member, position.sent++);
     }
   };
@@ -78,8 +79,13 @@ export async function dispatch(
     for (const delivery of await instance.receiveBatch(family, "available")) {
       const item = position.holding.get(delivery.sender);
       if (item !== undefined && delivery.payload.contentType !== "") replies.push({ item, delivery });
-      if (delivery.ready) position.free.push(delivery.sender);
-      else if (delivery.ended && position.holding.delete(delivery.sender)) position.active -= 1;
+      if (!delivery.ended) {
+        if (delivery.ready) position.free.push(delivery.sender);
+      } else if (retire(position, delivery.sender) && delivery.ready && !delivery.last) {
+        // A crashed member gets no item, but its lane may have to be ended.
+        ownCalls += 1;
+        await feeder.send(delivery.sender, pool.stop, NO_VALUE);
+      }
     }
     // A resize needs a checkpoint with every lane at the head of its loop. If members ask, that is after the sends.
     if (pool.asks_first) await feedFreeMembers();
@@ -92,6 +98,16 @@ export async function dispatch(
     throw new UsageError(`every member of \`${family}\` has ended after ${position.sent} items, and more remain`);
   }
   return replies.sort((a, b) => a.item - b.item).map(({ delivery }) => delivery);
+}
+
+/** Returns whether the member was active. */
+function retire(position: Dispatching, member: string): boolean {
+  position.holding.delete(member);
+  position.retired ??= new Set();
+  if (position.retired.has(member)) return false;
+  position.retired.add(member);
+  position.active -= 1;
+  return true;
 }
 
 /** The position at the start and after a resize, when every lane is at the head of its loop. */
