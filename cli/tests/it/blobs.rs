@@ -21,7 +21,7 @@ global protocol Stream(role A, role B) {
 
 /// What both workers have in common. Each saves 5 MB: A in a line, B as a file.
 const WORKER: &str = r#"
-import glob, json, os, sys, time
+import glob, json, os, pathlib, sys, time
 
 SIZE = 5_000_000
 
@@ -47,6 +47,12 @@ def tell(done):
 
 def blobs():
     return glob.glob(os.environ["BLOBS"] + "/*/*/*/0/*-*")
+
+def written(blob):
+    try:
+        return os.path.getmtime(blob)
+    except FileNotFoundError:
+        return 0
 "#;
 
 const A: &str = r#"
@@ -74,9 +80,10 @@ while done < 12:
             while len(blobs()) > 2:
                 time.sleep(0.01)
             for blob in blobs():
-                os.remove(blob)
+                # The agent may be deleting it too.
+                pathlib.Path(blob).unlink(missing_ok=True)
         else:
-            with open(max(blobs(), key=os.path.getmtime), "r+b") as blob:
+            with open(max(blobs(), key=written), "r+b") as blob:
                 blob.seek(SIZE // 2)
                 blob.write(b"y")
         sys.exit(1)
