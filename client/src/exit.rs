@@ -125,7 +125,7 @@ pub fn report(error: &anyhow::Error, status: Option<u8>, output: &Output) -> Exi
         let text = printable::lines(&failure.text(), MAX_ERROR_CHARS);
         // A diagnostic that a node has rendered brings its own label.
         let label = output.paint_error(Tone::Bad, "error:");
-        say_error(&if text.starts_with("error[") { text.to_string() } else { format!("{label} {text}") });
+        say_error(&if text.starts_with("error[") { text } else { format!("{label} {text}") });
     }
     if output.format() == Format::Json
         && let Err(error) = output.value(&failure, Failure::text)

@@ -136,7 +136,8 @@ impl Context {
 
     /// Whether a role can only receive `crash` from now on. It counts as finished, as it does for the checker.
     pub(super) fn is_stranded(&self, track: &Track) -> bool {
-        track.progress.cursor.is_stranded(track.machine(&self.network), &|peer| self.is_silent(track, peer))
+        !track.progress.crashed.is_empty()
+            && track.progress.cursor.is_stranded(track.machine(&self.network), &|peer| self.is_silent(track, peer))
     }
 
     /// It depends on what the role has received, so a replay gets the same answer. The channels matter if the peer has joined again.

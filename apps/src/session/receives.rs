@@ -175,8 +175,13 @@ impl Receiver<'_> {
                     && receive.gathered.len() + 1 < network.families[family].members.len()
                     && (in_fork || continues_sequence(self.track, network, &message.label, is_due))
             }
-            (Take::Available, _) => {
-                ready = cursor.transitions_with(machine, from).any(|it| it.edge.action.direction == Direction::Send);
+            (Take::Available, Source::Family(family)) => {
+                // A family of one has no fork, so only the label tells whether a send still belongs to the pool.
+                let is_stop =
+                    |label: &str| machine.pools(&network.families[family]).iter().any(|pool| pool.stop == label);
+                let mut actions = cursor.transitions_with(machine, from).map(|it| &it.edge.action);
+                ready = actions
+                    .any(|it| it.direction == Direction::Send && (in_fork || !has_crashed || is_stop(&it.label)));
                 last |= !in_fork && !cursor.transitions(machine).any(|it| receive.covers(network, it.edge.action.peer));
                 last |= self.context.is_stranded(self.track);
                 in_fork && has_more(self)

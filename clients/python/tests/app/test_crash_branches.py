@@ -39,6 +39,7 @@ def test_dispatch_continues_if_a_member_crashes_before_its_first_request():
     @app.role("reader")
     async def reader(ctx):
         await ctx.dispatch("worker", range(5))
+        await ctx.send("worker[*]", "bye")
         return "done"
 
     @app.role("worker", count=2)
@@ -49,8 +50,25 @@ def test_dispatch_continues_if_a_member_crashes_before_its_first_request():
         while (message := await ctx.receive("reader")).label != "stop":
             handled.append(message.payload)
             await ctx.send("reader", "want")
+        await ctx.receive("reader")
 
     assert (testing.run(app), handled) == ("done", list(range(5)))
+
+
+def test_a_pool_whose_only_member_has_crashed_is_left_without_a_stop():
+    app = app_of("MortalAsking")
+
+    @app.role("reader")
+    async def reader(ctx):
+        await ctx.dispatch("worker", [])
+        await ctx.send("worker[*]", "bye")
+        return "done"
+
+    @app.role("worker", count=1)
+    async def worker(ctx):
+        raise ValueError("the model does not load")
+
+    assert testing.run(app) == "done"
 
 
 @pytest.mark.parametrize("size", [1, 3])
