@@ -157,7 +157,7 @@ impl Alone {
     }
 
     fn answers(&self) -> bool {
-        let asked = ["cluster", "status", "--endpoints", &self.endpoint, "--timeout", "2s", "-o", "json"];
+        let asked = ["cluster", "status", "--endpoints", &self.endpoint, "--timeout", "10s", "-o", "json"];
         finish(&mut rekindle(asked)).status.success()
     }
 

@@ -80,6 +80,8 @@ fn a_worker_is_told_by_when_its_work_is_wanted() {
 #[test]
 fn what_is_done_outside_is_done_once_and_given_out_once() {
     let (a, b) = (COMMON.to_owned() + &A.replace("ITEMS", &ITEMS.to_string()), COMMON.to_owned() + B);
+    // The session must outlast the query.
+    let a = a.replace("number + 1))\n", "number + 1))\n  [ $number -le 30 ] || [ -e hurry ] || sleep 1\n");
     let site = Site::with(DEPLOYMENT, &a, &b);
     let mut agents = [site.agent("east"), site.agent("west")];
     site.run();
@@ -96,6 +98,7 @@ fn what_is_done_outside_is_done_once_and_given_out_once() {
                 let said = finish(&mut site.client(&["session", "query", "s", "--role", "B", "-o", "json"]));
                 said.status.success() && last_json(&said)["data"].as_u64() > Some(0)
             });
+            fs::write(site.path("hurry"), "").expect("written");
         }
     }
     let mut session = Value::Null;

@@ -166,9 +166,11 @@ fn folders_are_for_their_user_alone_whatever_the_umask() {
         let mode = |path: &Path| fs::symlink_metadata(path).expect("it is there").mode() & 0o777;
         assert_eq!(mode(data), 0o700, "{}", data.display());
         for file in fs::read_dir(data).expect("a folder").map(|entry| entry.expect("an entry").path()) {
+            // The token's temporary file is removed after the token appears.
+            let Ok(mode) = fs::symlink_metadata(&file).map(|metadata| metadata.mode() & 0o777) else { continue };
             // What the database makes in its own folder has other modes, behind the one above.
-            let for_others = mode(&file) & 0o077;
-            assert!(file.ends_with("db") || for_others == 0, "{}: {:o}", file.display(), mode(&file));
+            let for_others = mode & 0o077;
+            assert!(file.ends_with("db") || for_others == 0, "{}: {mode:o}", file.display());
         }
     }
 }

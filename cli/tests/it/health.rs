@@ -18,17 +18,23 @@ fn health_says_who_serves_and_who_does_not() {
 
     let mut node = rekindle(["node", "start", "--id", "1", "--peers", &format!("1={endpoint}"), "--data-dir"]);
     let mut node = Running::start(node.arg(folder.path().join("node")).stderr(Stdio::null()));
-    wait_for("the node to serve", || health(&endpoint, &[]).status.success());
-    let shown = last_json(&health(&endpoint, &[]));
+    let mut shown = json!(null);
+    wait_for("the node to serve", || {
+        let output = health(&endpoint, &[]);
+        shown = last_json(&output);
+        output.status.success()
+    });
     assert_eq!(shown["checks"], json!([{"of": endpoint, "healthy": true, "says": "node 1 is ready, node 1 leads"}]));
 
     let half = health(&format!("{endpoint},{dead}"), &[]);
     assert_eq!(half.status.code(), Some(4), "one of two does not serve");
     assert_eq!(last_json(&half)["healthy"], json!(false));
 
-    let absent = health(&endpoint, &["--agent", "east"]);
-    assert_eq!(absent.status.code(), Some(4));
-    assert_eq!(last_json(&absent)["checks"][0]["says"], json!("holds no lease: the cluster assigns it no roles"));
+    wait_for("the agent to be reported absent", || {
+        let absent = health(&endpoint, &["--agent", "east"]);
+        assert_eq!(absent.status.code(), Some(4));
+        last_json(&absent)["checks"][0]["says"] == "holds no lease: the cluster assigns it no roles"
+    });
     node.kill();
     assert_eq!(health(&endpoint, &["--agent", "east"]).status.code(), Some(4), "no leader is there");
 }

@@ -92,9 +92,11 @@ fn a_session_goes_on_in_another_one_from_where_it_was_saved() {
     let file = &text(site.path("saved.json"));
     assert!(refusal(&site, &["session", "snapshot", "s", file]).contains("session checkpoint s"));
 
-    let position = checkpoint(&site);
-    let written = finish(&mut site.client(&["session", "snapshot", "s", file, "-o", "json"]));
-    assert_eq!(last_json(&written)["stable"], json!({"A": position, "B": position}));
+    // If storing is slow, `session checkpoint` requests a second border, which may be stored before the snapshot.
+    let earliest = checkpoint(&site);
+    let written = last_json(&finish(&mut site.client(&["session", "snapshot", "s", file, "-o", "json"])));
+    let position = written["stable"]["A"].as_u64().expect("a position");
+    assert!(position >= earliest && written["stable"] == json!({"A": position, "B": position}), "{written}");
     assert!(finish(&mut site.client(&["session", "cancel", "s"])).status.success());
 
     site.start_session(&["--session", "t", "--from", file]);
@@ -116,10 +118,12 @@ fn large_states_go_with_a_snapshot_to_another_cluster() {
     let file = &text(second.path("saved.json"));
     let mut position = 0;
     for _ in 0..2 {
-        position = checkpoint(&first);
+        checkpoint(&first);
         assert!(refusal(&first, &["session", "snapshot", "s", file]).contains("hint: pass --blobs"));
-        let written = finish(&mut first.client(&["session", "snapshot", "s", file, "--blobs", &store(&first)]));
+        let written =
+            finish(&mut first.client(&["session", "snapshot", "s", file, "--blobs", &store(&first), "-o", "json"]));
         assert!(written.status.success(), "{written:?}");
+        position = last_json(&written)["stable"]["A"].as_u64().expect("a position");
     }
     assert!(fs::read_to_string(file).expect("a file").contains("\"rekindle_snapshot\": 2"), "for no release before");
     let states = fs::read_dir(second.path("saved.json.states")).expect("a folder");

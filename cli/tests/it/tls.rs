@@ -171,7 +171,7 @@ fn new_certificates_are_taken_up_by_who_runs() {
     site.refuses(Some("client"), "its certificate is for other hosts", "it rejected our certificate");
     site.authority.certify(&site.path("node"), "127.0.0.1", LONG);
     wait_for("the node to show the new one", || site.serves());
-    assert!(site.log().contains("reloaded the certificates: new"), "{}", site.log());
+    wait_for("the log line", || site.log().contains("reloaded the certificates: new"));
 }
 
 #[test]

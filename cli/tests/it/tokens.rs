@@ -114,7 +114,9 @@ fn whoever_reaches_a_port_has_nothing_done_without_a_right() {
     let seen = fs::read_to_string(&environment).expect("written");
     assert!(!variables::ALL.iter().any(|variable| seen.contains(variable)), "{seen}");
 
-    let log = fs::read_to_string(site.path("node.log")).expect("a log");
+    let log = || fs::read_to_string(site.path("node.log")).expect("a log");
+    wait_for("the audit line", || log().contains("start a session"));
+    let log = log();
     let changes: Vec<&str> = log.lines().filter(|line| line.contains("rekindle_audit")).collect();
     let line = changes.iter().find(|line| line.contains("start a session")).expect("it is written down");
     assert!(line.contains("token `ops`") && line.contains("127.0.0.1:") && line.contains("what=\"s\""), "{line}");

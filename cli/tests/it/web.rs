@@ -117,7 +117,9 @@ fn who_shows_a_token_can_do_what_it_is_for() {
     browser.press("Enter", 13);
     browser.reads("cancelled");
     assert!(!browser.value("location.href").to_string().contains("ops."));
-    let log = fs::read_to_string(site.path("node.log")).expect("a log");
+    let log = || fs::read_to_string(site.path("node.log")).expect("a log");
+    wait_for("the audit line", || log().contains("cancel a session"));
+    let log = log();
     let line = log.lines().find(|line| line.contains("cancel a session")).expect("it is written down");
     assert!(line.contains("token `ops`") && line.contains(" via "), "{line}");
 }
