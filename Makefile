@@ -26,11 +26,12 @@ build: setup
 	$(CARGO) build --locked --workspace --bins --examples
 
 # The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=session` narrows it.
+# Every test runs, the randomized ones on fewer seeds than in `make test`.
 CRATES ?= protocol statemachine session
 quick:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
-	$(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests
+	REKINDLE_SEEDS=$(or $(REKINDLE_SEEDS),300) $(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests
 
 test: test-rust test-python test-typescript test-conformance test-docs compat
 
