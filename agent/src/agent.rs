@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 use futures::Stream;
 use rekindle_files::Links;
 use rekindle_net::secret::{ClusterSecret, Credential, Guard, SecretError};
-use rekindle_net::server::incoming::{Bounds, Connection, incoming};
-use rekindle_net::server::request_limits::{Arriving, Limits as Memory};
-use rekindle_net::server::slots::Guest;
-use rekindle_net::transport::{Approach, Secured, Transport};
+use rekindle_net::server::incoming::{Connection, ConnectionLimits, incoming};
+use rekindle_net::server::request_limits::{Limits as Memory, RequestLimitLayer};
+use rekindle_net::server::slots::PeerKind;
+use rekindle_net::transport::{AcceptedStream, Dialer, Transport};
 use rekindle_proto::client::Client;
 use rekindle_proto::v1::channels_server::ChannelsServer;
 use rekindle_proto::v1::remote_workers_server::RemoteWorkersServer;
@@ -26,7 +26,7 @@ use rekindle_session::{CrashAt, Limits, Setup};
 use rekindle_statemachine::agents::check_agent;
 use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::ids::{AgentId, NodeId};
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -35,28 +35,28 @@ use tonic::transport::Server;
 
 use crate::apps::{Apps, Inventory, WorkerService};
 use crate::blobs::{Blobs, Janitor};
-use crate::channel::carrier::{Carriers, MESSAGE_LIMIT};
+use crate::channel::carrier::{Carriers, MAX_MESSAGE_BYTES};
 use crate::error::{AgentError, StartError};
-use crate::link::{Belonging, Link, LinkSetup};
+use crate::link::{ClusterIdentity, Link, LinkSetup};
 use crate::local_event::EventHook;
 use crate::log::archive::Archive;
 use crate::log::{LogSink, tracing_sink};
 use crate::session::channel_service::ChannelService;
 use crate::session::host::Host;
-use crate::session::registry::{Figures, Said, Sessions};
-use crate::store::free_space::Room;
+use crate::session::registry::{AgentMode, AgentStats, Sessions};
+use crate::store::free_space::SpaceMonitor;
 use crate::store::writer::Store;
 use crate::worker::Versions;
 use crate::worker::descriptors;
-use crate::worker::keeper::{EndsOnDrop, Keeper};
-use crate::worker::orphans::Records;
+use crate::worker::keeper::{Keeper, KeeperGuard};
+use crate::worker::orphans::WorkerRecords;
 use crate::worker::signals;
 
-const REPORTS: usize = 256;
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+const REPORT_QUEUE_CAPACITY: usize = 256;
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// What may be under way on one connection of another agent.
-const STREAMS: u32 = 64;
+/// Maximum number of streams in flight on one connection from another agent.
+const MAX_CONCURRENT_STREAMS: u32 = 64;
 
 /// How to run an agent.
 #[derive(Clone)]
@@ -83,7 +83,7 @@ pub struct AgentConfig {
     /// Counted resources for the roles of apps, such as `gpu`. With `None` it takes every session and assigns no GPU.
     pub resources: Option<Resources>,
     /// Of the connections of other agents to this one.
-    pub connections: Bounds,
+    pub connections: ConnectionLimits,
     /// Where the words of workers go.
     pub log: LogSink,
     /// Is told of local events, from the agent's tasks: it must not block for long.
@@ -109,7 +109,7 @@ impl AgentConfig {
             labels: Vec::new(),
             capacity: None,
             resources: Some(Resources::new()),
-            connections: Bounds::default(),
+            connections: ConnectionLimits::default(),
             log: tracing_sink(),
             hook: Arc::new(|_| {}),
             limits: Limits::default(),
@@ -127,8 +127,8 @@ impl AgentConfig {
         rekindle_keeper::check_host().map_err(StartError::Host)
     }
 
-    fn traits(&self) -> Traits {
-        Traits { labels: self.labels.iter().cloned().collect(), capacity: self.capacity.map(NonZeroU32::get) }
+    fn traits(&self) -> AgentProfile {
+        AgentProfile { labels: self.labels.iter().cloned().collect(), capacity: self.capacity.map(NonZeroU32::get) }
     }
 }
 
@@ -166,38 +166,38 @@ impl Agent {
         descriptors::raise();
         // Workers, which are told of files there, run in other folders.
         config.data_dir = config.data_dir.map(|folder| std::path::absolute(&folder).unwrap_or(folder));
-        let approach = Approach { transport: config.transport, credential: Credential::new(config.secret.as_ref()) };
-        let (cluster, transport) = (cluster.with_approach(approach.clone()), approach.transport.clone());
+        let dialer = Dialer { transport: config.transport, credential: Credential::new(config.secret.as_ref()) };
+        let (cluster, transport) = (cluster.with_dialer(dialer.clone()), dialer.transport.clone());
         let (lock, records) = config.data_dir.as_deref().map(open_data_dir).transpose()?.unzip();
-        let held = outlive_processes(config.data_dir.as_deref()).await?;
+        let held = wait_for_leftovers(config.data_dir.as_deref()).await?;
         let blobs = config.blobs.as_deref().map(|url| open_blobs(url, config.data_dir.as_deref())).transpose()?;
-        let (token, belonging) = (token(config.data_dir.as_deref())?, belonging(config.data_dir.as_deref())?);
+        let (token, identity) = (token(config.data_dir.as_deref())?, identity(config.data_dir.as_deref())?);
         let connections = CancellationToken::new();
         let listener = listen(listener, config.connections, connections.clone()).map_err(StartError::Listen)?;
-        let (keeper, hearing) = Keeper::start(config.keeper, held).map_err(StartError::Keeper)?;
+        let (keeper, keeper_thread) = Keeper::start(config.keeper, held).map_err(StartError::Keeper)?;
 
         let (tasks, workers, stop) = (TaskTracker::new(), TaskTracker::new(), CancellationToken::new());
         let failure: Arc<OnceLock<AgentError>> = Arc::default();
         let (store, writer) = open_store(config.data_dir.as_deref(), &failure, &stop)?.unzip();
         let (archive, archived) = open_archive(config.data_dir.as_deref(), &config.limits)?;
-        let (reports, reported) = mpsc::channel(REPORTS);
+        let (reports, reported) = mpsc::channel(REPORT_QUEUE_CAPACITY);
         let (leader, led) = watch::channel(None);
         let hook = config.hook;
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(ClusterSecret::follow_file(config.secret.clone())));
         let (log, limits) = (Arc::clone(&config.log), config.limits);
         let apps =
-            Apps::new(keeper.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory, approach.clone());
+            Apps::new(keeper.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory, dialer.clone());
         let host = Arc::new(Host {
             apps: apps.with_blobs(blobs.clone()),
             setup: Setup { me: config.id.clone(), limits, faults: config.faults, blobs: blobs.is_some() },
-            sayings: signals::answer(cluster.clone(), &tasks, &stop).map_err(StartError::Listen)?.into(),
+            signal_socket: signals::answer(cluster.clone(), &tasks, &stop).map_err(StartError::Listen)?.into(),
             log: config.log,
             archive,
             hook: Arc::clone(&hook),
             fenced: 0.into(),
             records,
-            carriers: Carriers::new(approach.clone(), tasks.clone(), stop.clone()),
+            carriers: Carriers::new(dialer.clone(), tasks.clone(), stop.clone()),
             keeper: keeper.clone(),
             versions: Versions::default(),
             reports,
@@ -218,11 +218,11 @@ impl Agent {
             agent: config.id,
             address,
             endpoints: config.endpoints,
-            approach,
+            dialer,
             client: cluster,
             token,
             store,
-            belonging,
+            identity,
             labels: config.labels,
             capacity: config.capacity,
             sessions: sessions.clone(),
@@ -245,8 +245,9 @@ impl Agent {
             writer: Mutex::new(writer),
             archived: Mutex::new(Some(archived)),
             sessions: Mutex::new(Some(sessions)),
-            keeper: EndsOnDrop(keeper),
-            hearing: Mutex::new(Some(hearing)),
+            keeper: KeeperGuard(keeper),
+            // Reads the keeper's events, and ends with the keeper.
+            keeper_thread: Mutex::new(Some(keeper_thread)),
             connections: connections.clone(),
             _stop_on_drop: [stop.drop_guard(), connections.drop_guard()],
         })
@@ -262,19 +263,19 @@ async fn run_link(setup: LinkSetup, sessions: Sessions, stop: CancellationToken,
     } else {
         sessions.dismiss("the agent is shutting down").await;
         // An embedded agent does not drain: it stops together with its cluster.
-        if sessions.said().ending {
+        if sessions.mode().ending {
             link.release().await;
         }
     }
     stop.cancel();
 }
 
-/// How long what is on disk of sessions may take to be closed, after every task has ended.
-const LAST_WRITES: Duration = Duration::from_secs(1);
-/// How long the last words of workers may take to be written.
-const LAST_LINES: Duration = Duration::from_secs(1);
-/// How long processes of an earlier agent may take to end, once they are killed.
-const LAST_PROCESSES: Duration = Duration::from_secs(10);
+/// How long shutdown waits, after every task has ended, for each of the worker tasks, the message store and the keeper.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long shutdown waits for the remaining worker logs to be written.
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for the killed processes of an earlier agent to exit.
+const LEFTOVER_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An agent that runs. Dropping it stops it; [`RunningAgent::shutdown`] also waits until its workers are gone.
 #[derive(Debug)]
@@ -292,9 +293,9 @@ pub struct RunningAgent {
     archived: Mutex<Option<oneshot::Receiver<()>>>,
     /// Until the agent has stopped: they hold on to the store, whose writer ends when nobody can write any more.
     sessions: Mutex<Option<Sessions>>,
-    keeper: EndsOnDrop,
+    keeper: KeeperGuard,
     /// Ends with the keeper.
-    hearing: Mutex<Option<JoinHandle<()>>>,
+    keeper_thread: Mutex<Option<JoinHandle<()>>>,
     /// Cuts those of other agents, which hold on to the sessions too.
     connections: CancellationToken,
     _stop_on_drop: [tokio_util::sync::DropGuard; 2],
@@ -316,13 +317,13 @@ impl RunningAgent {
     pub async fn wait(&self) {
         self.tasks.wait().await;
         // Sessions have waited for their processes: what is left hangs in the kernel.
-        drop(tokio::time::timeout(LAST_WRITES, self.workers.wait()).await);
+        drop(tokio::time::timeout(CLOSE_TIMEOUT, self.workers.wait()).await);
         self.connections.cancel();
         drop(self.sessions.lock().unwrap_or_else(PoisonError::into_inner).take());
         let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(writer) = writer {
             // A database that is open while the process ends may take it down. A panic there was told by its hook.
-            if !ends_within(LAST_WRITES, writer).await {
+            if !join_with_timeout(CLOSE_TIMEOUT, writer).await {
                 tracing::error!(
                     "the message store is still in use: the agent exits without closing it; no data is lost"
                 );
@@ -331,31 +332,31 @@ impl RunningAgent {
         let archived = self.archived.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(archived) = archived {
             // Nothing that others count on: a disk that hangs is not waited for.
-            drop(tokio::time::timeout(LAST_LINES, archived).await);
+            drop(tokio::time::timeout(LOG_FLUSH_TIMEOUT, archived).await);
         }
-        let hearing = self.hearing.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(hearing) = hearing {
+        let keeper_thread = self.keeper_thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(keeper_thread) = keeper_thread {
             self.keeper.0.end();
             // The keeper stays with a process that hangs, until that has ended.
-            ends_within(LAST_WRITES, hearing).await;
+            join_with_timeout(CLOSE_TIMEOUT, keeper_thread).await;
         }
     }
 
     /// What it holds now; nothing once it has stopped.
-    pub async fn figures(&self) -> Figures {
+    pub async fn stats(&self) -> AgentStats {
         let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(sessions) = sessions else { return Figures::default() };
-        sessions.figures().await
+        let Some(sessions) = sessions else { return AgentStats::default() };
+        sessions.stats().await
     }
 
     /// Lets every role leave for another agent where nothing is lost by it, and waits until none can any more, or until
-    /// `patience` is over.
-    pub async fn drain(&self, patience: Duration) {
+    /// `timeout` is over.
+    pub async fn drain(&self, timeout: Duration) {
         let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(sessions) = sessions else { return };
-        sessions.tell_all(Said { ending: true, ..sessions.said() }).await;
-        if tokio::time::timeout(patience, sessions.departed()).await.is_err() {
-            tracing::warn!("not all roles moved within {patience:?}: they are stopped, and recovered as after a crash");
+        sessions.set_mode(AgentMode { ending: true, ..sessions.mode() }).await;
+        if tokio::time::timeout(timeout, sessions.wait_drained()).await.is_err() {
+            tracing::warn!("not all roles moved within {timeout:?}: they are stopped, and recovered as after a crash");
         }
     }
 
@@ -364,14 +365,14 @@ impl RunningAgent {
         self.shutdown_or_kill(std::future::pending()).await;
     }
 
-    /// The same, but once `hurry` completes, workers get no more time to end.
-    pub async fn shutdown_or_kill(self, hurry: impl Future<Output = ()>) {
+    /// The same, but once `kill_now` completes, workers get no more time to end.
+    pub async fn shutdown_or_kill(self, kill_now: impl Future<Output = ()>) {
         self.stop.cancel();
         {
             let mut gone = pin!(self.wait());
             tokio::select! {
                 () = &mut gone => {}
-                () = hurry => {
+                () = kill_now => {
                     self.keeper.0.end();
                     gone.await;
                 }
@@ -381,8 +382,8 @@ impl RunningAgent {
     }
 }
 
-/// Waits for the end of a thread, but no longer than this. The end of this process does not wait for it either.
-async fn ends_within(patience: Duration, thread: JoinHandle<()>) -> bool {
+/// Returns whether a thread ends within `timeout`. The exit of this process does not wait for the thread either.
+async fn join_with_timeout(timeout: Duration, thread: JoinHandle<()>) -> bool {
     let (ends, ended) = oneshot::channel();
     let waits = std::thread::Builder::new().name("last-wait".to_owned()).spawn(move || {
         // A panic there was told by its hook.
@@ -390,16 +391,17 @@ async fn ends_within(patience: Duration, thread: JoinHandle<()>) -> bool {
         // Nobody may wait for it any more.
         let _ = ends.send(());
     });
-    waits.is_ok() && tokio::time::timeout(patience, ended).await.is_ok()
+    waits.is_ok() && tokio::time::timeout(timeout, ended).await.is_ok()
 }
 
-/// Waits until the keeper of an earlier agent on this folder, which was killed, has ended every process: none may run beside
-/// its successor. Gives the file that says so, locked.
-async fn outlive_processes(folder: Option<&Path>) -> Result<Option<File>, StartError> {
+/// Waits until the keeper of an earlier, killed agent on this directory has ended every process, so that none runs
+/// beside its successor. Returns the file whose lock proves that, locked.
+async fn wait_for_leftovers(folder: Option<&Path>) -> Result<Option<File>, StartError> {
     let Some(folder) = folder else { return Ok(None) };
     let unusable = |source| StartError::DataDir { folder: folder.to_owned(), source };
-    let file = rekindle_files::open_own(&folder.join("processes"), File::options().write(true)).map_err(unusable)?;
-    let end = Instant::now() + LAST_PROCESSES;
+    let file =
+        rekindle_files::open_private(&folder.join("processes"), File::options().write(true)).map_err(unusable)?;
+    let end = Instant::now() + LEFTOVER_EXIT_TIMEOUT;
     while let Err(error) = file.try_lock() {
         match error {
             TryLockError::Error(source) => return Err(unusable(source)),
@@ -413,18 +415,18 @@ async fn outlive_processes(folder: Option<&Path>) -> Result<Option<File>, StartE
     Ok(Some(file))
 }
 
-fn open_data_dir(folder: &Path) -> Result<(File, Records), StartError> {
+fn open_data_dir(folder: &Path) -> Result<(File, WorkerRecords), StartError> {
     let unusable = |source| StartError::DataDir { folder: folder.to_owned(), source };
-    rekindle_files::own_folder(folder, &["lock", "processes", "workers"], Links::Followed).map_err(unusable)?;
+    rekindle_files::ensure_private_dir(folder, &["lock", "processes", "workers"], Links::Followed).map_err(unusable)?;
     // Whatever stands there stays as it is: a lock has no content.
-    let lock = rekindle_files::open_own(&folder.join("lock"), File::options().write(true)).map_err(unusable)?;
+    let lock = rekindle_files::open_private(&folder.join("lock"), File::options().write(true)).map_err(unusable)?;
     match lock.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(StartError::DataDirInUse { folder: folder.to_owned() }),
         Err(TryLockError::Error(source)) => return Err(unusable(source)),
     }
     // Only who holds the lock makes the key of the records: a second one would make the first one's worthless.
-    let records = Records::open(folder).map_err(unusable)?;
+    let records = WorkerRecords::open(folder).map_err(unusable)?;
     records.kill_leftovers().map_err(unusable)?;
     Ok((lock, records))
 }
@@ -433,17 +435,21 @@ fn open_data_dir(folder: &Path) -> Result<(File, Records), StartError> {
 async fn serve(
     (service, workers): (ChannelService, WorkerService),
     guard: Guard,
-    incoming: impl Stream<Item = io::Result<Secured<Connection>>> + Send + 'static,
+    incoming: impl Stream<Item = io::Result<AcceptedStream<Connection>>> + Send + 'static,
     stop: CancellationToken,
     failure: Arc<OnceLock<AgentError>>,
 ) {
-    let service = ChannelsServer::new(service).max_decoding_message_size(MESSAGE_LIMIT);
+    let service = ChannelsServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let known = guard.clone();
-    let arriving = Arriving::new(Memory::default(), Guest::Client, Arc::new(move |headers| known.knows(headers)));
+    let arriving = RequestLimitLayer::new(
+        Memory::default(),
+        PeerKind::Client,
+        Arc::new(move |headers| known.is_authenticated(headers)),
+    );
     let server = Server::builder()
-        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-        .max_concurrent_streams(STREAMS)
+        .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
         .layer(arriving)
         .add_service(InterceptedService::new(service, guard.clone()))
         .add_service(InterceptedService::new(RemoteWorkersServer::new(workers), guard));
@@ -467,9 +473,9 @@ fn open_store(
         failure.get_or_init(|| AgentError::Disk(error));
         stop.cancel();
     };
-    let opened = rekindle_files::own_folder(&folder, &["CURRENT"], Links::Refused)
+    let opened = rekindle_files::ensure_private_dir(&folder, &["CURRENT"], Links::Refused)
         .map_err(|error| error.to_string())
-        .and_then(|()| Store::open(&folder, Room::beside(folder.clone()), failed));
+        .and_then(|()| Store::open(&folder, SpaceMonitor::for_directory(folder.clone()), failed));
     opened.map(Some).map_err(|reason| StartError::Messages { folder, reason })
 }
 
@@ -509,14 +515,14 @@ fn token(data_dir: Option<&Path>) -> Result<ClusterSecret, StartError> {
 }
 
 /// Whose agent this is.
-fn belonging(data_dir: Option<&Path>) -> Result<Belonging, StartError> {
+fn identity(data_dir: Option<&Path>) -> Result<ClusterIdentity, StartError> {
     let unusable = |source| StartError::DataDir { folder: data_dir.unwrap_or(Path::new("")).to_owned(), source };
-    Belonging::open(data_dir).map_err(unusable)
+    ClusterIdentity::open(data_dir).map_err(unusable)
 }
 
 fn listen(
     listener: TcpListener,
-    bounds: Bounds,
+    bounds: ConnectionLimits,
     cut: CancellationToken,
 ) -> io::Result<impl Stream<Item = io::Result<Connection>> + Send + 'static> {
     listener.set_nonblocking(true)?;

@@ -54,7 +54,7 @@ impl Cache {
     /// A cache in `root`, or else in a directory that is deleted with its last user.
     pub(crate) fn open(root: Option<&Path>) -> io::Result<Self> {
         if let Some(root) = root {
-            rekindle_files::own_folder(root, &[], Links::Followed)?;
+            rekindle_files::ensure_private_dir(root, &[], Links::Followed)?;
             return Ok(Cache { root: root.to_owned(), temporary: None });
         }
         let temporary = tempfile::Builder::new().prefix("rekindle-code-").tempdir()?;

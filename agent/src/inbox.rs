@@ -1,11 +1,11 @@
 //! What comes to a session's actor.
 
-use rekindle_keeper::messages::Obstacle;
+use rekindle_keeper::messages::SpawnError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::store::KeptRole;
+use rekindle_session::store::StoredRole;
 use rekindle_session::worker_api::WorkerLine;
-use rekindle_session::{Exit, Launch, NotSaved};
+use rekindle_session::{Exit, Launch, SaveError};
 use rekindle_statemachine::command::{Rejection, Reply, Version};
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::ids::Incarnation;
@@ -23,8 +23,8 @@ pub(crate) enum Control {
     Refused { role: RoleId, incarnation: Incarnation, rejection: Rejection },
     /// The answer to a role that wants to leave.
     MayLeave { role: RoleId, incarnation: Incarnation, reply: Reply },
-    /// The answer to what a process has asked or said about a step.
-    Stepped { role: RoleId, incarnation: Incarnation, reply: Reply },
+    /// The reply to a process's request or report about a step.
+    StepReply { role: RoleId, incarnation: Incarnation, reply: Reply },
     /// The answer to an output.
     OutputAnswered { role: RoleId, incarnation: Incarnation, number: u64, reply: Reply },
     /// Whether roles are to leave this agent.
@@ -39,7 +39,7 @@ pub(crate) enum Input {
     /// A process runs, and some limits of it that this host cannot keep it to, in words.
     Started { role: RoleId, incarnation: Incarnation, pid: u32, unlimited: Vec<String> },
     /// A process could not be started.
-    CannotStart { launch: Box<Launch>, obstacle: Obstacle },
+    CannotStart { launch: Box<Launch>, spawn_error: SpawnError },
     /// A process was not started, because the state that it was to go on from is lost.
     CheckpointLost { launch: Box<Launch>, message: String },
     /// A process was not started, because it was to repeat what other code did.
@@ -47,19 +47,19 @@ pub(crate) enum Input {
     /// A process is about to run other code than the one before it.
     Version { role: RoleId, incarnation: Incarnation, version: Version },
     /// A worker's state is in the blob store, or is not going to be.
-    Saved { role: RoleId, name: BlobName, outcome: Result<Blob, NotSaved> },
+    Saved { role: RoleId, name: BlobName, outcome: Result<Blob, SaveError> },
     /// A process was killed and does not end; this one of its unit hangs.
     Hangs { role: RoleId, pid: u32 },
     /// A process wrote lines; each with its length.
     Lines { role: RoleId, incarnation: Incarnation, lines: Vec<(WorkerLine, usize)> },
-    /// A process closed its standard output and lives on; everything it wrote has come.
-    Closed { role: RoleId, incarnation: Incarnation },
-    /// A process closed its standard input, lives on, and was to be told something.
-    Deaf { role: RoleId, incarnation: Incarnation },
+    /// A process that is still running closed its standard output. All its lines have been delivered.
+    StdoutClosed { role: RoleId, incarnation: Incarnation },
+    /// A process that is still running closed its standard input, and a reply to it could not be written.
+    StdinClosed { role: RoleId, incarnation: Incarnation },
     /// So many lines were written to a process.
     Written { role: RoleId, incarnation: Incarnation, lines: usize },
     /// A process and its group are gone, and everything it wrote has come.
-    Exited { role: RoleId, incarnation: Incarnation, exit: Exit, last_words: String },
+    Exited { role: RoleId, incarnation: Incarnation, exit: Exit, stderr_tail: String },
     /// Messages for roles of this agent.
     Incoming { envelopes: Vec<v1::Envelope>, answer: oneshot::Sender<Vec<v1::Acknowledgement>> },
     /// Another agent answers messages of roles of this agent.
@@ -71,7 +71,7 @@ pub(crate) enum Input {
     /// Somebody wants to know how the roles are getting on, and more of them, as the question says.
     Describe { asked: v1::Describe, answer: oneshot::Sender<Vec<v1::RoleNow>> },
     /// Another agent runs a role that was here, as `next`, and asks for its messages. No answer: they are not here.
-    HandOver { role: RoleId, next: Incarnation, answer: oneshot::Sender<KeptRole> },
-    /// What a role that is to come here has left elsewhere; `None` if that cannot be had.
-    Brought { role: RoleId, incarnation: Incarnation, belongings: Option<KeptRole> },
+    HandOver { role: RoleId, next: Incarnation, answer: oneshot::Sender<StoredRole> },
+    /// The messages that an arriving role left on its previous agent; `None` if they cannot be fetched.
+    HandoverReceived { role: RoleId, incarnation: Incarnation, role_data: Option<StoredRole> },
 }

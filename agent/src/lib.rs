@@ -34,10 +34,10 @@ mod store;
 mod worker;
 
 pub use agent::{Agent, AgentConfig, RunningAgent};
-pub use blobs::{BlobError, BlobStore, Owner};
+pub use blobs::{BlobError, BlobOwner, BlobStore};
 pub use error::{AgentError, StartError};
 pub use local_event::{EventHook, LocalEvent};
 pub use log::{LogSink, WorkerLog};
 pub use rekindle_session::{CrashAt, Limits};
-pub use session::registry::Figures;
+pub use session::registry::AgentStats;
 pub use worker::signals;

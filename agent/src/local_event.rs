@@ -49,8 +49,8 @@ pub enum LocalEvent {
     },
     /// No leader renewed the lease in time: the workers are stopped until one says that it stands.
     Suspended,
-    /// The lease stands: the workers go on.
-    GoesOn,
+    /// The lease was renewed, and the workers resume.
+    Resumed,
     /// The lease ended; every worker of this agent is gone, and it goes on as a new instance.
     LeaseLost {
         /// Why.

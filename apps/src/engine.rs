@@ -23,12 +23,12 @@ use crate::frames::{Frame, FromWorker, InstanceId, Restart, RestartKind, ToWorke
 use crate::pools::{Change, Group, Pools, ProcessId};
 use crate::session::{Failure, Output, Session};
 
-/// An instance is a suspect after so many deaths of its process without progress in between.
-const SUSPECT_DEATHS: u32 = 2;
-/// The suspects of a dead process are split over so many new ones.
-const SPLIT: usize = 4;
+/// An instance is a suspect after this many crashes of its process without progress in between.
+const SUSPECT_CRASH_THRESHOLD: u32 = 2;
+/// The suspects of a crashed process are split over this many new processes.
+const SUSPECT_SPLIT_PROCESSES: usize = 4;
 /// By default, the pool of a family has a process for each member, up to this many.
-const FAMILY_PROCESSES: usize = 8;
+const DEFAULT_MAX_FAMILY_PROCESSES: usize = 8;
 
 /// What the owner of an [`Engine`] has to do, in this order.
 #[derive(Debug)]
@@ -50,15 +50,15 @@ pub enum Effect {
     Disagreement(String),
     Write(ProcessId, Frame<ToWorker>),
     /// Send this to the leader. It may be lost if the stream breaks.
-    Tell(ToLeader),
+    SendToLeader(ToLeader),
 }
 
 #[derive(Debug, Default)]
 pub struct Engine {
     /// The agent's name, for reports.
     agent: String,
-    sessions: BTreeMap<Generation, Hosted>,
-    instances: BTreeMap<InstanceId, Placed>,
+    sessions: BTreeMap<Generation, HostedSession>,
+    instances: BTreeMap<InstanceId, PlacedInstance>,
     last_instance: u64,
     pools: Pools,
     /// Sessions that may be able to advance.
@@ -71,7 +71,7 @@ pub struct Engine {
 }
 
 #[derive(Debug)]
-struct Hosted {
+struct HostedSession {
     session: Session,
     epoch: Epoch,
     revision: RevisionId,
@@ -94,7 +94,7 @@ struct Placement {
 }
 
 #[derive(Debug)]
-struct Placed {
+struct PlacedInstance {
     process: ProcessId,
     session: Generation,
     role: RoleId,
@@ -133,7 +133,7 @@ impl Engine {
         self.pools.spec(revision)
     }
 
-    pub fn obey(&mut self, directive: ToAgent, now: EntryTime) {
+    pub fn handle_directive(&mut self, directive: ToAgent, now: EntryTime) {
         match directive {
             ToAgent::Revision(id, spec) => self.pools.add_revision(id, spec),
             ToAgent::Revisions(live) => self.pools.retain_revisions(&live),
@@ -154,9 +154,9 @@ impl Engine {
                 for generation in others {
                     self.remove(generation, now);
                 }
-                self.effects.push(Effect::Tell(ToLeader::Draining(self.draining)));
+                self.effects.push(Effect::SendToLeader(ToLeader::Draining(self.draining)));
                 let unanswered = self.sessions.values().filter_map(|hosted| hosted.session.report_in_flight());
-                self.effects.extend(unanswered.map(|report| Effect::Tell(ToLeader::Report(report.clone()))));
+                self.effects.extend(unanswered.map(|report| Effect::SendToLeader(ToLeader::Report(report.clone()))));
                 self.effects.extend(self.sessions.iter().flat_map(|(session, it)| it.spread.closing(*session)));
             }
         }
@@ -180,8 +180,10 @@ impl Engine {
         }
         let roles = vec![Placement::default(); session.network().roles.len()];
         let (copies, spread) = (BTreeMap::new(), Spread::default());
-        self.sessions
-            .insert(generation, Hosted { session, epoch, revision, spec, roles, copies, spread, deadline: None });
+        self.sessions.insert(
+            generation,
+            HostedSession { session, epoch, revision, spec, roles, copies, spread, deadline: None },
+        );
         self.follow_layout((generation, epoch), version, layout, now);
         self.dirty.insert(generation);
     }
@@ -196,7 +198,7 @@ impl Engine {
     /// While draining, the agent hands its sessions back as soon as their running steps have ended.
     pub fn set_draining(&mut self, draining: bool) {
         self.draining = draining;
-        self.effects.push(Effect::Tell(ToLeader::Draining(draining)));
+        self.effects.push(Effect::SendToLeader(ToLeader::Draining(draining)));
         for (generation, hosted) in self.sessions.iter_mut().filter(|_| draining) {
             hosted.session.release(Release::Moved);
             self.dirty.insert(*generation);
@@ -281,7 +283,7 @@ impl Engine {
             FromWorker::Failed { error, traceback, .. } if placed.seat.is_none() => {
                 self.lose(instance, Some(Failure::Exception { error, traceback: traceback.unwrap_or_default() }), now);
             }
-            _ if is_aborted && !Mutant::AbortedInstanceHeard.is_in() => {}
+            _ if is_aborted && !Mutant::AbortedInstanceHeard.is_injected() => {}
             header => {
                 let Some(hosted) = self.sessions.get_mut(&placed.session) else { return };
                 match (placed.seat, hosted.copies.get_mut(&placed.role)) {
@@ -295,7 +297,7 @@ impl Engine {
     }
 
     /// Forgets an instance. Returns it if it was the current one of its role or copy.
-    fn forget(&mut self, id: InstanceId) -> Option<Placed> {
+    fn forget(&mut self, id: InstanceId) -> Option<PlacedInstance> {
         let placed = self.instances.remove(&id)?;
         self.pools.remove(id, placed.process);
         if let Some(deadline) = placed.abort_deadline {
@@ -311,7 +313,7 @@ impl Engine {
     }
 
     fn lose(&mut self, id: InstanceId, failure: Option<Failure>, now: EntryTime) {
-        let Some(Placed { process, session, role, seat, .. }) = self.forget(id) else { return };
+        let Some(PlacedInstance { process, session, role, seat, .. }) = self.forget(id) else { return };
         if let Some(seat) = seat {
             self.lose_copy((session, role, seat), process, failure, now);
         } else if let Some(hosted) = self.sessions.get_mut(&session) {
@@ -323,18 +325,19 @@ impl Engine {
     /// A process is gone. `cause` completes the sentence "the worker …".
     pub fn exited(&mut self, id: ProcessId, cause: &str, now: EntryTime) {
         let Some((instances, was_ready)) = self.pools.mark_dead(id, now) else { return };
-        let groups: [u64; SPLIT] = std::array::from_fn(|_| self.pools.new_isolation());
+        let groups: [u64; SUSPECT_SPLIT_PROCESSES] = std::array::from_fn(|_| self.pools.new_isolation());
         let mut suspects = 0;
         for &instance in &instances {
             // A worker that cannot load its app fails every instance alike.
             let mut charged = !was_ready;
-            if let Some(&Placed { session, role, .. }) = self.instances.get(&instance).filter(|_| was_ready)
+            if let Some(&PlacedInstance { session, role, .. }) = self.instances.get(&instance).filter(|_| was_ready)
                 && let Some(hosted) = self.sessions.get_mut(&session)
             {
-                let (furthest, placement) = (hosted.session.furthest(role), &mut hosted.roles[role.index()]);
-                let deaths = if furthest > placement.deaths.1 { 1 } else { placement.deaths.0 + 1 };
-                placement.deaths = (deaths, furthest);
-                placement.isolation = (deaths >= SUSPECT_DEATHS).then(|| groups[suspects % SPLIT]);
+                let (max_position, placement) = (hosted.session.max_position(role), &mut hosted.roles[role.index()]);
+                let deaths = if max_position > placement.deaths.1 { 1 } else { placement.deaths.0 + 1 };
+                placement.deaths = (deaths, max_position);
+                placement.isolation =
+                    (deaths >= SUSPECT_CRASH_THRESHOLD).then(|| groups[suspects % SUSPECT_SPLIT_PROCESSES]);
                 suspects += usize::from(placement.isolation.is_some());
                 // A role with `crash` branches stays down after one failure, so that has to be its own.
                 let may_crash = hosted.session.network().roles[role.index()].may_crash;
@@ -388,7 +391,7 @@ impl Engine {
     }
 
     fn advance(&mut self, generation: Generation, outputs: &mut Vec<Output>, now: EntryTime) {
-        let (spreading, voting) = (self.tend_sites(generation, now), self.vote(generation, now));
+        let (spreading, voting) = (self.maintain_sites(generation, now), self.vote(generation, now));
         let Some(hosted) = self.sessions.get_mut(&generation) else { return };
         let deadline = hosted.session.advance(now, outputs).into_iter().chain(voting).chain(spreading).min();
         if let Some(old) = std::mem::replace(&mut hosted.deadline, deadline) {
@@ -397,14 +400,14 @@ impl Engine {
         self.deadlines.extend(deadline.map(|at| (at, generation)));
         let is_over = hosted.session.is_over();
         for output in outputs.drain(..) {
-            self.carry_out(generation, output, now);
+            self.apply_output(generation, output, now);
         }
         if is_over {
             self.remove(generation, now);
         }
     }
 
-    fn carry_out(&mut self, generation: Generation, output: Output, now: EntryTime) -> Option<()> {
+    fn apply_output(&mut self, generation: Generation, output: Output, now: EntryTime) -> Option<()> {
         let hosted = self.sessions.get_mut(&generation)?;
         let timeout_ms = hosted.spec.abort_timeout_ms;
         match output {
@@ -436,7 +439,7 @@ impl Engine {
             }
             Output::Abort { role, abandoned } => {
                 let id = hosted.roles[role.index()].instance?;
-                if Mutant::AbortedInstanceHeard.is_in() {
+                if Mutant::AbortedInstanceHeard.is_injected() {
                     hosted.session.lose_instance(role, None, now);
                     self.dirty.insert(generation);
                 }
@@ -446,8 +449,8 @@ impl Engine {
                 let id = hosted.roles[role.index()].instance?;
                 self.forget(id);
             }
-            Output::Report(report) => self.effects.push(Effect::Tell(ToLeader::Report(report))),
-            Output::Stream(event) => self.effects.push(Effect::Tell(ToLeader::Stream(generation, event))),
+            Output::Report(report) => self.effects.push(Effect::SendToLeader(ToLeader::Report(report))),
+            Output::Stream(event) => self.effects.push(Effect::SendToLeader(ToLeader::Stream(generation, event))),
         }
         Some(())
     }
@@ -462,7 +465,7 @@ impl Engine {
     ) -> Option<(InstanceId, ProcessId)> {
         self.last_instance += 1;
         let id = InstanceId(self.last_instance);
-        self.instances.insert(id, Placed { process: NO_PROCESS, session, role, seat, abort_deadline: None });
+        self.instances.insert(id, PlacedInstance { process: NO_PROCESS, session, role, seat, abort_deadline: None });
         let process = self.find_process(id, now).unwrap_or(NO_PROCESS);
         if process == NO_PROCESS {
             self.sessions.get_mut(&session)?.spread.park(id, now);
@@ -485,7 +488,8 @@ impl Engine {
         let network = hosted.session.network();
         let declared = declared_name(network.role_name(role));
         let (pool, settings) = hosted.spec.roles.iter().enumerate().find(|(_, it)| it.name == declared)?;
-        let members = network.family(declared).map_or(1, |family| family.members.len().clamp(1, FAMILY_PROCESSES));
+        let members =
+            network.family(declared).map_or(1, |family| family.members.len().clamp(1, DEFAULT_MAX_FAMILY_PROCESSES));
         let (isolation, pool_size) = match (settings.hosting, placement.isolation) {
             (Hosting::Shared { .. }, Some(suspects)) => (Some(suspects), 1),
             (Hosting::Shared { processes }, None) => (None, processes.map_or(members, usize::from)),
@@ -522,12 +526,13 @@ impl Engine {
     }
 
     fn relocate(&mut self, id: InstanceId, restart: Restart, now: EntryTime) -> Option<()> {
-        let &Placed { session, role, seat, .. } = self.instances.get(&id).filter(|it| it.abort_deadline.is_none())?;
+        let &PlacedInstance { session, role, seat, .. } =
+            self.instances.get(&id).filter(|it| it.abort_deadline.is_none())?;
         let hosted = self.sessions.get_mut(&session)?;
         self.dirty.insert(session);
         match seat {
             Some(seat) => hosted.copies.get_mut(&role)?.voter.relocate(seat, restart),
-            None if Mutant::StandbyActsEarly.is_in() => {
+            None if Mutant::StandbyActsEarly.is_injected() => {
                 hosted.session.lose_instance(role, None, now);
                 let timeout_ms = hosted.spec.abort_timeout_ms;
                 self.abort(id, timeout_ms, now);

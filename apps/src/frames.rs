@@ -16,10 +16,10 @@ pub const CREDIT_BYTES: u64 = 8 << 20;
 /// What a frame costs beyond its body.
 const FRAME_CREDIT: u64 = 64;
 /// Instance id and the two lengths.
-const PREFIX: usize = 16;
-const HEADER_BYTES: usize = 1 << 20;
+const PREFIX_BYTES: usize = 16;
+const MAX_HEADER_BYTES: usize = 1 << 20;
 /// Smaller bodies are copied out of the read buffer, so that keeping them does not keep the buffer.
-const SHARED_BYTES: usize = 64 << 10;
+const MIN_SHARED_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InstanceId(pub u64);
@@ -290,34 +290,34 @@ impl<H: Serialize> Frame<H> {
         out.put_u64(0);
         // Headers hold only strings and numbers, and the buffer grows.
         let _ = serde_json::to_writer(out.writer(), &self.header);
-        let lengths = ((out.len() - start - PREFIX) as u64) << 32 | self.body.len() as u64;
-        out[start + 8..start + PREFIX].copy_from_slice(&lengths.to_be_bytes());
+        let lengths = ((out.len() - start - PREFIX_BYTES) as u64) << 32 | self.body.len() as u64;
+        out[start + 8..start + PREFIX_BYTES].copy_from_slice(&lengths.to_be_bytes());
     }
 }
 
 impl<H: DeserializeOwned> Frame<H> {
     /// Takes the next frame out of the buffer. If it is incomplete, makes room for the rest of it.
     pub fn read(buffer: &mut BytesMut) -> Result<Option<Self>, String> {
-        let Some(mut prefix) = buffer.get(..PREFIX) else { return Ok(None) };
+        let Some(mut prefix) = buffer.get(..PREFIX_BYTES) else { return Ok(None) };
         let instance = InstanceId(prefix.get_u64());
         let (header_bytes, body_bytes) = (prefix.get_u32() as usize, prefix.get_u32() as usize);
-        if header_bytes > HEADER_BYTES || body_bytes > limits::MESSAGE_BYTES {
+        if header_bytes > MAX_HEADER_BYTES || body_bytes > limits::MESSAGE_BYTES {
             return Err(format!(
                 "a frame with a header of {header_bytes} bytes and a body of {body_bytes} bytes; the limits are \
-                 {HEADER_BYTES} and {}",
+                 {MAX_HEADER_BYTES} and {}",
                 limits::MESSAGE_BYTES
             ));
         }
-        let length = PREFIX + header_bytes + body_bytes;
+        let length = PREFIX_BYTES + header_bytes + body_bytes;
         if buffer.len() < length {
             buffer.reserve(length - buffer.len());
             return Ok(None);
         }
-        let header = serde_json::from_slice(&buffer[PREFIX..PREFIX + header_bytes])
+        let header = serde_json::from_slice(&buffer[PREFIX_BYTES..PREFIX_BYTES + header_bytes])
             .map_err(|error| format!("a frame whose header is malformed: {error}"))?;
-        buffer.advance(PREFIX + header_bytes);
+        buffer.advance(PREFIX_BYTES + header_bytes);
         let body = buffer.split_to(body_bytes);
-        let body = if body_bytes < SHARED_BYTES { Bytes::copy_from_slice(&body) } else { body.freeze() };
+        let body = if body_bytes < MIN_SHARED_BYTES { Bytes::copy_from_slice(&body) } else { body.freeze() };
         Ok(Some(Frame { instance, header, body }))
     }
 }

@@ -16,13 +16,13 @@ use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
 use rekindle_statemachine::ids::{EntryTime, Generation};
 
 use self::spares::Spares;
-use self::wear::Wear;
+use self::wear::Usage;
 use crate::frames::InstanceId;
 
 /// The pools of a revision end after this long without an instance. Its standbys stay.
-const IDLE_MS: u64 = 600_000;
+const IDLE_TIMEOUT_MS: u64 = 600_000;
 /// A process whose instances neither finish nor checkpoint holds up the replacement of the next one only for this long.
-const TURN_MS: u64 = 30_000;
+const REPLACEMENT_TIMEOUT_MS: u64 = 30_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProcessId(pub u64);
@@ -56,7 +56,7 @@ pub(crate) enum Change {
 #[derive(Debug)]
 pub(crate) struct Process {
     revision: RevisionId,
-    duty: Duty,
+    state: ProcessState,
     pub(crate) instances: BTreeSet<InstanceId>,
     pub(crate) site: Option<SiteId>,
     /// Whether it has loaded the app.
@@ -64,11 +64,11 @@ pub(crate) struct Process {
     pub(crate) pid: Option<u32>,
     /// The session of its latest instance.
     session: Option<Generation>,
-    wear: Wear,
+    wear: Usage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Duty {
+enum ProcessState {
     Spare(Option<usize>),
     Serving(Group),
     /// It gets no new instance, and ends with its last. No other process of its role is replaced before this time.
@@ -151,12 +151,12 @@ impl Pools {
         process.instances.insert(instance);
         let is_new_session = process.session.replace(session) != Some(session);
         let is_first = process.wear.count(is_new_session);
-        let is_spent = process.wear.has_served_enough(&revision.spec.roles[group.role]);
+        let is_spent = process.wear.has_reached_session_limit(&revision.spec.roles[group.role]);
         if revision.last_used.replace(now).is_none() || is_first {
             self.touch();
         }
         if is_spent {
-            self.change_duty(id, Duty::Retiring(group, now));
+            self.set_state(id, ProcessState::Retiring(group, now));
         }
         id
     }
@@ -167,36 +167,38 @@ impl Pools {
         let revision = self.revisions.get_mut(&group.revision).filter(|_| group.site.is_none());
         let spare = revision.and_then(|it| it.spares.take(group.role, &it.spec.roles[group.role], is_ready));
         let id = spare.unwrap_or_else(|| self.spawn(group.revision, Some(group.role), group.site));
-        self.change_duty(id, Duty::Serving(group));
+        self.set_state(id, ProcessState::Serving(group));
         id
     }
 
     fn spawn(&mut self, revision: RevisionId, role: Option<usize>, site: Option<SiteId>) -> ProcessId {
         self.numbers += 1;
-        let (id, instances, wear) = (ProcessId(self.numbers), BTreeSet::new(), Wear::default());
-        let duty = Duty::Spare(role);
+        let (id, instances, wear) = (ProcessId(self.numbers), BTreeSet::new(), Usage::default());
+        let state = ProcessState::Spare(role);
         self.processes
-            .insert(id, Process { revision, duty, instances, site, ready: false, pid: None, session: None, wear });
+            .insert(id, Process { revision, state, instances, site, ready: false, pid: None, session: None, wear });
         self.changes.push(Change::Spawn(id, revision, role));
         id
     }
 
     /// Returns the previous duty.
-    fn change_duty(&mut self, id: ProcessId, duty: Duty) -> Option<Duty> {
+    fn set_state(&mut self, id: ProcessId, state: ProcessState) -> Option<ProcessState> {
         let process = self.processes.get_mut(&id)?;
-        let before = std::mem::replace(&mut process.duty, duty);
+        let before = std::mem::replace(&mut process.state, state);
         match before {
-            Duty::Spare(role) => _ = self.revisions.entry(process.revision).and_modify(|it| it.spares.remove(role, id)),
-            Duty::Serving(group) => {
+            ProcessState::Spare(role) => {
+                _ = self.revisions.entry(process.revision).and_modify(|it| it.spares.remove(role, id));
+            }
+            ProcessState::Serving(group) => {
                 let members = self.groups.entry(group).or_default();
                 members.retain(|member| *member != id);
                 if members.is_empty() {
                     self.groups.remove(&group);
                 }
             }
-            Duty::Retiring(..) | Duty::Killed => {}
+            ProcessState::Retiring(..) | ProcessState::Killed => {}
         }
-        if let Duty::Serving(group) = duty {
+        if let ProcessState::Serving(group) = state {
             self.groups.entry(group).or_default().push(id);
         }
         self.touch();
@@ -220,7 +222,10 @@ impl Pools {
     pub(crate) fn remove(&mut self, instance: InstanceId, id: ProcessId) {
         let Some(process) = self.processes.get_mut(&id) else { return };
         process.instances.remove(&instance);
-        let is_temporary = matches!(process.duty, Duty::Serving(Group { isolation: Some(_), .. }) | Duty::Retiring(..));
+        let is_temporary = matches!(
+            process.state,
+            ProcessState::Serving(Group { isolation: Some(_), .. }) | ProcessState::Retiring(..)
+        );
         if process.instances.is_empty() && is_temporary {
             self.kill(id);
         }
@@ -228,7 +233,8 @@ impl Pools {
 
     /// Takes a process out of its pool, and asks its instances to move.
     pub(crate) fn vacate(&mut self, id: ProcessId, reason: String, turn_ends: EntryTime) {
-        let Some(Process { duty: Duty::Serving(group) | Duty::Retiring(group, _), instances, .. }) = self.get(id)
+        let Some(Process { state: ProcessState::Serving(group) | ProcessState::Retiring(group, _), instances, .. }) =
+            self.get(id)
         else {
             return;
         };
@@ -236,7 +242,7 @@ impl Pools {
         if instances.is_empty() {
             self.kill(id);
         } else {
-            self.change_duty(id, Duty::Retiring(group, turn_ends));
+            self.set_state(id, ProcessState::Retiring(group, turn_ends));
             self.processes.entry(id).and_modify(|process| process.wear.is_vacating = true);
             self.changes.push(Change::Vacate(instances, reason));
         }
@@ -244,7 +250,7 @@ impl Pools {
 
     /// Its instances stay until it has exited.
     pub(crate) fn kill(&mut self, id: ProcessId) {
-        if self.change_duty(id, Duty::Killed).is_some_and(|before| before != Duty::Killed) {
+        if self.set_state(id, ProcessState::Killed).is_some_and(|before| before != ProcessState::Killed) {
             self.changes.push(Change::Kill(id));
         }
     }
@@ -256,9 +262,9 @@ impl Pools {
 
     /// Returns the instances of a process that has exited, and whether it had loaded the app.
     pub(crate) fn mark_dead(&mut self, id: ProcessId, now: EntryTime) -> Option<(BTreeSet<InstanceId>, bool)> {
-        let before = self.change_duty(id, Duty::Killed)?;
+        let before = self.set_state(id, ProcessState::Killed)?;
         let process = self.processes.get_mut(&id)?;
-        if let (Duty::Spare(role), Some(revision)) = (before, self.revisions.get_mut(&process.revision)) {
+        if let (ProcessState::Spare(role), Some(revision)) = (before, self.revisions.get_mut(&process.revision)) {
             revision.spares.note_death(role, now);
         }
         Some((std::mem::take(&mut process.instances), process.ready))
@@ -283,22 +289,23 @@ impl Pools {
     fn end_unused(&mut self, now: EntryTime, deadlines: &mut Vec<EntryTime>) {
         let mut idle = BTreeSet::new();
         for (id, revision) in &mut self.revisions {
-            if revision.last_used.take_if(|used| used.0 + IDLE_MS <= now.0).is_some() {
+            if revision.last_used.take_if(|used| used.0 + IDLE_TIMEOUT_MS <= now.0).is_some() {
                 let is_busy = self.processes.values().any(|it| it.revision == *id && !it.instances.is_empty());
                 revision.last_used = is_busy.then_some(now);
                 idle.extend((!is_busy).then_some(*id));
             }
-            deadlines.extend(revision.last_used.map(|used| EntryTime(used.0 + IDLE_MS)));
+            deadlines.extend(revision.last_used.map(|used| EntryTime(used.0 + IDLE_TIMEOUT_MS)));
         }
-        let retiring = |process: &Process| if let Duty::Retiring(group, _) = process.duty { Some(group) } else { None };
+        let retiring =
+            |process: &Process| if let ProcessState::Retiring(group, _) = process.state { Some(group) } else { None };
         let awaited: BTreeSet<Group> = self.processes.values().filter_map(retiring).collect();
-        self.kill_all(|process| match process.duty {
+        self.kill_all(|process| match process.state {
             // A successor stays empty if its instance finishes instead of moving.
-            Duty::Serving(group) if group.isolation.is_some() => {
+            ProcessState::Serving(group) if group.isolation.is_some() => {
                 process.instances.is_empty() && !awaited.contains(&group)
             }
-            Duty::Serving(group) => idle.contains(&group.revision),
-            Duty::Spare(_) | Duty::Retiring(..) | Duty::Killed => false,
+            ProcessState::Serving(group) => idle.contains(&group.revision),
+            ProcessState::Spare(_) | ProcessState::Retiring(..) | ProcessState::Killed => false,
         });
     }
 
@@ -307,7 +314,7 @@ impl Pools {
     }
 
     /// The processes that are replaced one at a time: a role's pools, or the processes of a family in one session.
-    fn turn_of(&self, group: Group, process: &Process) -> (RevisionId, usize, Option<Generation>) {
+    fn replacement_group(&self, group: Group, process: &Process) -> (RevisionId, usize, Option<Generation>) {
         let is_own = self.settings(group).is_some_and(|settings| settings.hosting == Hosting::Process);
         (group.revision, group.role, process.session.filter(|_| is_own))
     }
@@ -316,7 +323,7 @@ impl Pools {
     fn rejuvenate(&mut self, now: EntryTime, deadlines: &mut Vec<EntryTime>) -> Vec<Group> {
         let mut worn = Vec::new();
         for (id, process) in self.processes.iter_mut().filter(|(_, it)| it.ready && !it.wear.is_vacating) {
-            let (Duty::Serving(group) | Duty::Retiring(group, _)) = process.duty else { continue };
+            let (ProcessState::Serving(group) | ProcessState::Retiring(group, _)) = process.state else { continue };
             let Some(settings) = self.revisions.get(&group.revision).map(|it| &it.spec.roles[group.role]) else {
                 continue;
             };
@@ -334,28 +341,28 @@ impl Pools {
         }
         let mut taken = BTreeSet::new();
         for process in self.processes.values().filter(|_| !worn.is_empty()) {
-            if let Duty::Retiring(group, turn_ends) = process.duty
+            if let ProcessState::Retiring(group, turn_ends) = process.state
                 && turn_ends > now
             {
-                taken.insert(self.turn_of(group, process));
+                taken.insert(self.replacement_group(group, process));
                 deadlines.push(turn_ends);
             }
         }
         let mut waiting = Vec::new();
         for (id, group, reason) in worn {
-            if !taken.insert(self.turn_of(group, &self.processes[&id])) {
+            if !taken.insert(self.replacement_group(group, &self.processes[&id])) {
                 continue;
             }
             // Resources pass to the next process only when this one has exited, so no successor can load in advance.
             let holds_resources = self.settings(group).is_some_and(|settings| !settings.resources.is_empty());
             let needs_successor =
-                self.processes[&id].duty == Duty::Serving(group) && !holds_resources && group.site.is_none();
+                self.processes[&id].state == ProcessState::Serving(group) && !holds_resources && group.site.is_none();
             let mut spares = self.revisions[&group.revision].spares.of(Some(group.role)).iter();
             if needs_successor && !spares.any(|spare| self.processes[spare].ready) {
                 waiting.push(group);
                 continue;
             }
-            self.vacate(id, reason, EntryTime(now.0 + TURN_MS));
+            self.vacate(id, reason, EntryTime(now.0 + REPLACEMENT_TIMEOUT_MS));
             if needs_successor {
                 self.add(group);
             }
@@ -371,13 +378,13 @@ impl Pools {
             let (spec, is_used) = (&*revision.spec, revision.last_used.is_some());
             let of_roles = (0..spec.roles.len()).map(|role| {
                 let successors = successors.iter().filter(|it| (it.revision, it.role) == (id, role)).count();
-                (Some(role), spares::wanted(spec, role, is_used, serving.contains(&(id, role))) + successors)
+                (Some(role), spares::target_count(spec, role, is_used, serving.contains(&(id, role))) + successors)
             });
             let general = (None, usize::from(is_used && spec.roles.iter().any(spares::uses_general)));
-            for (role, wanted) in of_roles.chain([general]) {
-                let (count, deadline) = revision.spares.missing(role, wanted, now);
+            for (role, target_count) in of_roles.chain([general]) {
+                let (count, deadline) = revision.spares.missing(role, target_count, now);
                 missing.extend(std::iter::repeat_n((id, role), count));
-                surplus.extend(revision.spares.of(role).iter().skip(wanted).copied());
+                surplus.extend(revision.spares.of(role).iter().skip(target_count).copied());
                 deadlines.extend(deadline);
             }
         }

@@ -43,7 +43,7 @@ use self::context::{Context, Drain};
 pub(crate) use self::failures::Failure;
 use self::relocation::Relocation;
 use self::reporter::Reporter;
-use self::role::{Life, NEVER, Role};
+use self::role::{Lifecycle, NEVER, Role};
 use self::slot::Slot;
 use self::track::Track;
 use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker};
@@ -109,7 +109,7 @@ impl Session {
             let track = Track::new(id, machine, journal, started);
             let mut role = (!spec.is_external(&machine.name)).then(|| Role::new(past, interval_ms, epoch.0 > 1, now));
             match &mut role {
-                Some(role) if track.progress.down => role.life = Life::Finished,
+                Some(role) if track.progress.down => role.lifecycle = Lifecycle::Finished,
                 Some(role) if machine.on_demand && track.len() == 0 && track.saved().is_none() => {
                     role.restart_at(NEVER);
                 }
@@ -226,21 +226,21 @@ impl Session {
         &self.context.network
     }
 
-    /// How far a role has ever got.
-    pub(crate) fn furthest(&self, role: RoleId) -> u64 {
-        self.slots[role.index()].track.achieved()
+    /// The highest position that a role has ever reached.
+    pub(crate) fn max_position(&self, role: RoleId) -> u64 {
+        self.slots[role.index()].track.last_progress_position()
     }
 
     /// Takes in a frame of a role's current instance, other than `failed` and `aborted`.
     pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
         self.context.now = now;
         let Some(role) = &mut self.slots[id.index()].role else { return };
-        if let Some((header, body)) = dependencies::screen(role, header, body, now) {
-            self.pass_on(id, header, body);
+        if let Some((header, body)) = dependencies::defer_step_failure(role, header, body, now) {
+            self.forward(id, header, body);
         }
     }
 
-    fn pass_on(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
+    fn forward(&mut self, id: RoleId, header: FromWorker, body: Bytes) {
         // Nothing may follow the last record, such as the outcome of a step that outlived its role.
         if matches!(self.stage, Stage::Closed) {
             return;
@@ -268,7 +268,7 @@ impl Session {
     /// The role's instance is replaced once its running steps have ended. That is not a failure.
     pub(crate) fn evacuate(&mut self, id: RoleId, restart: Restart, now: EntryTime) {
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
-        if role.life == Life::Running && matches!(self.stage, Stage::Running) {
+        if role.lifecycle == Lifecycle::Running && matches!(self.stage, Stage::Running) {
             let text = format!("moves to a new process: {}", restart.cause);
             role.restart = Some(restart);
             role.restart_at(if track.was_ended() && self.context.stop.is_none() { NEVER } else { now });
@@ -333,7 +333,9 @@ impl Session {
         }
         self.abort(out);
         for Slot { track, role, .. } in &mut self.slots {
-            let Some(role) = role.as_mut().filter(|role| matches!(role.life, Life::Running | Life::Draining(_))) else {
+            let Some(role) =
+                role.as_mut().filter(|role| matches!(role.lifecycle, Lifecycle::Running | Lifecycle::Draining(_)))
+            else {
                 continue;
             };
             while let Some((header, body)) = role.instance.next_frame(&self.context.reporter) {
@@ -352,7 +354,7 @@ impl Session {
         }
         for at in 0..self.slots.len() {
             for (header, body) in dependencies::settle(&mut self.slots[at], &mut self.context) {
-                self.pass_on(self.slots[at].track.role, header, body);
+                self.forward(self.slots[at].track.role, header, body);
             }
         }
     }
@@ -369,9 +371,10 @@ impl Session {
             let (machine, has_run) = (track.machine(network), track.len() > 0 || track.saved().is_some());
             if role.is_dormant() && context.stop.is_some() {
                 // A role that has run may have compensations.
-                role.life = if has_run && !track.progress.down { Life::Absent(context.now) } else { Life::Finished };
+                role.lifecycle =
+                    if has_run && !track.progress.down { Lifecycle::Absent(context.now) } else { Lifecycle::Finished };
             } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
-                role.life = Life::Absent(context.now);
+                role.lifecycle = Lifecycle::Absent(context.now);
             }
             if role.start_time().is_none_or(|at| at > context.now) {
                 continue;
@@ -421,10 +424,10 @@ impl Session {
                 }
                 branches::advance(slot, network, &mut self.context);
                 let Slot { track, candidate, role: Some(role), .. } = slot else { continue };
-                if role.life == Life::Running {
+                if role.lifecycle == Lifecycle::Running {
                     let id = track.role;
                     match role.advance((track, candidate), &mut self.context, before.2) {
-                        Ok(()) => out.extend((role.life == Life::Finished).then_some(Output::Ended(id))),
+                        Ok(()) => out.extend((role.lifecycle == Lifecycle::Finished).then_some(Output::Ended(id))),
                         Err(violation) => self.reject(id, violation),
                     }
                 }
@@ -443,7 +446,7 @@ impl Session {
     /// Compensations start when every role has finished its own cleanup, and run one at a time, newest first.
     fn compensation_turn(&self) -> Option<u64> {
         self.context.stop.as_ref()?;
-        let mut unfinished = self.roles().filter(|role| role.life != Life::Finished);
+        let mut unfinished = self.roles().filter(|role| role.lifecycle != Lifecycle::Finished);
         unfinished.try_fold(0, |newest, role| Some(role.compensation()?.max(newest)))
     }
 
@@ -464,7 +467,7 @@ impl Session {
     /// Finishes, evicts or pauses the session if its roles cannot or need not continue here.
     fn decide(&mut self) {
         let is_finished = match self.context.stop {
-            Some(_) => self.roles().all(|role| role.life == Life::Finished),
+            Some(_) => self.roles().all(|role| role.lifecycle == Lifecycle::Finished),
             None => self.slots.iter().all(|slot| {
                 slot.is_complete(&self.context) || external::is_outvoted(slot, &self.slots, &self.context.network)
             }),
@@ -555,18 +558,18 @@ impl Session {
         for Slot { track, role, .. } in &mut self.slots {
             let Some(role) = role else { continue };
             role.interrupt_overdue_steps(track, &mut self.context);
-            if is_leaving && role.life == Life::Running {
-                role.life = Life::Draining(self.context.now);
+            if is_leaving && role.lifecycle == Lifecycle::Running {
+                role.lifecycle = Lifecycle::Draining(self.context.now);
             }
-            if let Life::Draining(next) = role.life
+            if let Lifecycle::Draining(next) = role.lifecycle
                 && !role.instance.runs_a_step()
             {
-                role.life = Life::Aborting(next);
+                role.lifecycle = Lifecycle::Aborting(next);
                 out.push(Output::Abort { role: track.role, abandoned: role.instance.is_abandoned });
             }
         }
         if let Stage::Releasing(release) = &self.stage
-            && self.roles().all(|role| matches!(role.life, Life::Absent(_) | Life::Finished))
+            && self.roles().all(|role| matches!(role.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished))
         {
             self.context.reporter.push_now(Record::Release(release.clone()));
             self.stage = Stage::Closed;
@@ -586,7 +589,7 @@ impl Session {
             .chain(self.eviction_time())
             .min()
             .filter(|_| matches!(self.stage, Stage::Running));
-        let suspects = self.roles().filter_map(|role| role.instance.exposure.deadline());
+        let suspects = self.roles().filter_map(|role| role.instance.outage_state.deadline());
         let interruptions = self.roles().filter_map(|role| role.instance.interruption_time());
         own.into_iter().chain(suspects).chain(interruptions).chain(self.context.reporter.deadline()).min()
     }

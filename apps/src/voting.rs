@@ -24,9 +24,9 @@ use crate::frames::{FromWorker, Restart, RestartKind, ToWorker, credit_cost};
 use crate::session::Failure;
 
 /// A majority that has returned waits this long for the other copies, so that a disagreement in a short session is reported too.
-const STRAGGLER_MS: u64 = 250;
+const STRAGGLER_TIMEOUT_MS: u64 = 250;
 /// A copy that is this far behind the last agreed checkpoint restarts from it.
-const LAG_BYTES: usize = 32 << 20;
+const MAX_LAG_BYTES: usize = 32 << 20;
 
 /// What the engine does for the copies, which are numbered from 0.
 #[derive(Debug)]
@@ -250,7 +250,7 @@ impl Voter {
                 seat.disagreements += 1;
                 seat.back_off(now);
                 self.actions.push(Action::Disagreed(at, difference));
-            } else if self.transcript.lag_bytes(confirmed) > LAG_BYTES {
+            } else if self.transcript.lag_bytes(confirmed) > MAX_LAG_BYTES {
                 seat.leave(Some(Restart::new(RestartKind::Disagreement, "it fell far behind the other copies")));
             } else if (is_waiting && position == end) || seat.crashed_at.is_some_and(|at| confirmed > at) {
                 seat.crashed_at = None;
@@ -267,12 +267,12 @@ impl Voter {
 
     /// Counts the votes for the next frame. Returns whether that changed anything.
     fn count(&mut self, now: EntryTime) -> bool {
-        let stragglers_until = self.stragglers_until.take().unwrap_or(EntryTime(now.0 + STRAGGLER_MS));
+        let stragglers_until = self.stragglers_until.take().unwrap_or(EntryTime(now.0 + STRAGGLER_TIMEOUT_MS));
         let votes: Vec<(usize, &Vote)> = self.current().filter_map(|(at, it)| Some((at, it.vote()?))).collect();
         let support = |vote: &Vote| votes.iter().filter(|(_, other)| other.agrees_with(vote)).count();
         let Some(&(speaker, leading)) = votes.iter().max_by_key(|(_, vote)| support(vote)) else { return false };
         let (support, waiting) = (support(leading), self.current().filter(|(_, it)| it.is_waiting()).count());
-        if support >= self.majority() || Mutant::MinorityDelivered.is_in() {
+        if support >= self.majority() || Mutant::MinorityDelivered.is_injected() {
             let expected = self.seats.iter().filter_map(Seat::voter).filter(|replica| replica.is_loaded).count();
             if matches!(leading.header, FromWorker::Done { .. }) && votes.len() < expected && now < stragglers_until {
                 self.stragglers_until = Some(stragglers_until);
@@ -290,7 +290,7 @@ impl Voter {
             for replica in self.seats.iter_mut().filter_map(Seat::voter_mut).filter(|it| it.position == end) {
                 replica.ballots.pop_front_if(|ballot| ballot.vote.is_checkpoint());
             }
-            self.transcript.ask_again();
+            self.transcript.repeat_checkpoint_request();
         } else if is_split {
             let describe = |seat: &Seat| match seat.voter().filter(|it| it.position == self.transcript.end()) {
                 Some(replica) => replica.vote().map_or_else(|| "sent nothing".to_owned(), Vote::describe),

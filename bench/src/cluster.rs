@@ -41,22 +41,22 @@ use crate::options::Global;
 use crate::scratch::Scratch;
 
 /// Connections that clients share, if they do not have one each.
-const SHARED: usize = 8;
+const SHARED_CONNECTIONS: usize = 8;
 /// An answer that takes longer has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same for one try after the leader was killed; the next one asks another node.
-const TRY: Duration = Duration::from_millis(200);
-/// A session that is cancelled again and again: the least that goes through the log and succeeds.
-const ENDED: &str = "ended";
+/// Timeout of one attempt after the leader was killed; the next attempt uses another node.
+const FAILOVER_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
+/// A session that is cancelled repeatedly: the smallest command that goes through the log and succeeds.
+const ENDED_SESSION: &str = "ended";
 /// Clients that write while the leader is killed.
 const WRITERS: usize = 16;
-/// Between two kills, so that all nodes are there again.
-const REST: Duration = Duration::from_secs(4);
+/// Pause between two kills, so that all nodes are back.
+const KILL_INTERVAL: Duration = Duration::from_secs(4);
 
 /// What is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum What {
+pub(crate) enum Operation {
     /// Writes, one RPC each
     Write,
     /// Writes over one stream per connection (Rekindle only)
@@ -68,7 +68,7 @@ pub(crate) enum What {
 /// One thing to measure.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Case {
-    what: What,
+    what: Operation,
     clients: usize,
     /// Whether each client has a connection of its own.
     own: bool,
@@ -82,31 +82,29 @@ enum System {
     Etcd,
 }
 
-/// How a leader is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-enum Loss {
+enum LeaderLoss {
     Killed,
     HandedOver,
 }
 
-/// Somebody who asks.
+/// A client of either system.
 #[derive(Clone)]
-enum Caller {
+enum BenchClient {
     Rekindle(Client),
     Etcd(etcd::Client),
 }
 
-/// Both clusters.
-struct Site {
+struct Clusters {
     nodes: LocalNodes,
     secret: ClusterSecret,
     /// `None` where it is not installed.
     etcd: Option<Etcd>,
 }
 
-/// What was measured of one case, in all rounds together.
-struct Measured {
+/// The measurements of one case, over all rounds.
+struct CaseResult {
     times: Histogram<u64>,
     failed: u64,
     seconds: f64,
@@ -120,7 +118,7 @@ struct Measured {
 pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
     let report = block_on(async {
         let secret_file = scratch.path().join("secret");
-        let secret = secret::of_folder(&secret_file)?;
+        let secret = secret::read_or_create(&secret_file)?;
         let nodes = LocalNodes::start(scratch.path(), &secret_file, &global.log)?;
         let etcd = match scratch.unless_interrupted(Box::pin(Etcd::start(&args.etcd, scratch.path()))).await {
             Ok(etcd) => Some(etcd),
@@ -130,7 +128,7 @@ pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, outpu
                 None
             }
         };
-        let mut site = Site { nodes, secret, etcd };
+        let mut site = Clusters { nodes, secret, etcd };
         let measured = scratch.unless_interrupted(Box::pin(site.measure(args, scratch.path()))).await;
         site.nodes.stop().await;
         measured
@@ -142,14 +140,14 @@ pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, outpu
     Ok(ExitCode::SUCCESS)
 }
 
-impl Site {
+impl Clusters {
     async fn measure(&mut self, args: &BenchCluster, folder: &Path) -> Result<Report> {
         self.prepare().await.context("the cluster did not start")?;
-        let whats = if args.what.is_empty() { What::value_variants() } else { &args.what };
+        let whats = if args.what.is_empty() { Operation::value_variants() } else { &args.what };
         let pairs = whats.iter().flat_map(|what| args.clients.iter().map(move |clients| (*what, *clients)));
         let cases = pairs.flat_map(|(what, clients)| {
             // As many as share connections, or fewer, have one each anyway.
-            let owns = if clients > SHARED { &[false, true][..] } else { &[true] };
+            let owns = if clients > SHARED_CONNECTIONS { &[false, true][..] } else { &[true] };
             owns.iter().map(move |own| Case { what, clients, own: *own })
         });
         let (mut rows, term) = (Vec::new(), self.term().await?);
@@ -163,11 +161,11 @@ impl Site {
         let mut gaps = Vec::new();
         for system in self.systems() {
             for _ in 0..args.kills {
-                gaps.push(((system, Loss::Killed), self.lose_leader(system, Loss::Killed).await?));
+                gaps.push(((system, LeaderLoss::Killed), self.lose_leader(system, LeaderLoss::Killed).await?));
             }
         }
         for _ in 0..args.kills {
-            let (system, loss) = (System::Rekindle, Loss::HandedOver);
+            let (system, loss) = (System::Rekindle, LeaderLoss::HandedOver);
             gaps.push(((system, loss), self.lose_leader(system, loss).await?));
         }
         Ok(Report {
@@ -183,7 +181,7 @@ impl Site {
     async fn prepare(&self) -> Result<()> {
         let client = Client::connect(self.nodes.endpoints())?.with_secret(Some(&self.secret));
         let protocol = load::register(&client, load::ring("Ring", 3)).await?;
-        client.start_session(load::session(ENDED, &protocol, &["A", "B", "C"], v1::Mode::Restart)).await?;
+        client.start_session(load::session(ENDED_SESSION, &protocol, &["A", "B", "C"], v1::Mode::Restart)).await?;
         Ok(())
     }
 
@@ -192,11 +190,11 @@ impl Site {
     }
 
     /// All rounds of one case, in turns.
-    async fn case(&self, case: Case, args: &BenchCluster) -> Result<Vec<(System, Measured)>> {
-        let mut all: Vec<(System, Measured)> = Vec::new();
+    async fn case(&self, case: Case, args: &BenchCluster) -> Result<Vec<(System, CaseResult)>> {
+        let mut all: Vec<(System, CaseResult)> = Vec::new();
         for _ in 0..args.rounds {
             for system in self.systems() {
-                if case.what == What::Stream && system == System::Etcd {
+                if case.what == Operation::Stream && system == System::Etcd {
                     continue;
                 }
                 let once = self.round(case, system, Duration::from_secs(args.seconds)).await?;
@@ -209,8 +207,8 @@ impl Site {
         Ok(all)
     }
 
-    async fn round(&self, case: Case, system: System, span: Duration) -> Result<Measured> {
-        let connections = if case.own { case.clients } else { SHARED };
+    async fn round(&self, case: Case, system: System, span: Duration) -> Result<CaseResult> {
+        let connections = if case.own { case.clients } else { SHARED_CONNECTIONS };
         let callers = self.callers(system, connections).await?;
         let (syncs, busy) = (self.syncs(system).await?, self.busy_ms(system));
         let begin = Instant::now();
@@ -220,15 +218,15 @@ impl Site {
             let caller = callers[number % connections].clone();
             match (case.what, caller) {
                 // One task for each connection, with all that is under way there.
-                (What::Stream, Caller::Rekindle(client)) if number < connections => {
+                (Operation::Stream, BenchClient::Rekindle(client)) if number < connections => {
                     let under_way = (case.clients - number).div_ceil(connections);
                     clients.spawn(stream(client, under_way, end));
                 }
-                (What::Stream, _) => {}
+                (Operation::Stream, _) => {}
                 (what, caller) => drop(clients.spawn(ask(caller, what, end))),
             }
         }
-        let mut measured = Measured::new()?;
+        let mut measured = CaseResult::new()?;
         while let Some(asked) = clients.join_next().await {
             let (times, failed) = asked??;
             measured.times.add(times)?;
@@ -241,21 +239,21 @@ impl Site {
     }
 
     /// Callers with a connection each, which stands.
-    async fn callers(&self, system: System, count: usize) -> Result<Vec<Caller>> {
+    async fn callers(&self, system: System, count: usize) -> Result<Vec<BenchClient>> {
         let leader = match &self.etcd {
             Some(etcd) if system == System::Etcd => etcd.leader().await?,
             _ => 0,
         };
         let connect = || {
             if let (Some(etcd), System::Etcd) = (&self.etcd, system) {
-                return Ok(Caller::Etcd(etcd.client()?.with(leader)));
+                return Ok(BenchClient::Etcd(etcd.client()?.with(leader)));
             }
             let client = Client::connect(self.nodes.endpoints())?.with_secret(Some(&self.secret));
-            anyhow::Ok(Caller::Rekindle(client.with_timeout(REQUEST_TIMEOUT)))
+            anyhow::Ok(BenchClient::Rekindle(client.with_timeout(REQUEST_TIMEOUT)))
         };
         let mut callers = (0..count).map(|_| connect()).collect::<Result<Vec<_>>>()?;
-        let first = callers.iter_mut().map(|caller| caller.ask(What::Write, REQUEST_TIMEOUT));
-        let first: Vec<Result<()>> = futures::stream::iter(first).buffer_unordered(SHARED).collect().await;
+        let first = callers.iter_mut().map(|caller| caller.ask(Operation::Write, REQUEST_TIMEOUT));
+        let first: Vec<Result<()>> = futures::stream::iter(first).buffer_unordered(SHARED_CONNECTIONS).collect().await;
         first.into_iter().collect::<Result<()>>().context("the cluster is not responding")?;
         Ok(callers)
     }
@@ -270,7 +268,7 @@ impl Site {
     }
 
     /// Has the leader go while many write, and gives the time from then until the next one has acknowledged a write.
-    async fn lose_leader(&mut self, system: System, loss: Loss) -> Result<Duration> {
+    async fn lose_leader(&mut self, system: System, loss: LeaderLoss) -> Result<Duration> {
         let callers = self.callers(system, WRITERS).await?;
         let (tell, mut acknowledged) = mpsc::unbounded_channel();
         let mut writers = JoinSet::new();
@@ -279,7 +277,7 @@ impl Site {
             writers.spawn(async move {
                 loop {
                     let begin = Instant::now();
-                    let written = caller.ask(What::Write, TRY).await;
+                    let written = caller.ask(Operation::Write, FAILOVER_ATTEMPT_TIMEOUT).await;
                     // Nobody listens once the time is known.
                     if written.is_ok() && tell.send((begin, Instant::now())).is_err() {
                         return;
@@ -289,8 +287,8 @@ impl Site {
         }
         sleep(Duration::from_millis(500)).await;
         let (asked, gone) = match loss {
-            Loss::Killed => (self.kill(system).await?, Instant::now()),
-            Loss::HandedOver => (self.hand_over().await?, Instant::now()),
+            LeaderLoss::Killed => (self.kill(system).await?, Instant::now()),
+            LeaderLoss::HandedOver => (self.hand_over().await?, Instant::now()),
         };
         let next = async {
             loop {
@@ -307,8 +305,8 @@ impl Site {
         if let Some(etcd) = self.etcd.as_mut().filter(|_| system == System::Etcd) {
             etcd.revive()?;
         }
-        if loss == Loss::Killed {
-            sleep(REST).await;
+        if loss == LeaderLoss::Killed {
+            sleep(KILL_INTERVAL).await;
         }
         Ok(gap)
     }
@@ -356,24 +354,24 @@ impl Site {
     }
 }
 
-impl Caller {
-    async fn ask(&mut self, what: What, within: Duration) -> Result<()> {
+impl BenchClient {
+    async fn ask(&mut self, what: Operation, within: Duration) -> Result<()> {
         match self {
-            Caller::Rekindle(client) if what == What::Read => drop(client.list_protocols(false).await?),
-            Caller::Rekindle(client) => client.cancel_session(write()).await?,
-            Caller::Etcd(client) if what == What::Read => client.read(within).await?,
-            Caller::Etcd(client) => client.write(within).await?,
+            BenchClient::Rekindle(client) if what == Operation::Read => drop(client.list_protocols(false).await?),
+            BenchClient::Rekindle(client) => client.cancel_session(write()).await?,
+            BenchClient::Etcd(client) if what == Operation::Read => client.read(within).await?,
+            BenchClient::Etcd(client) => client.write(within).await?,
         }
         Ok(())
     }
 }
 
 fn write() -> v1::CancelSessionRequest {
-    v1::CancelSessionRequest { session: ENDED.to_owned(), ..Default::default() }
+    v1::CancelSessionRequest { session: ENDED_SESSION.to_owned(), ..Default::default() }
 }
 
 /// Asks again and again until the time is over.
-async fn ask(mut caller: Caller, what: What, end: Instant) -> Result<(Histogram<u64>, u64)> {
+async fn ask(mut caller: BenchClient, what: Operation, end: Instant) -> Result<(Histogram<u64>, u64)> {
     let (mut times, mut failed) = (histogram()?, 0);
     while Instant::now() < end {
         let begin = Instant::now();
@@ -423,12 +421,12 @@ fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX).clamp(1, 60_000_000)
 }
 
-impl Measured {
+impl CaseResult {
     fn new() -> Result<Self> {
-        Ok(Measured { times: histogram()?, failed: 0, seconds: 0.0, busy_ms: 0, syncs: 0 })
+        Ok(CaseResult { times: histogram()?, failed: 0, seconds: 0.0, busy_ms: 0, syncs: 0 })
     }
 
-    fn add(&mut self, other: &Measured) -> Result<()> {
+    fn add(&mut self, other: &CaseResult) -> Result<()> {
         self.times.add(&other.times)?;
         self.failed += other.failed;
         self.seconds += other.seconds;

@@ -11,13 +11,13 @@ use hdrhistogram::Histogram;
 
 use crate::plain;
 
-/// Tries of each floor.
-const TRIES: usize = 500;
+/// Samples per baseline.
+const SAMPLES: usize = 500;
 
 /// The median of so many tries, in microseconds.
 fn median(mut each: impl FnMut() -> Result<()>) -> Result<u64> {
     let mut times = Histogram::<u64>::new_with_bounds(1, 60_000_000, 3)?;
-    for _ in 0..TRIES {
+    for _ in 0..SAMPLES {
         let begin = Instant::now();
         each()?;
         times.record(u64::try_from(begin.elapsed().as_micros())?.max(1))?;
@@ -53,5 +53,5 @@ pub(super) fn sync(folder: &Path) -> Result<u64> {
 
 /// A gRPC call that another process answers at once.
 pub(super) async fn call() -> Result<u64> {
-    Ok(plain::measure(TRIES as u64, 100, 1).await?.calls.value_at_quantile(0.5))
+    Ok(plain::measure(SAMPLES as u64, 100, 1).await?.calls.value_at_quantile(0.5))
 }

@@ -40,7 +40,7 @@ pub fn run(bench: Bench, global: &Global, output: &Output) -> Result<ExitCode> {
         Bench::Strategies(args) => Scratch::with(|scratch| strategies::run(&args, scratch, global, output)),
         Bench::Part { plan } => strategies::play_part(&plan),
         Bench::Player { rounds, bytes, crash_every, under_way, times } => {
-            player::run(&player::Part { rounds, bytes, crash_every, under_way }, &times)
+            player::run(&player::WorkerSettings { rounds, bytes, crash_every, under_way }, &times)
         }
         Bench::Echo => block_on(plain::answer()),
         Bench::Worker { crash_every, times } => worker::run(crash_every, &times),

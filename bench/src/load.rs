@@ -28,23 +28,23 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::kinds::Kind;
-use self::probe::Measured;
+use self::probe::Latencies;
 use crate::options::Global;
 use crate::scratch::Scratch;
 
-/// After each load, so that what it left does not count for the next one.
-const REST: Duration = Duration::from_secs(2);
+/// Pause after each load, so that its leftovers do not affect the next one.
+const COOLDOWN: Duration = Duration::from_secs(2);
 /// A commit that takes longer has failed.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How much longer than without a load 99 of 100 commits may take.
-const SLOWER: u64 = 3;
+/// The factor by which the p99 commit latency may exceed that of an idle cluster.
+const MAX_P99_SLOWDOWN: u64 = 3;
 
 /// Of the times that Linux tells, on every machine that this runs on.
 pub(super) const TICK_MS: u64 = 10;
 
 /// A cluster under load.
 #[derive(Clone)]
-pub(super) struct Site {
+pub(super) struct Cluster {
     endpoints: Vec<String>,
     secret: ClusterSecret,
     client: Client,
@@ -52,7 +52,7 @@ pub(super) struct Site {
     folder: PathBuf,
 }
 
-impl Site {
+impl Cluster {
     /// One with connections of its own: one carries no more than so many calls at a time.
     fn another_client(&self) -> Result<Client> {
         Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)).with_timeout(COMMIT_TIMEOUT))
@@ -69,11 +69,11 @@ pub(super) fn run(
 ) -> Result<ExitCode> {
     let report = block_on(async {
         let secret_file = scratch.path().join("secret");
-        let secret = secret::of_folder(&secret_file)?;
+        let secret = secret::read_or_create(&secret_file)?;
         let nodes = LocalNodes::start(scratch.path(), &secret_file, &global.log)?;
         let endpoints = nodes.endpoints().to_vec();
         let client = Client::connect(&endpoints)?.with_secret(Some(&secret)).with_timeout(COMMIT_TIMEOUT);
-        let site = Site { endpoints, secret, client, folder: scratch.path().to_owned() };
+        let site = Cluster { endpoints, secret, client, folder: scratch.path().to_owned() };
         let measured = scratch.unless_interrupted(Box::pin(measure(&site, kinds, each))).await;
         nodes.stop().await;
         measured
@@ -83,28 +83,28 @@ pub(super) fn run(
     Ok(if is_calm { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-async fn measure(site: &Site, kinds: &[Kind], each: Duration) -> Result<Report> {
+async fn measure(site: &Cluster, kinds: &[Kind], each: Duration) -> Result<Report> {
     // Waits for the first leader, too.
     commit(&site.client).await.context("the cluster did not start")?;
     let idle = under(site, "nothing", each, std::future::pending()).await?;
     let usual = idle.p99_us;
     let mut loads = vec![idle];
     for kind in kinds {
-        let site_of_its_own = Site { client: site.another_client()?, ..site.clone() };
+        let site_of_its_own = Cluster { client: site.another_client()?, ..site.clone() };
         let ready = Box::pin(kind.prepare(&site_of_its_own))
             .await
             .with_context(|| format!("cannot prepare the load `{kind}`"))?;
         let row = Box::pin(under(site, &kind.to_string(), each, ready.press())).await?;
         loads.push(Row { verdict: row.judge(usual), ..row });
-        sleep(REST).await;
+        sleep(COOLDOWN).await;
     }
     Ok(Report { loads })
 }
 
 /// Commits for so long beside a load. The load is dropped at the end, as clients that go away drop theirs.
-async fn under(site: &Site, load: &str, each: Duration, press: impl Future<Output = Result<u64>>) -> Result<Row> {
+async fn under(site: &Cluster, load: &str, each: Duration, press: impl Future<Output = Result<u64>>) -> Result<Row> {
     let (before, used, begin) = (reached(site).await?, used_by_nodes()?, Instant::now());
-    let Measured { times, failed } = tokio::select! {
+    let Latencies { times, failed } = tokio::select! {
         measured = probe::measure(site, each) => measured?,
         ended = press => {
             ended.with_context(|| format!("the load `{load}` failed"))?;
@@ -113,7 +113,7 @@ async fn under(site: &Site, load: &str, each: Duration, press: impl Future<Outpu
     };
     let took_ms = u64::try_from(begin.elapsed().as_millis())?.max(1);
     let used = used_by_nodes()?.into_iter().map(|(node, now)| now.since(used.get(&node)));
-    let used: Vec<Used> = used.collect();
+    let used: Vec<ResourceUsage> = used.collect();
     let after = reached(site).await?;
     let elections = after.term.saturating_sub(before.term);
     let written: Vec<u64> = used.iter().map(|used| used.written * 1_000 / took_ms).collect();
@@ -148,20 +148,20 @@ async fn cancel(client: &Client, session: &str) -> Result<(), ClientError> {
     client.cancel_session(request).await
 }
 
-/// How far the cluster is, by the node that knows most.
+/// The cluster's progress, according to the most advanced node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Reached {
+struct LogPosition {
     term: u64,
     entries: u64,
 }
 
-async fn reached(site: &Site) -> Result<Reached> {
+async fn reached(site: &Cluster) -> Result<LogPosition> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
     let asked = async {
         loop {
             let statuses = site.client.statuses(false).await;
             let known = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
-            match known.map(|node| Reached { term: node.term, entries: node.last_log_index }).max() {
+            match known.map(|node| LogPosition { term: node.term, entries: node.last_log_index }).max() {
                 Some(reached) => return reached,
                 None => sleep(backoff.next_wait()).await,
             }
@@ -228,9 +228,9 @@ impl Row {
     fn judge(&self, usual_us: u64) -> Verdict {
         if self.elections > 0 {
             Verdict::Elections
-        } else if self.failed == 0 && self.p99_us <= SLOWER * usual_us {
+        } else if self.failed == 0 && self.p99_us <= MAX_P99_SLOWDOWN * usual_us {
             Verdict::Calm
-        } else if self.failed == 0 && self.p99_us <= SLOWER * self.floor_us {
+        } else if self.failed == 0 && self.p99_us <= MAX_P99_SLOWDOWN * self.floor_us {
             Verdict::SlowDisk
         } else {
             Verdict::Slow
@@ -238,28 +238,30 @@ impl Row {
     }
 }
 
-/// What a node has taken of the machine since it was started.
+/// The resources that a node has used since it started.
 #[derive(Clone, Copy, Default)]
-struct Used {
+struct ResourceUsage {
     processor_ms: u64,
     /// Bytes, to the disk.
     written: u64,
 }
 
-impl Used {
-    fn since(self, before: Option<&Used>) -> Self {
+impl ResourceUsage {
+    fn since(self, before: Option<&ResourceUsage>) -> Self {
         // One that was not there before has been started again.
         let before = before.copied().unwrap_or_default();
-        Used { processor_ms: self.processor_ms - before.processor_ms, written: self.written - before.written }
+        ResourceUsage { processor_ms: self.processor_ms - before.processor_ms, written: self.written - before.written }
     }
 }
 
 /// By process id: nodes are the only children of this process.
-fn used_by_nodes() -> Result<BTreeMap<i32, Used>> {
+fn used_by_nodes() -> Result<BTreeMap<i32, ResourceUsage>> {
     let me = i32::try_from(std::process::id())?;
     let nodes = Process::all().filter(|process| process.parent == me);
     nodes
-        .map(|node| Ok((node.pid, Used { processor_ms: node.ticks * TICK_MS, written: written_by(node.pid)? })))
+        .map(|node| {
+            Ok((node.pid, ResourceUsage { processor_ms: node.ticks * TICK_MS, written: written_by(node.pid)? }))
+        })
         .collect()
 }
 

@@ -11,20 +11,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use hdrhistogram::Histogram;
-use rekindle_client::runtime::{block_on, block_on_beside_workers};
+use rekindle_client::runtime::{block_on, block_on_agent};
 use rekindle_client::start::{prepare, random_session};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_protocol::recovery::policy::Retention;
 use serde::Serialize;
 
 use self::args::BenchMessages;
 use self::curve::Curve;
-use crate::neighbour::{Neighbour, SECOND};
+use crate::neighbour::{Neighbour, SECOND_AGENT};
 use crate::options::Global;
 use crate::scratch::Scratch;
 use crate::{floors, plain};
@@ -41,8 +41,8 @@ fn protocol(under_way: u64) -> String {
 
 /// How often memory and disk are looked at.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// Nodes that say nothing for so long will not any more.
-const SILENCE: Duration = Duration::from_mins(5);
+/// Nodes that send nothing for this long are considered stuck.
+const SILENCE_TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Serialize)]
 struct Report {
@@ -98,7 +98,7 @@ pub(super) fn run(args: &BenchMessages, scratch: &Scratch, global: &Global, outp
     {
         for &retention in &args.retention {
             say(&format!("{} rounds of {bytes} bytes, {}, {under_way} in flight", args.rounds, retention.word()));
-            rows.push(block_on_beside_workers(measure(args, &Case { retention, bytes, under_way }, scratch, global))?);
+            rows.push(block_on_agent(measure(args, &Case { retention, bytes, under_way }, scratch, global))?);
         }
         if args.apart {
             plain.push(block_on(scratch.unless_interrupted(without(args.rounds, bytes, under_way)))?);
@@ -110,7 +110,7 @@ pub(super) fn run(args: &BenchMessages, scratch: &Scratch, global: &Global, outp
 }
 
 async fn without(rounds: u64, bytes: usize, under_way: u64) -> Result<Plain> {
-    let plain::Times { seconds, calls } = plain::measure(rounds, bytes, under_way).await?;
+    let plain::Timings { seconds, calls } = plain::measure(rounds, bytes, under_way).await?;
     #[allow(clippy::cast_precision_loss, reason = "a rate for people")]
     let rounds_per_second = rounds as f64 / seconds;
     let (median_us, p99_us) = (calls.value_at_quantile(0.5), calls.value_at_quantile(0.99));
@@ -139,7 +139,7 @@ impl Case {
             "protocol = \"rounds.scr\"\nretention = \"{retention}\"\nmax_restarts = 1000\nwindow = \"1s\"\n\
              [roles.A]\n{part}{}[roles.B]\n{part}{}",
             place("local"),
-            place(SECOND)
+            place(SECOND_AGENT)
         )
     }
 }
@@ -204,7 +204,7 @@ async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, 
         let shown = match client.get_session(session, true).await {
             Ok(shown) => shown,
             // Hours of measurement do not end because a busy machine gave no answer to one look.
-            Err(error) if answered.elapsed() < SILENCE => {
+            Err(error) if answered.elapsed() < SILENCE_TIMEOUT => {
                 tracing::warn!(%error, "cannot get the session's status");
                 continue;
             }

@@ -10,8 +10,8 @@ use rekindle_net::secret::variables;
 use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 
-/// The name of the second one; that of the site is `local`.
-pub(super) const SECOND: &str = "second";
+/// The name of the second agent; the first is `local`.
+pub(super) const SECOND_AGENT: &str = "second";
 
 /// A process of its own. It is killed, and all that it runs, when this is dropped.
 pub(super) struct Neighbour(Child);
@@ -26,8 +26,8 @@ impl Neighbour {
             command.env_remove(variable);
         }
         let agent = command
-            .args(["agent", "start", "--name", SECOND, "--listen", &free.to_string(), "--data-dir"])
-            .arg(folder.join(SECOND))
+            .args(["agent", "start", "--name", SECOND_AGENT, "--listen", &free.to_string(), "--data-dir"])
+            .arg(folder.join(SECOND_AGENT))
             .arg("--secret-file")
             .arg(folder.join("site").join("secret"))
             .env("REKINDLE_ENDPOINTS", site.endpoints().join(","))

@@ -25,16 +25,15 @@ use tonic_prost::ProstCodec;
 
 const METHOD: &str = "/rekindle.bench.Echo/Say";
 
-/// How it went.
-pub(super) struct Times {
+pub(super) struct Timings {
     pub(super) seconds: f64,
     /// Microseconds of each call.
     pub(super) calls: Histogram<u64>,
 }
 
 /// Asks so often, with `under_way` questions at a time.
-pub(super) async fn measure(rounds: u64, bytes: usize, under_way: u64) -> Result<Times> {
-    let mut server = Echoing::start()?;
+pub(super) async fn measure(rounds: u64, bytes: usize, under_way: u64) -> Result<Timings> {
+    let mut server = EchoServer::start()?;
     let channel = server.connect().await?;
     let left = std::sync::Arc::new(AtomicU64::new(rounds));
     let begin = Instant::now();
@@ -47,7 +46,7 @@ pub(super) async fn measure(rounds: u64, bytes: usize, under_way: u64) -> Result
     while let Some(caller) = callers.join_next().await {
         calls.add(caller??)?;
     }
-    Ok(Times { seconds: begin.elapsed().as_secs_f64(), calls })
+    Ok(Timings { seconds: begin.elapsed().as_secs_f64(), calls })
 }
 
 async fn ask(channel: Channel, left: &AtomicU64, payload: Bytes) -> Result<Histogram<u64>> {
@@ -68,10 +67,10 @@ fn histogram() -> Result<Histogram<u64>> {
     Ok(Histogram::new_with_bounds(1, 60_000_000, 3)?)
 }
 
-/// The process that answers.
-struct Echoing(Child);
+/// The process that answers the calls.
+struct EchoServer(Child);
 
-impl Echoing {
+impl EchoServer {
     fn start() -> Result<Self> {
         let child = Command::new(std::env::current_exe()?)
             .args(["bench", "echo"])
@@ -79,7 +78,7 @@ impl Echoing {
             .stdout(Stdio::piped())
             .spawn()
             .context("cannot start the server process")?;
-        Ok(Echoing(child))
+        Ok(EchoServer(child))
     }
 
     async fn connect(&mut self) -> Result<Channel> {
@@ -90,7 +89,7 @@ impl Echoing {
     }
 }
 
-impl Drop for Echoing {
+impl Drop for EchoServer {
     fn drop(&mut self) {
         // Fails only if it has ended.
         let _ = self.0.kill();

@@ -14,11 +14,11 @@ use hdrhistogram::Histogram;
 use nix::sys::signal::{Signal, raise};
 use serde::Deserialize;
 
-/// How often A says how it goes.
-const WINDOW: Duration = Duration::from_secs(1);
+/// How often role A reports its progress.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the workers are to do.
-pub(super) struct Part {
+/// The workload of the workers.
+pub(super) struct WorkerSettings {
     pub(super) rounds: u64,
     /// Length of a payload.
     pub(super) bytes: usize,
@@ -36,7 +36,7 @@ struct Start {
 }
 
 /// Plays one of the two.
-pub(super) fn run(part: &Part, times: &Path) -> Result<ExitCode> {
+pub(super) fn run(part: &WorkerSettings, times: &Path) -> Result<ExitCode> {
     let mut input = io::stdin().lock();
     let mut line = String::new();
     input.read_line(&mut line)?;
@@ -54,7 +54,7 @@ struct Player<'a> {
 }
 
 impl Player<'_> {
-    fn ask(&mut self, part: &Part, played: u64, times: &Path) -> Result<ExitCode> {
+    fn ask(&mut self, part: &WorkerSettings, played: u64, times: &Path) -> Result<ExitCode> {
         let mut times = File::options().create(true).append(true).open(times)?;
         let questions = message("B", "ask", part.bytes).repeat(usize::try_from(part.under_way)?);
         let mut rounds = Histogram::<u64>::new_with_bounds(1, 60_000_000, 3)?;
@@ -66,7 +66,7 @@ impl Player<'_> {
                 return Ok(ExitCode::FAILURE);
             }
             rounds.record(u64::try_from(begin.elapsed().as_micros())?.max(1))?;
-            if since.elapsed() >= WINDOW || round + part.under_way >= part.rounds {
+            if since.elapsed() >= REPORT_INTERVAL || round + part.under_way >= part.rounds {
                 let lines =
                     rounds.iter_recorded().map(|at| format!("{} {}\n", at.value_iterated_to(), at.count_at_value()));
                 times.write_all(lines.collect::<String>().as_bytes())?;
@@ -79,7 +79,7 @@ impl Player<'_> {
         Ok(ExitCode::SUCCESS)
     }
 
-    fn answer(&mut self, part: &Part, start: &Start) -> Result<ExitCode> {
+    fn answer(&mut self, part: &WorkerSettings, start: &Start) -> Result<ExitCode> {
         let answers = message("A", "answer", part.bytes).repeat(usize::try_from(part.under_way)?);
         let crash_at = part.crash_every * start.incarnation;
         let mut done = start.base;

@@ -10,8 +10,8 @@ const LEFT: f64 = 64.0;
 const RIGHT: f64 = 250.0;
 const TOP: f64 = 52.0;
 const BOTTOM: f64 = 48.0;
-/// Lines across.
-const STEPS: u32 = 5;
+/// Number of horizontal grid lines.
+const GRID_LINES: u32 = 5;
 
 /// What is drawn.
 pub(super) struct Chart<'a> {
@@ -46,8 +46,8 @@ impl Chart<'_> {
              <rect class=\"ground\" width=\"{WIDTH}\" height=\"{HEIGHT}\"/>\n\
              <text class=\"heading\" x=\"{LEFT}\" y=\"28\">{title}</text>\n"
         );
-        for step in 0..=STEPS {
-            let value = highest * f64::from(step) / f64::from(STEPS);
+        for step in 0..=GRID_LINES {
+            let value = highest * f64::from(step) / f64::from(GRID_LINES);
             let (right, at) = (WIDTH - RIGHT, y(value));
             let _ = writeln!(out, "<path class=\"grid\" d=\"M{LEFT} {at:.1}H{right}\"/>");
             let _ = writeln!(out, "<text class=\"left\" x=\"{}\" y=\"{:.1}\">{value:.0}</text>", LEFT - 8.0, at + 4.0);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use hdrhistogram::Histogram;
-use rekindle_client::runtime::block_on_beside_workers;
+use rekindle_client::runtime::block_on_agent;
 use rekindle_client::start::{prepare, random_session};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_local::{LocalSite, SiteConfig};
@@ -36,7 +36,7 @@ const STARTS_MEASURED: usize = 20;
 pub(super) fn run(crashes: u32, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
     let times = scratch.path().join("times");
     let own_start = own_start(scratch.path())?;
-    block_on_beside_workers(measure(crashes, scratch, &times, global))?;
+    block_on_agent(measure(crashes, scratch, &times, global))?;
     let report = Report::new(&std::fs::read_to_string(&times)?, &own_start)?;
     output.value(&report, text)?;
     Ok(ExitCode::SUCCESS)
@@ -116,25 +116,25 @@ async fn enough(client: &Client, session: &str, crashes: u32) -> Result<()> {
 struct Report {
     crashes: u64,
     /// From the last moment of the old process to the first event of the new one: all of it.
-    crash_to_first_event: Spread,
+    crash_to_first_event: Percentiles,
     /// From the last moment of the old process to the first instruction of the new one.
-    crash_to_start: Spread,
+    crash_to_start: Percentiles,
     /// Spawning the same worker without Rekindle, until it ends by itself at once.
-    own_start: Spread,
+    own_start: Percentiles,
 }
 
 /// Microseconds.
 #[derive(Serialize)]
-struct Spread {
+struct Percentiles {
     median_us: u64,
     p90_us: u64,
     p99_us: u64,
     max_us: u64,
 }
 
-impl Spread {
+impl Percentiles {
     fn new(histogram: &Histogram<u64>) -> Self {
-        Spread {
+        Percentiles {
             median_us: histogram.value_at_quantile(0.5),
             p90_us: histogram.value_at_quantile(0.9),
             p99_us: histogram.value_at_quantile(0.99),
@@ -173,16 +173,16 @@ impl Report {
         ensure!(!to_event.is_empty(), "no recovery was measured");
         Ok(Report {
             crashes: to_event.len(),
-            crash_to_first_event: Spread::new(&to_event),
-            crash_to_start: Spread::new(&to_start),
-            own_start: Spread::new(own_start),
+            crash_to_first_event: Percentiles::new(&to_event),
+            crash_to_start: Percentiles::new(&to_start),
+            own_start: Percentiles::new(own_start),
         })
     }
 }
 
 fn text(report: &Report) -> String {
     let ms = |us: u64| format!("{}.{:01} ms", us / 1000, us % 1000 / 100);
-    let row = |name: &str, spread: &Spread| {
+    let row = |name: &str, spread: &Percentiles| {
         let mut row = vec![name.to_owned()];
         row.extend([spread.median_us, spread.p90_us, spread.p99_us, spread.max_us].map(ms));
         row

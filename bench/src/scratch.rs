@@ -14,8 +14,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// Signals within this time are one: some programs tell a process, and then its group.
-const ECHO: Duration = Duration::from_secs(1);
+/// Signals within this time count as one: some programs signal a process, and then its group.
+const SIGNAL_DEBOUNCE: Duration = Duration::from_secs(1);
 
 /// What a measurement is given.
 pub(super) struct Scratch {
@@ -33,7 +33,7 @@ impl Scratch {
         let (tell, signal) = watch::channel(None);
         listening.spawn(async move {
             tell.send_replace(Some(interrupts.next().await));
-            sleep(ECHO).await;
+            sleep(SIGNAL_DEBOUNCE).await;
             if let Ok(mut again) = Interrupts::new() {
                 rekindle_os::exit(u8::try_from(128 + again.next().await).unwrap_or(u8::MAX));
             }

@@ -22,13 +22,13 @@ use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use rekindle_client::runtime::block_on_beside_workers;
+use rekindle_client::runtime::block_on_agent;
 use rekindle_client::start::{prepare, random_session};
 use rekindle_client::terminal::output::Output;
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind as Event;
 use rekindle_protocol::recovery::policy::Mode;
@@ -41,19 +41,19 @@ use self::args::BenchStrategies;
 pub(super) use self::part::run as play_part;
 use self::part::{Crash, Plan};
 use self::report::Report;
-use self::site::Site;
+use self::site::WebServer;
 pub(crate) use self::workload::Kind;
 use self::workload::Workload;
 use crate::neighbour::Neighbour;
 use crate::options::Global;
 use crate::scratch::Scratch;
 
-/// Whoever does nothing for so long, and for the longest work, does nothing any more.
-const STUCK: Duration = Duration::from_millis(600);
-/// The same where nobody can wait for ever: a busy machine is given time.
-const LATE: Duration = Duration::from_secs(60);
+/// A run that is idle for this long, plus the longest work, is stuck.
+const STUCK_TIMEOUT: Duration = Duration::from_millis(600);
+/// The same for runs that cannot deadlock; it allows for a busy machine.
+const LONG_STUCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Beside the marks of a run: the directory with a file for each crash that has happened.
-const SPENT: &str = "spent";
+const CRASHES_DIRECTORY: &str = "spent";
 /// What is compared: the strategy, and the mode of all roles.
 const STRATEGIES: [(&str, Strategy, Mode); 6] = [
     ("protocol", Strategy::Protocol, Mode::Stateless),
@@ -125,7 +125,7 @@ struct Counts {
 pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
     let kinds = if args.workload.is_empty() { Kind::value_variants() } else { &args.workload };
     let crashes = if args.crashes.is_empty() { (0..=8).collect() } else { args.crashes.clone() };
-    let site = Site::start()?;
+    let site = WebServer::start()?;
     let mut cases = Vec::new();
     for kind in kinds {
         for unit_ms in &args.unit {
@@ -137,9 +137,9 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
         }
     }
     // Both mostly wait, and so they meet the same machine.
-    let in_erlang = erlang::Playing::start(&cases, scratch.path())?;
+    let in_erlang = erlang::ErlangRun::start(&cases, scratch.path())?;
     let pipes_ms = on_pipes(&cases, scratch)?;
-    let mut runs = block_on_beside_workers(on_a_cluster(&cases, scratch, global))?;
+    let mut runs = block_on_agent(on_a_cluster(&cases, scratch, global))?;
     match in_erlang {
         Some(playing) => runs.extend(playing.finish(scratch)?),
         None => say("skipping Erlang: `erlc` is not installed"),
@@ -166,7 +166,7 @@ struct Case {
 impl Case {
     /// Every crash hits some role at a random moment of a run without crashes. What counts is the place in the work and not the
     /// clock, so that every strategy has the same crashes, and all of them.
-    fn new(args: &BenchStrategies, kind: Kind, unit_ms: u64, count: usize, run: usize, site: &Site) -> Self {
+    fn new(args: &BenchStrategies, kind: Kind, unit_ms: u64, count: usize, run: usize, site: &WebServer) -> Self {
         let workload = Workload::new(kind).repeated(args.length);
         let numbers = [args.seed, kind as u64, count as u64, run as u64];
         let mut chance = StdRng::seed_from_u64(numbers.iter().fold(0, |sum, number| sum * 1_000_003 + number));
@@ -189,7 +189,7 @@ impl Case {
 
     /// How long nothing happens at most while something does. Only whoever starts over alone can miss what others do not say again.
     fn patience(&self, can_miss: bool) -> Duration {
-        let longest = if can_miss && !self.crashes.is_empty() { STUCK } else { LATE };
+        let longest = if can_miss && !self.crashes.is_empty() { STUCK_TIMEOUT } else { LONG_STUCK_TIMEOUT };
         longest + self.unit() * 10
     }
 
@@ -197,7 +197,7 @@ impl Case {
     fn plan(&self, folder: &Path) -> Result<(PathBuf, PathBuf)> {
         // A directory for each run: the workers of a cancelled run may still be alive.
         let folder = folder.join(random_session());
-        let (plan, marks, spent) = (folder.join("plan"), folder.join("marks"), folder.join(SPENT));
+        let (plan, marks, spent) = (folder.join("plan"), folder.join("marks"), folder.join(CRASHES_DIRECTORY));
         std::fs::create_dir_all(&spent)?;
         std::fs::write(&marks, "")?;
         let (steps, crashes) = (self.workload.steps(), self.crashes.clone());
@@ -222,14 +222,14 @@ impl Case {
             launch_ms: None,
             restarted: counts.starts.saturating_sub(self.workload.roles.len() as u64),
             redone: (counts.sent + counts.received).saturating_sub(self.workload.events()),
-            bytes_again: counts.sent.saturating_sub(messages) * part::PAYLOAD as u64,
+            bytes_again: counts.sent.saturating_sub(messages) * part::PAYLOAD_BYTES as u64,
         }
     }
 }
 
 impl Counts {
     fn read(marks: &Path) -> Result<Self> {
-        let hit = std::fs::read_dir(marks.with_file_name(SPENT))?.count() as u64;
+        let hit = std::fs::read_dir(marks.with_file_name(CRASHES_DIRECTORY))?.count() as u64;
         let marks = std::fs::read_to_string(marks)?;
         let count = |mark: char| marks.matches(mark).count() as u64;
         ensure!(count('w') == 0, "a worker received a message that was never sent");

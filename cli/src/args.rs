@@ -31,7 +31,7 @@ use rekindle_proto::convert::request::session_id;
 use self::settings::Setting;
 
 pub(crate) use self::agent::{Agent, AgentStart};
-pub(crate) use self::cluster::{Cluster, Newcomer, Rebuild, Right, RotateSecret, SnapshotCommand, TokenCommand};
+pub(crate) use self::cluster::{Cluster, JoinFlags, Permission, Rebuild, RotateSecret, SnapshotCommand, TokenCommand};
 pub(crate) use self::debug::{Bundle, DebugCommand};
 pub(crate) use self::node::{Node, NodeJoin, NodeStart};
 pub(crate) use self::protocol::{
@@ -40,7 +40,7 @@ pub(crate) use self::protocol::{
 };
 pub(crate) use self::recovery::Recovery;
 pub(crate) use self::run::{Crash, Run};
-pub(crate) use self::session::{Many, ResumeFrom, Session, SessionLogs, SessionOutput};
+pub(crate) use self::session::{ResumeFrom, Session, SessionLogs, SessionOutput, WatchFlags};
 pub(crate) use self::sizes::Sizes;
 pub(crate) use self::tls::{Tls, TlsCreate};
 

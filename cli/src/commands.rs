@@ -18,7 +18,7 @@ pub(crate) mod test;
 pub(crate) mod tls;
 
 use anyhow::Result;
-use rekindle_client::runtime::{Interrupts, block_on, block_on_beside_workers};
+use rekindle_client::runtime::{Interrupts, block_on, block_on_agent};
 use rekindle_proto::client::Client;
 
 use crate::args::Global;
@@ -30,5 +30,5 @@ fn client(global: &Global) -> Result<Client> {
 
 /// The same, for these nodes.
 fn client_of<S: AsRef<str>>(endpoints: impl IntoIterator<Item = S>, global: &Global) -> Result<Client> {
-    Ok(Client::connect(endpoints)?.with_timeout(global.timeout).with_approach(global.approach()?))
+    Ok(Client::connect(endpoints)?.with_timeout(global.timeout).with_dialer(global.dialer()?))
 }

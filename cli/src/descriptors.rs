@@ -1,7 +1,7 @@
 //! How many files and connections this process may have open.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use rekindle_net::server::incoming::Bounds;
+use rekindle_net::server::incoming::ConnectionLimits;
 
 /// More than any node needs.
 const MAX_OPEN_FILES: u64 = 1 << 16;
@@ -18,12 +18,12 @@ pub(crate) fn raise() {
 }
 
 /// Connections leave half of the descriptors to the database, to workers and to calls of this process's own.
-pub(crate) fn connections() -> Bounds {
-    let bounds = Bounds::default();
+pub(crate) fn connections() -> ConnectionLimits {
+    let bounds = ConnectionLimits::default();
     match getrlimit(Resource::RLIMIT_NOFILE) {
         Ok((soft, _)) => {
             let half = usize::try_from(soft / 2).unwrap_or(usize::MAX);
-            Bounds { connections: bounds.connections.min(half), ..bounds }
+            ConnectionLimits { connections: bounds.connections.min(half), ..bounds }
         }
         Err(_) => bounds,
     }

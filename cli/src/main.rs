@@ -15,7 +15,7 @@ use rekindle_client::terminal::format::{Format, LogFormat};
 use rekindle_client::terminal::output::{self, Output};
 use rekindle_client::terminal::stderr_log;
 use rekindle_local::workers;
-use rekindle_node::{Ending, StartError};
+use rekindle_node::{ExitKind, StartError};
 use tracing_subscriber::EnvFilter;
 
 use crate::args::{Cli, Command, Global, settings};
@@ -66,7 +66,7 @@ fn start_log(global: &Global) -> anyhow::Result<()> {
 fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     let Cli { global, command, settings } = cli;
     refuse_other_formats(global.output, &command)?;
-    rekindle_agent::python::carry(embedded::PYTHON_PACKAGE);
+    rekindle_agent::python::register_package(embedded::PYTHON_PACKAGE);
     match command {
         Command::Demo(demo) => commands::demo::run(&demo, &global, output),
         Command::Init(init) => commands::init::run(&init, output),
@@ -129,11 +129,11 @@ fn end_on_panic() {
             stderr_log::say(&backtrace.to_string());
         }
         stderr_log::finish();
-        rekindle_node::end(Ending::Panicked, &format!("this is a defect, please report it: thread {name}: {info}"));
+        rekindle_node::end(ExitKind::Panicked, &format!("this is a defect, please report it: thread {name}: {info}"));
     }));
 }
 
 /// The exit status of a node that failed to start, if that is the error.
 fn node_status(error: &anyhow::Error) -> Option<u8> {
-    error.downcast_ref::<StartError>().and_then(StartError::ending).map(Ending::exit_status)
+    error.downcast_ref::<StartError>().and_then(StartError::ending).map(ExitKind::exit_status)
 }

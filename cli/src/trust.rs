@@ -6,18 +6,18 @@ use std::path::PathBuf;
 use anyhow::Result;
 use rekindle_client::exit;
 use rekindle_net::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure};
-use rekindle_net::transport::{Approach, TlsFiles, Transport};
+use rekindle_net::transport::{Dialer, TlsFiles, Transport};
 
 use crate::args::{Global, TlsFlags, Trust};
 
 impl Global {
     /// How a client comes to a cluster. It shows the token, if it has one, since that may allow less than the secret.
-    pub(crate) fn approach(&self) -> Result<Approach> {
+    pub(crate) fn dialer(&self) -> Result<Dialer> {
         let credential = match &self.token_file {
             Some(file) => Credential::bearer(&Token::read(file)?),
             None => Credential::new(self.secret()?.as_ref()),
         };
-        Ok(Approach { transport: self.tls.transport()?, credential })
+        Ok(Dialer { transport: self.tls.transport()?, credential })
     }
 
     fn secret(&self) -> Result<Option<ClusterSecret>, SecretError> {
@@ -40,7 +40,7 @@ impl TlsFlags {
                 ));
             }
             (Some(folder), ..) => {
-                let TlsFiles { ca, certificate, key } = TlsFiles::in_folder(folder);
+                let TlsFiles { ca, certificate, key } = TlsFiles::in_directory(folder);
                 let or = |flag: &Option<PathBuf>, file| flag.clone().unwrap_or(file);
                 TlsFiles { ca: or(tls_ca, ca), certificate: or(tls_cert, certificate), key: or(tls_key, key) }
             }

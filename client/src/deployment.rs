@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use rekindle_files::{has_extension, parse_path};
-use rekindle_proto::convert::request::{BACKOFF, LOST_AFTER_MS};
+use rekindle_proto::convert::request::{DEFAULT_BACKOFF, DEFAULT_LOST_AFTER_MS};
 use rekindle_protocol::image::Image;
 use rekindle_protocol::network::{declared_name, folded};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
@@ -22,8 +22,8 @@ use rekindle_statemachine::agents::check_label;
 use rekindle_statemachine::ids::AgentId;
 use rekindle_statemachine::limits::LINE_BYTES;
 use rekindle_statemachine::spec::{
-    Backoff, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, STANDBY, Secret, SessionSpec,
-    Sizes, Strategy, Wanted,
+    Backoff, LabelConstraint, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, STANDBY, Secret,
+    SessionSpec, Sizes, Strategy,
 };
 use serde::de::{self, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -33,11 +33,10 @@ pub use self::values::CheckpointEvery;
 use self::values::{bytes_text, duration_text, optional_duration_text, span_text};
 use crate::external_role;
 
-/// Most of a deployment file's size.
-const FILE_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// A worker has to be able to say the smallest things.
-const SHORTEST_LINE: u64 = 1 << 10;
+/// The lowest `max_line`, which still fits a worker's smallest messages.
+const MIN_LINE_BYTES: u64 = 1 << 10;
 
 /// The file as it is written.
 #[derive(Debug, Deserialize, Serialize)]
@@ -126,7 +125,7 @@ pub struct RoleTable {
     pub(crate) open_files: Option<u64>,
     /// Most time on processors.
     #[serde(default)]
-    pub(crate) cpu: Option<Processors>,
+    pub(crate) cpu: Option<MilliCpus>,
     /// Most processes and threads at a time.
     #[serde(default)]
     pub processes: Option<NonZeroU64>,
@@ -138,28 +137,28 @@ pub struct RoleTable {
     pub(crate) standby: u16,
 }
 
-/// Processors, in thousandths; written as a number such as `0.5`.
+/// A CPU limit in thousandths of a CPU; written as a number such as `0.5`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(try_from = "f64", into = "f64")]
-pub struct Processors(u64);
+pub struct MilliCpus(u64);
 
-impl TryFrom<f64> for Processors {
+impl TryFrom<f64> for MilliCpus {
     type Error = String;
 
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is in range")]
-    fn try_from(processors: f64) -> Result<Self, String> {
-        if !(0.01..=100_000.0).contains(&processors) {
+    fn try_from(cpus: f64) -> Result<Self, String> {
+        if !(0.01..=100_000.0).contains(&cpus) {
             return Err(format!(
-                "{processors} is not a valid CPU limit: `0.5` is half a CPU, `2` is two; the minimum is 0.01"
+                "{cpus} is not a valid CPU limit: `0.5` is half a CPU, `2` is two; the minimum is 0.01"
             ));
         }
-        Ok(Processors((processors * 1_000.0).round() as u64))
+        Ok(MilliCpus((cpus * 1_000.0).round() as u64))
     }
 }
 
-impl From<Processors> for f64 {
+impl From<MilliCpus> for f64 {
     #[allow(clippy::cast_precision_loss, reason = "it is small")]
-    fn from(Processors(thousandths): Processors) -> Self {
+    fn from(MilliCpus(thousandths): MilliCpus) -> Self {
         thousandths as f64 / 1_000.0
     }
 }
@@ -174,11 +173,11 @@ pub enum PlaceTable {
     Prefer(String),
 }
 
-impl From<&PlaceTable> for Wanted {
+impl From<&PlaceTable> for LabelConstraint {
     fn from(place: &PlaceTable) -> Self {
         match place {
-            PlaceTable::Label(label) => Wanted { label: label.clone(), required: true },
-            PlaceTable::Prefer(label) => Wanted { label: label.clone(), required: false },
+            PlaceTable::Label(label) => LabelConstraint { label: label.clone(), required: true },
+            PlaceTable::Prefer(label) => LabelConstraint { label: label.clone(), required: false },
         }
     }
 }
@@ -256,15 +255,15 @@ fn default_grace() -> Duration {
 }
 
 fn default_initial() -> Duration {
-    Duration::from_millis(BACKOFF.first_ms)
+    Duration::from_millis(DEFAULT_BACKOFF.initial_ms)
 }
 
 fn default_max() -> Duration {
-    Duration::from_millis(BACKOFF.most_ms)
+    Duration::from_millis(DEFAULT_BACKOFF.max_ms)
 }
 
 fn default_lost_after() -> Duration {
-    Duration::from_millis(LOST_AFTER_MS)
+    Duration::from_millis(DEFAULT_LOST_AFTER_MS)
 }
 
 fn default_max_restarts() -> u32 {
@@ -365,7 +364,7 @@ impl DeploymentFile {
                 path.display()
             );
         }
-        let text = rekindle_files::read_document(path, FILE_BYTES)
+        let text = rekindle_files::read_document(path, MAX_FILE_BYTES)
             .with_context(|| format!("cannot read the deployment file {}", path.display()))?;
         let file = Self::parse(&text).and_then(|file| file.expanded(path.parent().unwrap_or(Path::new(""))));
         file.with_context(|| format!("{} is not a valid deployment file", path.display()))
@@ -440,8 +439,8 @@ impl DeploymentFile {
                 window_ms: milliseconds(self.window),
                 widen: self.widen,
                 backoff: Some(Backoff {
-                    first_ms: milliseconds(self.backoff.initial),
-                    most_ms: milliseconds(self.backoff.max),
+                    initial_ms: milliseconds(self.backoff.initial),
+                    max_ms: milliseconds(self.backoff.max),
                 }),
             },
             folder: folder.to_str().context("the path of the deployment file is not UTF-8")?.to_owned(),
@@ -468,7 +467,7 @@ impl DeploymentFile {
                      one of them"
                 );
             }
-            let wanted = Wanted::from(place);
+            let wanted = LabelConstraint::from(place);
             check_label(&wanted.label).with_context(|| format!("[roles.{name}]: `place` is not a valid label"))?;
             labels.insert(id, wanted);
         }
@@ -476,7 +475,7 @@ impl DeploymentFile {
     }
 
     fn sizes(&self) -> Result<Sizes> {
-        if !(SHORTEST_LINE..=LINE_BYTES as u64).contains(&self.max_line) {
+        if !(MIN_LINE_BYTES..=LINE_BYTES as u64).contains(&self.max_line) {
             bail!("`max_line` is at least 1KiB and at most 64MiB\nhint: larger states can be saved as files");
         }
         Ok(Sizes { line_bytes: self.max_line, checkpoint_bytes: self.max_checkpoint })
@@ -487,7 +486,7 @@ impl DeploymentFile {
         self.check_roles(&image.name, &image.roles)?;
         let roles = image.roles.iter().filter_map(|name| self.table(name));
         let policy = |role: &RoleTable| {
-            if external_role::is_meant(&role.command.0) {
+            if external_role::is_external(&role.command.0) {
                 external_role::POLICY
             } else {
                 (role.mode, role.fresh_at_borders)
@@ -530,7 +529,7 @@ impl DeploymentFile {
                 limits: ProcessLimits {
                     memory_bytes: role.memory,
                     open_files: role.open_files,
-                    cpu_thousandths: role.cpu.map(|Processors(thousandths)| thousandths),
+                    cpu_thousandths: role.cpu.map(|MilliCpus(thousandths)| thousandths),
                     processes: role.processes.map(NonZeroU64::get),
                 },
                 version: role.version.clone(),

@@ -11,37 +11,36 @@ use rekindle_protocol::diagnostics::Located;
 use rekindle_statemachine::printable;
 use serde::Serialize;
 
-use crate::protocols::Invalid;
+use crate::protocols::InvalidProtocol;
 use crate::terminal::format::Format;
 use crate::terminal::output::{Output, Tone};
-use crate::terminal::stderr_log::say_error;
+use crate::terminal::stderr_log::print_error;
 
 /// Characters of an error that are shown.
 const MAX_ERROR_CHARS: usize = 20_000;
 /// Characters that are shown of one line of it.
-const LINE_CHARS: usize = 2_000;
-/// Exit status of wrong usage.
-const USAGE: u8 = 2;
+const MAX_LINE_CHARS: usize = 2_000;
+const USAGE_EXIT_CODE: u8 = 2;
 
 /// A mistake on the command line that clap cannot see: exit status 2.
 #[derive(Debug)]
-struct Usage(String);
+struct UsageError(String);
 
-impl fmt::Display for Usage {
+impl fmt::Display for UsageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Usage {}
+impl std::error::Error for UsageError {}
 
-/// Whoever watched a session went away before it ended: exit status 3.
+/// The watcher of a session went away before the session ended: exit status 3.
 #[derive(Debug)]
-struct Unwatched {
+struct WatchAbandoned {
     session: String,
 }
 
-impl fmt::Display for Unwatched {
+impl fmt::Display for WatchAbandoned {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let session = &self.session;
         write!(
@@ -52,16 +51,16 @@ impl fmt::Display for Unwatched {
     }
 }
 
-impl std::error::Error for Unwatched {}
+impl std::error::Error for WatchAbandoned {}
 
 /// The error for a watched session whose watcher is gone.
 pub(crate) fn unwatched(session: &str) -> anyhow::Error {
-    anyhow::Error::new(Unwatched { session: session.to_owned() })
+    anyhow::Error::new(WatchAbandoned { session: session.to_owned() })
 }
 
 /// An error with exit status 2.
 pub fn usage(message: impl Into<String>) -> anyhow::Error {
-    anyhow::Error::new(Usage(message.into()))
+    anyhow::Error::new(UsageError(message.into()))
 }
 
 /// An error as people and programs are told it.
@@ -89,57 +88,56 @@ impl Failure {
             Some(_) | None => None,
         };
         let exit_status = status(error);
-        if let Some(invalid) = error.downcast_ref::<Invalid>() {
+        if let Some(invalid) = error.downcast_ref::<InvalidProtocol>() {
             let (error, errors) = ("the protocol is invalid".to_owned(), invalid.located());
             return Failure { error, hints: Vec::new(), reason, errors, exit_status };
         }
-        let (error, hints) = words(error);
+        let (error, hints) = message_and_hints(error);
         let (error, hints) = (bounded(&error), hints.iter().map(|hint| bounded(hint)).collect());
         Failure { error, hints, reason, errors: Vec::new(), exit_status }
     }
 
     fn text(&self) -> String {
-        let hints = self.hints.iter().map(|hint| format!("{HINT}{hint}"));
+        let hints = self.hints.iter().map(|hint| format!("{HINT_PREFIX}{hint}"));
         std::iter::once(self.error.clone()).chain(hints).collect()
     }
 }
 
 /// An error message of limited length, however much input it repeats.
 pub fn bounded(message: &str) -> String {
-    let lines: Vec<_> = message.split('\n').map(|line| rekindle_files::abridge(line, LINE_CHARS)).collect();
+    let lines: Vec<_> = message.split('\n').map(|line| rekindle_files::abridge(line, MAX_LINE_CHARS)).collect();
     rekindle_files::abridge(&lines.join("\n"), MAX_ERROR_CHARS).into_owned()
 }
 
-/// What stands in front of a hint in a message.
-const HINT: &str = "\nhint: ";
+const HINT_PREFIX: &str = "\nhint: ";
 
 /// Tells an error and gives its exit status. People read it on standard error; programs that asked for JSON have it on standard
 /// output too, as their answer. `status` overrides the exit status that is derived from the error.
 pub fn report(error: &anyhow::Error, status: Option<u8>, output: &Output) -> ExitCode {
     let mut failure = Failure::new(error);
     failure.exit_status = status.unwrap_or(failure.exit_status);
-    if let Some(invalid) = error.downcast_ref::<Invalid>() {
-        say_error(invalid.render(output.colour_on_stderr()).trim_end());
+    if let Some(invalid) = error.downcast_ref::<InvalidProtocol>() {
+        print_error(invalid.render(output.colour_on_stderr()).trim_end());
     } else {
         // It may repeat what others named.
         let text = printable::lines(&failure.text(), MAX_ERROR_CHARS);
         // A diagnostic that a node has rendered brings its own label.
         let label = output.paint_error(Tone::Bad, "error:");
-        say_error(&if text.starts_with("error[") { text } else { format!("{label} {text}") });
+        print_error(&if text.starts_with("error[") { text } else { format!("{label} {text}") });
     }
     if output.format() == Format::Json
         && let Err(error) = output.value(&failure, Failure::text)
     {
-        say_error(&format!("{error:#}"));
+        print_error(&format!("{error:#}"));
     }
     ExitCode::from(failure.exit_status)
 }
 
-/// The error with its causes, each once, as some say their cause themselves; and the hints of all of them.
-fn words(error: &anyhow::Error) -> (String, Vec<String>) {
+/// The error with its causes, deduplicated because some errors include their cause; and the hints of all of them.
+fn message_and_hints(error: &anyhow::Error) -> (String, Vec<String>) {
     let (mut text, mut hints) = (String::new(), Vec::new());
     for cause in error.chain().map(ToString::to_string) {
-        let mut parts = cause.split(HINT);
+        let mut parts = cause.split(HINT_PREFIX);
         let said = parts.next().unwrap_or_default();
         if text.is_empty() {
             said.clone_into(&mut text);
@@ -156,16 +154,16 @@ fn words(error: &anyhow::Error) -> (String, Vec<String>) {
 }
 
 fn status(error: &anyhow::Error) -> u8 {
-    if error.is::<Usage>() {
-        return USAGE;
+    if error.is::<UsageError>() {
+        return USAGE_EXIT_CODE;
     }
-    if error.is::<Unwatched>() {
+    if error.is::<WatchAbandoned>() {
         return 3;
     }
     match error.chain().find_map(|cause| cause.downcast_ref::<ClientError>()) {
         Some(ClientError::OutcomeUnknown { .. }) => 3,
         Some(ClientError::NoLeader { .. }) => 4,
-        Some(ClientError::BadEndpoint { .. } | ClientError::NoEndpoint) => USAGE,
+        Some(ClientError::BadEndpoint { .. } | ClientError::NoEndpoint) => USAGE_EXIT_CODE,
         Some(_) | None => 1,
     }
 }
@@ -176,7 +174,8 @@ pub fn clap(answer: &clap::Error) -> ExitCode {
     let printed = if answer.use_stderr() && said != full { write!(io::stderr(), "{said}") } else { answer.print() };
     if answer.use_stderr() && wants_json(std::env::args_os().skip(1)) {
         let error = said.trim().trim_start_matches("error: ").to_owned();
-        let failure = Failure { error, hints: Vec::new(), reason: None, errors: Vec::new(), exit_status: USAGE };
+        let failure =
+            Failure { error, hints: Vec::new(), reason: None, errors: Vec::new(), exit_status: USAGE_EXIT_CODE };
         // It is on standard error too, and the status says it.
         let _ = serde_json::to_string(&failure).map(|line| writeln!(io::stdout(), "{line}"));
     }
@@ -208,13 +207,13 @@ mod tests {
     fn a_cause_is_said_once() {
         let source = std::io::Error::other("it is a link");
         let refused = StartError::DataDir { path: "/data".into(), source };
-        let (said, _) = words(&anyhow::Error::new(refused).context("the node does not start"));
+        let (said, _) = message_and_hints(&anyhow::Error::new(refused).context("the node does not start"));
         assert_eq!(said.matches("it is a link").count(), 1, "{said}");
         assert!(said.starts_with("the node does not start: "), "{said}");
         let endpoint = ClientError::BadEndpoint { endpoint: "here".to_owned() };
-        assert_eq!(status(&anyhow::Error::new(endpoint)), USAGE);
+        assert_eq!(status(&anyhow::Error::new(endpoint)), USAGE_EXIT_CODE);
         let plain = Err::<(), _>(std::io::Error::other("why")).context("what").expect_err("an error");
-        assert_eq!(words(&plain).0, "what: why");
+        assert_eq!(message_and_hints(&plain).0, "what: why");
     }
 
     #[test]

@@ -5,12 +5,12 @@ pub mod worker;
 use anyhow::{Context, Result};
 use rekindle_protocol::image::{Image, Machine, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_statemachine::spec::{OUTSIDE, RoleSpec};
+use rekindle_statemachine::spec::{EXTERNAL_COMMAND, RoleSpec};
 use serde::{Deserialize, Serialize};
 
-/// What a role does, as it is handed to its worker.
+/// The role's state machine and the role names, as passed to its worker.
 #[derive(Serialize, Deserialize)]
-pub struct Part {
+pub struct RoleProgram {
     pub roles: Vec<String>,
     pub machine: Machine,
 }
@@ -18,21 +18,21 @@ pub struct Part {
 /// How such a role recovers: fed with the same messages it says the same, and at a border it knows nothing but how much it has said.
 pub const POLICY: (Mode, bool) = (Mode::Replay, true);
 
-/// Whether a command of a deployment file is for somebody outside.
-pub(crate) fn is_meant(command: &[String]) -> bool {
-    command == OUTSIDE || command == ["rekindle", "external"]
+/// Whether a command in a deployment file denotes an external role.
+pub(crate) fn is_external(command: &[String]) -> bool {
+    command == EXTERNAL_COMMAND || command == ["rekindle", "external"]
 }
 
 /// Gives a role whose command is `rekindle outside` what it needs to know, and the only way in which it can recover.
 pub fn prepare(image: &Image, id: RoleId, role: &mut RoleSpec) -> Result<()> {
-    if !is_meant(&role.command) {
+    if !is_external(&role.command) {
         return Ok(());
     }
     let machine = image.machine(id).context("the role has no machine")?.clone();
-    let part = Part { roles: image.roles.clone(), machine };
+    let program = RoleProgram { roles: image.roles.clone(), machine };
     // Agents and stored sessions know only this spelling.
-    role.command = OUTSIDE.map(str::to_owned).into();
-    role.command.push(serde_json::to_string(&part)?);
+    role.command = EXTERNAL_COMMAND.map(str::to_owned).into();
+    role.command.push(serde_json::to_string(&program)?);
     (role.mode, role.fresh_at_borders) = POLICY;
     Ok(())
 }

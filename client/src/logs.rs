@@ -12,28 +12,28 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use tokio::time::{Instant, sleep};
 
-pub use self::merge::Words;
+pub use self::merge::LogContent;
 use self::merge::{Merge, Process};
 use crate::exit;
 
-/// How long an agent may take to answer after all: it comes back within that time when the leader changes.
-const CHANCE: Duration = Duration::from_secs(3);
-/// Between two questions to an agent that did not answer.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Between two looks at a session that is followed.
+/// How long to retry an agent that does not answer: it reconnects within this time after a leader change.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Delay between requests to an agent that did not answer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a followed session is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// How long workers of a session that is over may still say something.
+/// How long to wait for further worker logs after the session has ended.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Processes that are asked for at once.
 const MAX_PROCESSES_PER_REQUEST: usize = 64;
 
-/// Which words of a session are wanted.
+/// Selects which worker logs of a session to read.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted {
+pub struct LogQuery {
     /// All roles if none is named.
     pub roles: Vec<String>,
     /// Of the process before the newest one of each role.
@@ -51,21 +51,21 @@ pub enum Until {
     Paused,
 }
 
-/// Words of one process.
+/// A log line, or a gap in the log, of one worker process.
 #[derive(Debug)]
-pub struct Said {
+pub struct LogEntry {
     pub role: String,
     pub incarnation: u64,
     /// Who keeps them.
     pub agent: String,
-    pub words: Words,
+    pub content: LogContent,
 }
 
 /// Reads logs.
 pub struct Reader {
     client: Client,
     session: String,
-    wanted: Wanted,
+    wanted: LogQuery,
     /// The session as it was last seen.
     seen: v1::ListLogsReply,
     /// Of each role, the newest process when the reader was opened.
@@ -77,7 +77,7 @@ pub struct Reader {
 
 impl Reader {
     /// Finds the processes whose words are wanted.
-    pub async fn open(client: Client, session: &str, wanted: Wanted) -> Result<Self> {
+    pub async fn open(client: Client, session: &str, wanted: LogQuery) -> Result<Self> {
         let mut reader = Reader {
             client,
             session: session.to_owned(),
@@ -87,13 +87,13 @@ impl Reader {
             merge: Merge::default(),
             silent: BTreeSet::new(),
         };
-        let deadline = Instant::now() + CHANCE;
+        let deadline = Instant::now() + AGENT_TIMEOUT;
         loop {
             reader.seen = reader.list(true).await?;
             if reader.seen.agents.iter().all(|agent| !agent.silent) || Instant::now() > deadline {
                 break;
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
         reader.check_roles()?;
         reader.choose()?;
@@ -106,7 +106,7 @@ impl Reader {
     }
 
     /// The next words by time; `None` if there are none for now.
-    pub async fn next(&mut self) -> Result<Option<Said>> {
+    pub async fn next(&mut self) -> Result<Option<LogEntry>> {
         loop {
             let wanted = self.merge.wanted();
             if wanted.is_empty() {
@@ -116,19 +116,19 @@ impl Reader {
                 self.read(agent, places).await?;
             }
         }
-        let said = self.merge.pop().map(|((role, incarnation), agent, words)| {
+        let said = self.merge.pop().map(|((role, incarnation), agent, content)| {
             let role = self.name(role).to_owned();
-            Said { role, incarnation, agent, words }
+            LogEntry { role, incarnation, agent, content }
         });
         Ok(said)
     }
 
-    /// Tells all words, and those that come, as they come. `tell` says whether anybody still listens.
-    pub async fn follow(&mut self, until: Until, mut tell: impl FnMut(&Said) -> Result<bool>) -> Result<()> {
+    /// Tells all words, and those that come, as they come. `emit` says whether anybody still listens.
+    pub async fn follow(&mut self, until: Until, mut emit: impl FnMut(&LogEntry) -> Result<bool>) -> Result<()> {
         let (mut told, mut over_since) = (BTreeSet::new(), None);
         loop {
             while let Some(said) = self.next().await? {
-                if !tell(&said)? {
+                if !emit(&said)? {
                     return Ok(());
                 }
             }
@@ -142,7 +142,7 @@ impl Reader {
                 }
             }
             sleep(POLL_INTERVAL).await;
-            self.look().await?;
+            self.refresh().await?;
         }
     }
 
@@ -153,7 +153,7 @@ impl Reader {
                 role.agent == *agent && !self.merge.has_all_of((*number, role.incarnation))
             };
             let hosted = (0..).zip(&self.seen.roles).filter(hosted).map(|(number, _)| number);
-            let roles: BTreeSet<u32> = hosted.chain(self.merge.cut_by(agent)).collect();
+            let roles: BTreeSet<u32> = hosted.chain(self.merge.incomplete_roles(agent)).collect();
             let names = roles.iter().map(|role| self.name(*role)).filter(|name| self.wants(name));
             let names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
             let names = names.join(", ");
@@ -222,8 +222,8 @@ impl Reader {
     async fn read(&mut self, agent: String, mut places: Vec<v1::LogPlace>) -> Result<()> {
         // The others come in the next round.
         places.truncate(MAX_PROCESSES_PER_REQUEST);
-        let patience = if self.silent.contains(&agent) { Duration::ZERO } else { CHANCE };
-        let deadline = Instant::now() + patience;
+        let timeout = if self.silent.contains(&agent) { Duration::ZERO } else { AGENT_TIMEOUT };
+        let deadline = Instant::now() + timeout;
         let (session, generation) = (self.session.clone(), self.seen.generation);
         let request = v1::ReadLogsRequest { session, generation, agent, from: places };
         loop {
@@ -235,16 +235,16 @@ impl Reader {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                self.merge.pass_over(&request.agent);
+                self.merge.skip_agent(&request.agent);
                 self.silent.insert(request.agent);
                 return Ok(());
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Looks for what was said since, and for new processes.
-    async fn look(&mut self) -> Result<()> {
+    /// Polls for new log lines and new processes.
+    async fn refresh(&mut self) -> Result<()> {
         let mut seen = self.list(self.is_over(Until::Ended)?).await?;
         if seen.roles != self.seen.roles {
             // A role that moved may have been elsewhere in between.
@@ -259,7 +259,7 @@ impl Reader {
         }
         let states = processes(&self.seen).map(|(_, log)| ((log.role, log.incarnation), (log.next, log.over)));
         let states: BTreeMap<Process, _> = states.collect();
-        self.merge.look_again(&states);
+        self.merge.refresh(&states);
         Ok(())
     }
 

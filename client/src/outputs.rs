@@ -9,12 +9,12 @@ use rekindle_proto::v1;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-/// Between two looks for more.
+/// How often to poll for new outputs.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// One output.
+/// One output of a role.
 #[derive(Clone, Debug, Serialize)]
-pub struct GivenOut {
+pub struct RoleOutput {
     pub role: String,
     /// From 1 for each role.
     pub number: u64,
@@ -31,7 +31,7 @@ pub struct Reader {
     /// Empty for all.
     role: String,
     /// Number of the last one that was read, by role.
-    places: BTreeMap<String, u64>,
+    positions: BTreeMap<String, u64>,
     /// The session has ended.
     pub over: bool,
 }
@@ -39,28 +39,28 @@ pub struct Reader {
 impl Reader {
     /// Of all roles, or of one after a number.
     pub fn new(session: &str, only: Option<(&str, u64)>) -> Self {
-        let places = only.iter().map(|&(role, after)| (role.to_owned(), after)).collect();
+        let positions = only.iter().map(|&(role, after)| (role.to_owned(), after)).collect();
         let role = only.map(|(role, _)| role.to_owned()).unwrap_or_default();
-        Reader { session: session.to_owned(), generation: 0, role, places, over: false }
+        Reader { session: session.to_owned(), generation: 0, role, positions, over: false }
     }
 
     /// Some more, if there are any now. None is lost if this is cancelled.
-    pub async fn more(&mut self, client: &Client) -> Result<Vec<GivenOut>> {
-        let from = self.places.iter().map(|(role, &after)| v1::OutputPlace { role: role.clone(), after }).collect();
+    pub async fn more(&mut self, client: &Client) -> Result<Vec<RoleOutput>> {
+        let from = self.positions.iter().map(|(role, &after)| v1::OutputPlace { role: role.clone(), after }).collect();
         let (session, role) = (self.session.clone(), self.role.clone());
         let read =
             client.read_outputs(v1::ReadOutputsRequest { session, generation: self.generation, role, from }).await?;
         (self.generation, self.over) = (read.generation, read.over);
         let given = |v1::GivenOut { role, number, data }| {
-            let missed =
-                number.saturating_sub(self.places.insert(role.clone(), number).unwrap_or_default().saturating_add(1));
-            Ok(GivenOut { role, number, data: RawValue::from_string(data)?, missed })
+            let missed = number
+                .saturating_sub(self.positions.insert(role.clone(), number).unwrap_or_default().saturating_add(1));
+            Ok(RoleOutput { role, number, data: RawValue::from_string(data)?, missed })
         };
         read.outputs.into_iter().map(given).collect()
     }
 
     /// All that are left of a session that gives out no more.
-    pub async fn rest(&mut self, client: &Client) -> Result<Vec<GivenOut>> {
+    pub async fn rest(&mut self, client: &Client) -> Result<Vec<RoleOutput>> {
         let mut all = Vec::new();
         loop {
             let more = self.more(client).await?;
@@ -72,10 +72,10 @@ impl Reader {
     }
 }
 
-impl GivenOut {
+impl RoleOutput {
     /// What is missing before it, as a sentence.
     pub fn gap(&self) -> Option<String> {
-        let GivenOut { role, number, missed, .. } = self;
+        let RoleOutput { role, number, missed, .. } = self;
         let role = crate::terminal::output::shown(role);
         (*missed > 0).then(|| format!("outputs {} to {} of {role} were deleted", number - missed, number - 1))
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 use rekindle_files::{Links, has_extension};
-use rekindle_keeper::lookup::Places;
+use rekindle_keeper::lookup::SearchPath;
 use rekindle_keeper::script;
 use rekindle_statemachine::spec::{RoleSpec, Secret};
 
@@ -44,12 +44,12 @@ pub fn check(prepared: &Prepared) -> Result<Vec<Warning>> {
 }
 
 fn local_roles(prepared: &Prepared) -> impl Iterator<Item = (&str, &RoleSpec)> {
-    prepared.roles().filter(|(_, role)| !role.is_outside())
+    prepared.roles().filter(|(_, role)| !role.is_external())
 }
 
-fn places(prepared: &Prepared, role: &RoleSpec) -> Places {
+fn places(prepared: &Prepared, role: &RoleSpec) -> SearchPath {
     let path = role.environment.get("PATH").map(Into::into).or_else(|| std::env::var_os("PATH"));
-    Places::new(prepared.folder(), path.as_deref())
+    SearchPath::new(prepared.folder(), path.as_deref())
 }
 
 fn missing_program(prepared: &Prepared, name: &str, role: &RoleSpec) -> Result<Option<String>> {

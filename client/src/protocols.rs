@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use rekindle_protocol::diagnostics::{Colour, Located, Report};
 use rekindle_protocol::program::{Dialect, Program, load_as};
 
-/// Most of a module's size; what is larger could not be registered either.
-const MODULE_BYTES: u64 = 16 << 20;
+/// A larger module could not be registered either.
+const MAX_MODULE_BYTES: u64 = 16 << 20;
 
 /// Reads a module and all that it imports.
 ///
@@ -40,7 +40,7 @@ pub fn read_as(dialect: Dialect, file: &Path, include: &[PathBuf]) -> Result<Res
 
 /// The text of a module.
 pub fn module(path: &str) -> std::io::Result<String> {
-    rekindle_files::read_document(Path::new(path), MODULE_BYTES)
+    rekindle_files::read_document(Path::new(path), MAX_MODULE_BYTES)
 }
 
 /// The path as text, as it crosses the wire.
@@ -50,9 +50,9 @@ fn utf8(path: &Path) -> Result<String> {
 
 /// What is wrong with a protocol, as an error that shows every finding.
 #[derive(Debug)]
-pub struct Invalid(Report);
+pub struct InvalidProtocol(Report);
 
-impl Invalid {
+impl InvalidProtocol {
     /// Each finding with its place, for programs.
     pub fn located(&self) -> Vec<Located> {
         self.0.located()
@@ -64,15 +64,15 @@ impl Invalid {
     }
 }
 
-impl fmt::Display for Invalid {
+impl fmt::Display for InvalidProtocol {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.render(false))
     }
 }
 
-impl std::error::Error for Invalid {}
+impl std::error::Error for InvalidProtocol {}
 
 /// A report as an error.
 pub fn invalid(report: Report) -> anyhow::Error {
-    anyhow::Error::new(Invalid(report))
+    anyhow::Error::new(InvalidProtocol(report))
 }

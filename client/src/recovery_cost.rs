@@ -6,14 +6,14 @@
 //! The baseline is to restart all roles from their last common checkpoint, the stable line. A recovery does not record that line,
 //! so its cost is estimated from below: it is no later than where this recovery restarted roles, nor than the stable line now.
 
-use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
 
 use crate::terminal::output::columns;
 
-const THIS: &str = "this";
+const THIS_STRATEGY: &str = "this";
 const RESTART_ALL: &str = "restart-all";
 
 /// What one way to recover costs.
@@ -36,7 +36,7 @@ pub fn costs(recovery: &v1::Recovery, session: &v1::Session) -> Vec<Cost> {
     let Some(since_start_ms) = recovery.detected_ms.filter(|_| is_decided) else { return Vec::new() };
     let restarted = || recovery.line.iter().filter(|line| line.restarted);
     let this = Cost {
-        strategy: THIS,
+        strategy: THIS_STRATEGY,
         restarted: restarted().map(|line| line.role.clone()).collect(),
         from: "the recovery line",
         redone_ms: restarted().map(|line| work_since(line, line.base, since_start_ms)).sum(),

@@ -8,17 +8,17 @@ use anyhow::{Context, Result};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// How long a thread is waited for at the end that a disk keeps.
-const LAST_WAIT: Duration = Duration::from_secs(5);
+/// How long shutdown waits for a thread that is blocked on disk I/O.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a future on a new multi-threaded runtime.
 pub fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     run_in(&mut Builder::new_multi_thread(), future)
 }
 
-/// The same for an agent. It takes half of the cores: its workers need the others, and every thread more is one that each
-/// message wakes in vain.
-pub fn block_on_beside_workers<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
+/// The same for an agent, which uses half of the cores: its workers need the others, and each extra thread adds a
+/// needless wake-up per message.
+pub fn block_on_agent<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
     run_in(Builder::new_multi_thread().worker_threads(threads), future)
 }
@@ -31,7 +31,7 @@ pub fn block_on_one_thread<T>(future: impl Future<Output = Result<T>>) -> Result
 fn run_in<T>(runtime: &mut Builder, future: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = runtime.enable_all().build().context("cannot start the runtime")?;
     let result = runtime.block_on(future);
-    runtime.shutdown_timeout(LAST_WAIT);
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
 

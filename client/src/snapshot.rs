@@ -14,16 +14,17 @@ use rekindle_statemachine::saved::BlobName;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use self::states::{Large, States};
+use self::states::{LargeState, StatesDirectory};
 
 /// The format of a file that has all states in it.
 const INLINE_FORMAT: u32 = 1;
-/// That of one with states beside it. A release that knows nothing of those must not begin without them.
-const WITH_LARGE_STATES: u32 = 2;
+/// The format of a file whose large states are stored next to it. A release that ignored them must not start without
+/// them.
+const LARGE_STATES_FORMAT: u32 = 2;
 /// The format of a file with steps. A release that ignored them would repeat their side effects.
-const WITH_STEPS: u32 = 3;
-/// Most of a file's size: a checkpoint of 64 KiB for each of the most roles that a protocol can have, and some more.
-const BYTES: u64 = 128 << 20;
+const STEPS_FORMAT: u32 = 3;
+/// Enough for a 64 KiB checkpoint for each of the maximum number of roles, plus a margin.
+const MAX_FILE_BYTES: u64 = 128 << 20;
 
 #[derive(Serialize, Deserialize)]
 struct File {
@@ -48,7 +49,7 @@ struct Role {
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     checkpoint: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    large_checkpoint: Option<Large>,
+    large_checkpoint: Option<LargeState>,
     /// Steps begun after `position`, by key.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     steps: BTreeMap<String, Step>,
@@ -69,9 +70,9 @@ fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Box<RawValue>>,
 /// Writes a snapshot. `blobs` is the store of the session's agents, for who has large states. One that was there stays whole
 /// until this one is.
 pub async fn write(saved: &v1::SavedSession, path: &Path, blobs: Option<&str>) -> Result<()> {
-    let (file, states) = (File::new(saved)?, States::beside(path));
+    let (file, states) = (File::new(saved)?, StatesDirectory::beside(path));
     if let Some(store) = file.store(blobs)? {
-        states.take_out(&store, saved).await?;
+        states.download(&store, saved).await?;
     }
     let text = serde_json::to_string_pretty(&file)?;
     rekindle_files::replace(path, text.as_bytes()).with_context(|| format!("cannot write {}", path.display()))?;
@@ -81,13 +82,13 @@ pub async fn write(saved: &v1::SavedSession, path: &Path, blobs: Option<&str>) -
 /// What [`write`] wrote, for a session to begin with.
 pub struct Snapshot {
     file: File,
-    states: States,
+    states: StatesDirectory,
 }
 
 impl Snapshot {
     /// Reads it, and checks that its large states are whole.
     pub fn read(path: &Path) -> Result<Self> {
-        let text = rekindle_files::read_text(path, BYTES, Links::Followed);
+        let text = rekindle_files::read_text(path, MAX_FILE_BYTES, Links::Followed);
         let text = text.with_context(|| format!("cannot read the snapshot {}", path.display()))?;
         ensure!(
             !text
@@ -100,11 +101,11 @@ impl Snapshot {
             serde_json::from_str(&text).with_context(|| format!("{} is not a session snapshot", path.display()))?;
         let found = file.rekindle_snapshot;
         ensure!(
-            (INLINE_FORMAT..=WITH_STEPS).contains(&found),
-            "{} has format {found}, this release reads {INLINE_FORMAT} to {WITH_STEPS}",
+            (INLINE_FORMAT..=STEPS_FORMAT).contains(&found),
+            "{} has format {found}, this release reads {INLINE_FORMAT} to {STEPS_FORMAT}",
             path.display()
         );
-        let states = States::beside(path);
+        let states = StatesDirectory::beside(path);
         for (role, large) in file.large() {
             states.check(large).with_context(|| format!("the state of role `{role}` in {}", path.display()))?;
         }
@@ -126,7 +127,7 @@ impl Snapshot {
         let (session, from) = (request.session.clone(), self.file.beginning(id)?);
         let started = client.start_session(v1::StartSessionRequest { from: Some(from.clone()), ..request }).await?;
         if let Some(store) = store {
-            self.states.put_in(&store, &from, &client.get_saved_session(&session).await?).await?;
+            self.states.upload(&store, &from, &client.get_saved_session(&session).await?).await?;
         }
         Ok(started)
     }
@@ -151,15 +152,15 @@ impl File {
                 sent: counts(&role.sent),
                 received: counts(&role.received),
                 checkpoint: checkpoint.with_context(|| format!("the checkpoint of role {} is not JSON", role.role))?,
-                large_checkpoint: role.blob.as_ref().map(Large::of).transpose()?,
+                large_checkpoint: role.blob.as_ref().map(LargeState::of).transpose()?,
             };
             Ok((role.role.clone(), known))
         };
         Ok(File {
             rekindle_snapshot: if saved.roles.iter().any(|role| !role.steps.is_empty()) {
-                WITH_STEPS
+                STEPS_FORMAT
             } else if saved.roles.iter().any(|role| role.blob.is_some()) {
-                WITH_LARGE_STATES
+                LARGE_STATES_FORMAT
             } else {
                 INLINE_FORMAT
             },
@@ -171,7 +172,7 @@ impl File {
     }
 
     /// The roles that have large states.
-    fn large(&self) -> impl Iterator<Item = (&str, &Large)> {
+    fn large(&self) -> impl Iterator<Item = (&str, &LargeState)> {
         self.roles.iter().filter_map(|(name, role)| Some((name.as_str(), role.large_checkpoint.as_ref()?)))
     }
 
@@ -205,7 +206,7 @@ impl File {
                 sent: role.sent.clone().into_iter().collect(),
                 received: role.received.clone().into_iter().collect(),
                 checkpoint: role.checkpoint.as_ref().map(|json| json.get().to_owned()),
-                blob: blob.map(|large| large.as_blob(store, BlobName::of_beginning(role.position))).transpose()?,
+                blob: blob.map(|large| large.as_blob(store, BlobName::initial(role.position))).transpose()?,
             })
         };
         Ok(v1::SavedSession {
@@ -233,7 +234,7 @@ mod tests {
         let saved = v1::SavedSession { roles: vec![role], ..Default::default() };
         let text = serde_json::to_string(&File::new(&saved).expect("JSON")).expect("text");
         let file: File = serde_json::from_str(&text).expect("a file");
-        assert_eq!((file.rekindle_snapshot, file.beginning(0).expect("whole")), (WITH_STEPS, saved));
+        assert_eq!((file.rekindle_snapshot, file.beginning(0).expect("whole")), (STEPS_FORMAT, saved));
     }
 
     #[test]

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::cause;
-use rekindle_proto::convert::closed::Closed;
-use rekindle_proto::convert::request::{self, BACKOFF};
+use rekindle_proto::convert::closed::WireEnum;
+use rekindle_proto::convert::request::{self, DEFAULT_BACKOFF};
 use rekindle_proto::status::{NAME_TAKEN, SESSION_EXISTS};
 use rekindle_proto::v1;
 use rekindle_protocol::image::{Image, Machine};
 use rekindle_protocol::network::folded;
 use rekindle_protocol::program::Program;
-use rekindle_protocol::recovery::endless::{Hold, anchors};
+use rekindle_protocol::recovery::endless::{GcBlockReason, gc_blockers};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::limits::history_of;
 use rekindle_statemachine::spec::{Placement, RoleSpec, Secret, SessionSpec, Strategy};
@@ -94,7 +94,7 @@ impl Prepared {
         if matches!(self.spec.strategy, Strategy::OneForOne | Strategy::RestForOne) {
             // Whoever does not follow the protocol has no line to forget by.
             let endless = self.image.machines.iter().any(Machine::has_loop);
-            return endless.then(|| Warning::forgets_nothing(&self.image)).into_iter().collect();
+            return endless.then(|| Warning::unbounded_history(&self.image)).into_iter().collect();
         }
         warnings(&self.image, &self.policy())
     }
@@ -106,8 +106,10 @@ impl Prepared {
 
     /// Refuses a bound on how far roles go back where some can only begin anew.
     fn check_rollback(&self) -> Result<()> {
-        let anchors = anchors(&self.image, &self.policy()).into_iter().filter(|anchor| anchor.hold != Hold::NoBorder);
-        let anew: Vec<String> = anchors.map(|anchor| self.image.role_name(anchor.role).to_owned()).collect();
+        let gc_blockers = gc_blockers(&self.image, &self.policy())
+            .into_iter()
+            .filter(|anchor| anchor.hold != GcBlockReason::NoBorder);
+        let anew: Vec<String> = gc_blockers.map(|anchor| self.image.role_name(anchor.role).to_owned()).collect();
         if self.spec.max_rollback.is_some() && !anew.is_empty() {
             bail!(
                 "`max_rollback` cannot be enforced: {} can only restart from the beginning, so their peers would \
@@ -185,21 +187,21 @@ impl Prepared {
 /// What whoever deploys a protocol should know before it runs. `policy` gives the mode of each role, and whether it is fresh at
 /// borders.
 pub fn warnings(image: &Image, policy: &[(Mode, bool)]) -> Vec<Warning> {
-    let anchors = anchors(image, policy);
-    let of = |hold: Hold| -> Vec<String> {
-        let roles = anchors.iter().filter(|anchor| anchor.hold == hold);
+    let gc_blockers = gc_blockers(image, policy);
+    let of = |hold: GcBlockReason| -> Vec<String> {
+        let roles = gc_blockers.iter().filter(|anchor| anchor.hold == hold);
         roles.map(|anchor| image.role_name(anchor.role).to_owned()).collect()
     };
-    let by_hold = Hold::ALL.into_iter().map(|hold| (hold, of(hold))).filter(|(_, roles)| !roles.is_empty());
+    let by_hold = GcBlockReason::ALL.into_iter().map(|hold| (hold, of(hold))).filter(|(_, roles)| !roles.is_empty());
     by_hold.map(|(hold, roles)| Warning::keeps(image, hold, roles)).collect()
 }
 
-/// What lets a session forget.
-const AT_BORDERS: &str = "Let roles save their state at borders, with `mode = \"checkpoint\"`, or give those that have none \
+/// How to let a session garbage-collect its history.
+const CHECKPOINT_HINT: &str = "Let roles save their state at borders, with `mode = \"checkpoint\"`, or give those that have none \
                           there `fresh_at_borders = true`";
 
-/// What becomes of a session that forgets nothing.
-fn waits_for_ever(image: &Image) -> String {
+/// Describes what happens to a session that never garbage-collects its history.
+fn blocking_note(image: &Image) -> String {
     let most = image.role_ids().map(|role| history_of(image, role)).min().unwrap_or_default();
     format!("the protocol has a loop: past {most} events of a role its worker would wait forever")
 }
@@ -216,11 +218,13 @@ pub struct Warning {
 
 impl Warning {
     /// The past of the session is kept because of these roles, all for the same reason.
-    fn keeps(image: &Image, hold: Hold, roles: Vec<String>) -> Self {
+    fn keeps(image: &Image, hold: GcBlockReason, roles: Vec<String>) -> Self {
         let (can, cure) = match hold {
-            Hold::StartsOver => ("can only start over", AT_BORDERS),
-            Hold::RunsAgain => ("can only run again from the start, unless checkpoints are saved", AT_BORDERS),
-            Hold::NoBorder => (
+            GcBlockReason::StartsOver => ("can only start over", CHECKPOINT_HINT),
+            GcBlockReason::RunsAgain => {
+                ("can only run again from the start, unless checkpoints are saved", CHECKPOINT_HINT)
+            }
+            GcBlockReason::NoBorder => (
                 "can loop inside a `par`, or without learning where a round ends, and so pass no border at which \
                  the other roles checkpoint",
                 "Move the loop out of the `par` and end it the same way in all branches, or give roles that keep no \
@@ -229,13 +233,13 @@ impl Warning {
         };
         let named = cause::roles(&folded(&roles).split(", ").map(str::to_owned).collect::<Vec<_>>());
         let message = format!("everything since the start of this session is kept, because {named} {can}");
-        Warning { roles, message, hint: format!("{}. {cure}", waits_for_ever(image)) }
+        Warning { roles, message, hint: format!("{}. {cure}", blocking_note(image)) }
     }
 
-    /// The past of the session is kept whatever its roles do.
-    fn forgets_nothing(image: &Image) -> Self {
+    /// The session's history is retained regardless of its roles' settings.
+    fn unbounded_history(image: &Image) -> Self {
         let message = "everything since the start of this session is kept, because its strategy ignores the protocol";
-        let hint = format!("{}. Leave `strategy` out", waits_for_ever(image));
+        let hint = format!("{}. Leave `strategy` out", blocking_note(image));
         Warning { roles: Vec::new(), message: message.to_owned(), hint }
     }
 
@@ -260,8 +264,8 @@ fn is_refused(error: &anyhow::Error, because: &str) -> bool {
     matches!(refusal, Some(ClientError::Refused { reason, .. }) if reason == because)
 }
 
-/// When a session takes over another deployment than it was started with.
-pub const TAKES_OVER: &str =
+/// Explains when a session adopts a deployment other than the one it was started with.
+pub const REDEPLOY_HINT: &str =
     "a paused session accepts changes to how its workers are run, such as `command`, `env` and limits";
 
 /// Reports that nothing was started, and the state of the session that has the name. Returns whether that is paused.
@@ -313,7 +317,7 @@ fn wire_spec(spec: &SessionSpec, image: &Image) -> v1::SessionSpec {
         label: labels.get(&id).map(|wanted| wanted.label.clone()).unwrap_or_default(),
         label_preferred: labels.get(&id).is_some_and(|wanted| !wanted.required),
     });
-    let backoff = spec.budget.backoff.unwrap_or(BACKOFF);
+    let backoff = spec.budget.backoff.unwrap_or(DEFAULT_BACKOFF);
     v1::SessionSpec {
         retention: spec.retention.to_wire(),
         roles: roles.collect(),
@@ -322,8 +326,8 @@ fn wire_spec(spec: &SessionSpec, image: &Image) -> v1::SessionSpec {
         checkpoint_every: spec.checkpoint_every,
         folder: spec.folder.clone(),
         widen: spec.budget.widen,
-        backoff_first_ms: backoff.first_ms,
-        backoff_most_ms: backoff.most_ms,
+        backoff_first_ms: backoff.initial_ms,
+        backoff_most_ms: backoff.max_ms,
         lost_after_ms: spec.lost_after_ms,
         line_bytes: spec.sizes.line_bytes,
         checkpoint_bytes: spec.sizes.checkpoint_bytes,

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::{Closed, NoValue};
+use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind;
 use rekindle_protocol::recovery::policy::FailureKind;
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use tokio_stream::StreamExt;
 
 use crate::exit;
-use crate::outputs::GivenOut;
+use crate::outputs::RoleOutput;
 use crate::start::Warning;
 use crate::terminal::live::{self, Live};
 use crate::terminal::output::{Output, Tone, shown};
@@ -42,7 +42,7 @@ pub struct Summary {
     pub go_on_with: Option<String>,
     /// What roles gave out, where nobody can ask for it afterwards.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub outputs: Vec<GivenOut>,
+    pub outputs: Vec<RoleOutput>,
     /// Number of outputs that the cluster deleted before they were read.
     #[serde(skip)]
     pub missed_outputs: u64,
@@ -72,10 +72,10 @@ pub enum Ending {
 
 /// A session that pauses and says nothing more for so long needs a decision.
 pub(crate) const PAUSE_SETTLE_TIME: Duration = Duration::from_millis(250);
-/// In the place of the time in front of a line.
-pub const GAP: &str = "             ";
-/// How long this host may take to be able to start a role after all.
-const CHANCE: Duration = Duration::from_secs(3);
+/// Padding that replaces the timestamp at the start of a line.
+pub const NO_TIME: &str = "             ";
+/// How long to wait for this host to become able to start a role.
+const UNSTARTABLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Ending {
     fn word(self) -> &'static str {
@@ -119,7 +119,7 @@ pub struct RecoverySummary {
     line: BTreeMap<String, u64>,
     restarted: Vec<String>,
     /// What each restarted role has to do again.
-    undone: BTreeMap<String, Undone>,
+    undone: BTreeMap<String, RolledBack>,
     untouched: Vec<String>,
     reasons: Vec<Reason>,
     pub detected_ms: Option<u64>,
@@ -142,7 +142,7 @@ struct FailedSummary {
 }
 
 #[derive(Debug, Serialize, PartialEq, Eq)]
-struct Undone {
+struct RolledBack {
     events: u64,
     /// States that it had saved past its place on the line.
     checkpoints: u64,
@@ -157,7 +157,7 @@ struct Reason {
 
 impl RecoverySummary {
     /// From the wire.
-    pub fn new(recovery: &v1::Recovery) -> Result<Self, NoValue> {
+    pub fn new(recovery: &v1::Recovery) -> Result<Self, EnumError> {
         let names = |restarted: bool| {
             recovery.line.iter().filter(|line| line.restarted == restarted).map(|line| line.role.clone()).collect()
         };
@@ -166,11 +166,11 @@ impl RecoverySummary {
             let (role, cause, last_words) = (failed.role.clone(), failed.cause.clone(), failed.last_words.clone());
             Ok(FailedSummary { role, kind, cause, last_words })
         };
-        let undone = |line: &v1::RoleLine| Undone { events: line.undone, checkpoints: line.undone_checkpoints };
+        let undone = |line: &v1::RoleLine| RolledBack { events: line.undone, checkpoints: line.undone_checkpoints };
         let restarted = recovery.line.iter().filter(|line| line.restarted);
         Ok(RecoverySummary {
             number: recovery.number,
-            failed: recovery.failed.iter().map(failed).collect::<Result<_, NoValue>>()?,
+            failed: recovery.failed.iter().map(failed).collect::<Result<_, EnumError>>()?,
             line: recovery.line.iter().filter_map(|line| Some((line.role.clone(), line.position?))).collect(),
             restarted: names(true),
             undone: restarted.map(|line| (line.role.clone(), undone(line))).collect(),
@@ -183,7 +183,7 @@ impl RecoverySummary {
             detected_ms: recovery.detected_ms,
             decided_ms: recovery.decided_ms,
             resumed_ms: recovery.resumed_ms,
-            scope: scope(recovery)?.map_or("", Closed::word),
+            scope: scope(recovery)?.map_or("", WireEnum::word),
             opened_by: recovery.opened_by,
             decided_by: recovery.decided_by,
             resumed_by: recovery.resumed_by,
@@ -192,7 +192,7 @@ impl RecoverySummary {
 }
 
 /// How far a recovery was widened; `None` if the session has forgotten that.
-fn scope(recovery: &v1::Recovery) -> Result<Option<Scope>, NoValue> {
+fn scope(recovery: &v1::Recovery) -> Result<Option<Scope>, EnumError> {
     if recovery.forgotten { Ok(None) } else { Scope::from_wire(recovery.scope).map(Some) }
 }
 
@@ -223,8 +223,8 @@ impl Watcher {
         }
     }
 
-    /// Of a session on this host, which nobody can help to another one.
-    pub fn of_this_host(session: &str) -> Self {
+    /// For a session on this host, where no other host can take over a role.
+    pub fn embedded(session: &str) -> Self {
         Watcher { unstartable: Some(BTreeMap::new()), ..Watcher::new(session) }
     }
 
@@ -234,7 +234,7 @@ impl Watcher {
     }
 
     /// Takes in one event; the summary if it was the last one.
-    pub fn take(&mut self, event: &v1::SessionEvent) -> Result<Option<Summary>, NoValue> {
+    pub fn take(&mut self, event: &v1::SessionEvent) -> Result<Option<Summary>, EnumError> {
         self.last_ms = self.last_ms.max(event.at_ms);
         Ok(match &event.kind {
             Some(Kind::RecoveryOpened(recovery) | Kind::Decided(recovery) | Kind::Resumed(recovery)) => {
@@ -290,12 +290,12 @@ impl Watcher {
     /// The summary of a session that waits for an operator, once it has been quiet for a moment.
     pub async fn pauses(&mut self) -> Summary {
         let stuck = self.unstartable.iter().flatten().next();
-        let (reason, patience) = match (&self.paused, stuck) {
+        let (reason, timeout) = match (&self.paused, stuck) {
             (Some(reason), _) => (reason.clone(), PAUSE_SETTLE_TIME),
-            (None, Some((role, why))) => (format!("role `{role}` {why}"), CHANCE),
+            (None, Some((role, why))) => (format!("role `{role}` {why}"), UNSTARTABLE_TIMEOUT),
             (None, None) => return std::future::pending().await,
         };
-        tokio::time::sleep(patience).await;
+        tokio::time::sleep(timeout).await;
         self.end(Ending::Paused, &reason)
     }
 
@@ -316,10 +316,10 @@ impl Watcher {
     }
 }
 
-/// How far a session was watched.
-pub enum Watched {
-    /// Until it ended or paused.
-    ToTheEnd(Summary),
+/// Why watching a session stopped.
+pub enum WatchOutcome {
+    /// The session ended or paused.
+    Finished(Summary),
     /// Until this signal came.
     Until(i32),
 }
@@ -332,7 +332,7 @@ pub async fn follow(
     plain: bool,
     output: &Output,
     interrupted: impl Future<Output = i32>,
-) -> anyhow::Result<Watched> {
+) -> anyhow::Result<WatchOutcome> {
     if !live::is_wanted(plain, output) {
         let summary = Box::pin(follow_lines(client, session, output, |line| Ok(output.line(line)?)));
         return either(summary, interrupted).await;
@@ -345,7 +345,7 @@ pub async fn follow(
         Ok(())
     }));
     let watched = either(summary, interrupted).await;
-    live.end(matches!(&watched, Ok(Watched::ToTheEnd(summary)) if summary.is_paused())).await;
+    live.end(matches!(&watched, Ok(WatchOutcome::Finished(summary)) if summary.is_paused())).await;
     watched
 }
 
@@ -353,11 +353,11 @@ pub async fn follow(
 async fn either(
     summary: impl Future<Output = anyhow::Result<Summary>>,
     interrupted: impl Future<Output = i32>,
-) -> anyhow::Result<Watched> {
+) -> anyhow::Result<WatchOutcome> {
     tokio::select! {
         biased;
-        summary = summary => summary.map(Watched::ToTheEnd),
-        signal = interrupted => Ok(Watched::Until(signal)),
+        summary = summary => summary.map(WatchOutcome::Finished),
+        signal = interrupted => Ok(WatchOutcome::Until(signal)),
     }
 }
 
@@ -388,7 +388,7 @@ async fn follow_lines(
         if output.is_text()
             && let Some(cause) = cause(client, session, &event).await
         {
-            print(format!("{GAP}{}", shown(&cause)))?;
+            print(format!("{NO_TIME}{}", shown(&cause)))?;
         }
         if let Some(summary) = watcher.take(&event)? {
             return Ok(summary);
@@ -512,7 +512,7 @@ enum EventKind {
 }
 
 impl EventLine {
-    fn new(event: &v1::SessionEvent) -> Result<Self, NoValue> {
+    fn new(event: &v1::SessionEvent) -> Result<Self, EnumError> {
         let kind = match &event.kind {
             Some(Kind::Started(_)) => EventKind::Started,
             Some(Kind::Running(_)) => EventKind::Running,
@@ -560,7 +560,7 @@ pub fn summary_text(summary: &Summary, output: &Output) -> String {
 }
 
 /// One recovery as text, with the reason for every role.
-pub fn recovery_text(recovery: &v1::Recovery, output: &Output) -> Result<String, NoValue> {
+pub fn recovery_text(recovery: &v1::Recovery, output: &Output) -> Result<String, EnumError> {
     text::recovery(recovery, output)
 }
 

@@ -46,8 +46,8 @@ pub fn open(path: &Path, links: Links) -> io::Result<File> {
     // Without O_NONBLOCK, opening a FIFO waits for somebody who writes.
     let flags = OFlag::O_NONBLOCK | OFlag::O_NOCTTY | links.flags();
     let file = File::options().read(true).custom_flags(flags.bits()).open(path);
-    let file = file.map_err(|error| link_by_name(path, error))?;
-    regular(&file)?;
+    let file = file.map_err(|error| explain_symlink_error(path, error))?;
+    ensure_regular(&file)?;
     Ok(file)
 }
 
@@ -71,20 +71,21 @@ pub fn create_new(path: &Path) -> io::Result<File> {
 
 /// Puts a file with these bytes in the place of what is there, all of it at once. It is on disk when this returns.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let mut draft = Draft::begin(path)?;
+    let mut draft = AtomicFile::begin(path)?;
     draft.write_all(bytes)?;
     draft.finish()
 }
 
-/// What is to take the place of a file, all of it at once. It is gone if it is not finished.
+/// A temporary file that atomically replaces its target when it is finished. It is deleted if it is dropped before
+/// that.
 #[derive(Debug)]
-pub struct Draft {
+pub struct AtomicFile {
     file: File,
     path: PathBuf,
     target: PathBuf,
 }
 
-impl Draft {
+impl AtomicFile {
     /// An empty file beside the one at `target`, for this user alone.
     pub fn begin(target: &Path) -> io::Result<Self> {
         let mut path = target.as_os_str().to_owned();
@@ -94,7 +95,7 @@ impl Draft {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
-        Ok(Draft { file: create_new(&path)?, path, target: target.to_owned() })
+        Ok(AtomicFile { file: create_new(&path)?, path, target: target.to_owned() })
     }
 
     /// Where it is until then.
@@ -112,7 +113,7 @@ impl Draft {
     }
 }
 
-impl Write for Draft {
+impl Write for AtomicFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.file.write(bytes)
     }
@@ -122,31 +123,32 @@ impl Write for Draft {
     }
 }
 
-impl Drop for Draft {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         // Fails if it is in its place.
         drop(fs::remove_file(&self.path));
     }
 }
 
-/// Opens a file of Rekindle's own with `options`, or makes it, for this user alone: a regular file, reached by no link.
-pub fn open_own(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+/// Opens one of Rekindle's own files with `options`, or creates it private to this user. It must be a regular file, and
+/// not a symbolic link.
+pub fn open_private(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
     let file = options.create(true).truncate(false).mode(0o600).custom_flags(flags.bits()).open(path);
-    let file = file.map_err(|error| link_by_name(path, error))?;
-    regular(&file)?;
+    let file = file.map_err(|error| explain_symlink_error(path, error))?;
+    ensure_regular(&file)?;
     Ok(file)
 }
 
-/// The system speaks of too many links where one is too many.
-fn link_by_name(path: &Path, error: io::Error) -> io::Error {
+/// Rewords `ELOOP`: the system reports "too many levels of symbolic links" for a single refused link.
+fn explain_symlink_error(path: &Path, error: io::Error) -> io::Error {
     match error.raw_os_error().map(nix::errno::Errno::from_raw) {
         Some(nix::errno::Errno::ELOOP) => io::Error::new(error.kind(), format!("{} is a link", path.display())),
         _ => error,
     }
 }
 
-fn regular(file: &File) -> io::Result<()> {
+fn ensure_regular(file: &File) -> io::Result<()> {
     let kind = file.metadata()?.file_type();
     if kind.is_file() {
         return Ok(());
@@ -179,22 +181,22 @@ pub fn volume(folder: &Path) -> io::Result<Volume> {
 /// Folders that are for everybody.
 const SHARED_DIRECTORIES: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
 
-/// Makes a folder for this user alone, or makes one that exists so.
+/// Creates a directory that is private to this user, or makes an existing one private.
 ///
-/// One that exists is changed if it is empty or holds one of `marks`, names that only Rekindle gives. Any other is left
-/// as it is, for it holds what is not Rekindle's; but not used if everybody may write in it. The folders that a system has
-/// for everybody are never changed, however empty; the root of a file system that was just mounted is.
-pub fn own_folder(path: &Path, marks: &[&str], links: Links) -> io::Result<()> {
+/// An existing directory is changed if it is empty or contains one of `marks`, names that only Rekindle uses. Any other
+/// holds foreign data and is left unchanged, but is rejected if it is world-writable. The system's shared directories
+/// are never changed, even if empty; the root of a newly mounted file system is.
+pub fn ensure_private_dir(path: &Path, marks: &[&str], links: Links) -> io::Result<()> {
     if let Some(parent) = path.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         fs::create_dir_all(parent)?;
     }
     match DirBuilder::new().mode(0o700).create(path) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => tighten(path, marks, links),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => restrict_permissions(path, marks, links),
         outcome => outcome,
     }
 }
 
-fn tighten(path: &Path, marks: &[&str], links: Links) -> io::Result<()> {
+fn restrict_permissions(path: &Path, marks: &[&str], links: Links) -> io::Result<()> {
     let flags = OFlag::O_DIRECTORY | links.flags();
     let folder = File::options().read(true).custom_flags(flags.bits()).open(path)?;
     let metadata = folder.metadata()?;
@@ -262,14 +264,14 @@ mod tests {
         let (precious, link) = (folder.path().join("precious"), folder.path().join("link"));
         fs::write(&precious, "precious").expect("writable");
         symlink(&precious, &link).expect("a link");
-        let error = open_own(&link, File::options().write(true)).expect_err("a link");
+        let error = open_private(&link, File::options().write(true)).expect_err("a link");
         assert!(error.to_string().contains("is a link"), "{error}");
         assert!(create_new(&link).is_err());
         symlink(&precious, folder.path().join("other.new")).expect("a link");
         replace(&folder.path().join("other"), b"other").expect("a file");
         replace(&link, b"other").expect("a file in the place of the link");
         assert_eq!(fs::read(&precious).expect("it is there"), b"precious");
-        open_own(&precious, File::options().write(true)).expect("a regular file");
+        open_private(&precious, File::options().write(true)).expect("a regular file");
         assert_eq!(fs::read(&precious).expect("it is there"), b"precious");
         assert_eq!(mode(&link), 0o600);
     }
@@ -279,7 +281,7 @@ mod tests {
         let folder = folder();
         let path = folder.path().join("file");
         replace(&path, b"old").expect("a file");
-        let mut draft = Draft::begin(&path).expect("a draft");
+        let mut draft = AtomicFile::begin(&path).expect("a draft");
         draft.write_all(b"new").expect("writable");
         drop(draft);
         assert_eq!(fs::read(&path).expect("it is there"), b"old");
@@ -302,24 +304,24 @@ mod tests {
         fs::write(used.join("mark"), "").expect("a file");
         fs::write(foreign.join("thesis.txt"), "").expect("a file");
         for (path, expected) in [(&made, 0o700), (&empty, 0o700), (&used, 0o700), (&foreign, 0o755)] {
-            own_folder(path, &["mark"], Links::Followed).expect("a folder");
+            ensure_private_dir(path, &["mark"], Links::Followed).expect("a folder");
             assert_eq!(mode(path), expected, "{}", path.display());
         }
         fs::set_permissions(&foreign, Permissions::from_mode(0o777)).expect("a mode");
-        assert!(own_folder(&foreign, &["mark"], Links::Followed).is_err());
+        assert!(ensure_private_dir(&foreign, &["mark"], Links::Followed).is_err());
         fs::set_permissions(&empty, Permissions::from_mode(0o1777)).expect("a mode");
-        own_folder(&empty, &["mark"], Links::Followed).expect("as a file system is that was just mounted");
+        ensure_private_dir(&empty, &["mark"], Links::Followed).expect("as a file system is that was just mounted");
         assert_eq!(mode(&empty), 0o700);
         fs::set_permissions(&foreign, Permissions::from_mode(0o1777)).expect("a mode");
-        assert!(own_folder(&foreign, &["mark"], Links::Followed).is_err());
+        assert!(ensure_private_dir(&foreign, &["mark"], Links::Followed).is_err());
         let everybodys =
             SHARED_DIRECTORIES.map(Path::new).into_iter().filter(|known| known.exists() && mode(known) & 0o002 != 0);
         for known in everybodys {
-            assert!(own_folder(known, &["mark"], Links::Followed).is_err(), "{}", known.display());
+            assert!(ensure_private_dir(known, &["mark"], Links::Followed).is_err(), "{}", known.display());
         }
         let link = outer.path().join("link");
         symlink(&used, &link).expect("a link");
-        assert!(own_folder(&link, &["mark"], Links::Refused).is_err());
-        own_folder(&link, &["mark"], Links::Followed).expect("users may");
+        assert!(ensure_private_dir(&link, &["mark"], Links::Refused).is_err());
+        ensure_private_dir(&link, &["mark"], Links::Followed).expect("users may");
     }
 }

@@ -9,10 +9,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Disks write whole sectors, so a zero-filled tail of any length is plausible if it starts at a sector boundary.
-const SECTOR: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 /// Elsewhere, a shorter run of zeros is the ordinary end of a record, and a mismatch in that record is damage.
 const MIN_ZEROS: u64 = 16;
-const CHUNK: u64 = 64 << 10;
+const CHUNK_BYTES: u64 = 64 << 10;
 
 /// Calls `open`. If that fails with an error that `is_corruption` and the newest `NUMBER.log` in `directory` ends in zeros, calls it
 /// again without them. If that fails too, restores the log and returns the first error.
@@ -40,10 +40,10 @@ fn cut_zeros(directory: &Path) -> io::Result<Option<(File, u64)>> {
         (entry.metadata().ok()?.len() > 0).then(|| (number, entry.path()))
     });
     let Some((_, path)) = logs.max() else { return Ok(None) };
-    let log = crate::open_own(&path, File::options().read(true).write(true))?;
+    let log = crate::open_private(&path, File::options().read(true).write(true))?;
     let length = log.metadata()?.len();
     let end = end_of_data(&log, length)?;
-    if length - end < MIN_ZEROS && end.next_multiple_of(SECTOR) >= length {
+    if length - end < MIN_ZEROS && end.next_multiple_of(SECTOR_BYTES) >= length {
         return Ok(None);
     }
     log.set_len(end)?;
@@ -53,7 +53,7 @@ fn cut_zeros(directory: &Path) -> io::Result<Option<(File, u64)>> {
 /// The offset after the last byte that is not zero.
 fn end_of_data(file: &File, mut end: u64) -> io::Result<u64> {
     while end > 0 {
-        let start = end.saturating_sub(CHUNK);
+        let start = end.saturating_sub(CHUNK_BYTES);
         let mut chunk = vec![0; usize::try_from(end - start).map_err(io::Error::other)?];
         file.read_exact_at(&mut chunk, start)?;
         if let Some(last) = chunk.iter().rposition(|byte| *byte != 0) {

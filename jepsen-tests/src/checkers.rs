@@ -1,6 +1,6 @@
 //! Judges of what was seen from outside.
 //!
-//! A checker takes evidence and gives a [`Judgement`]; it knows nothing of processes, networks or files.
+//! A checker takes evidence and gives a [`CheckResult`]; it knows nothing of processes, networks or files.
 
 pub mod linearizable;
 pub mod liveness;
@@ -13,9 +13,9 @@ pub mod settling;
 pub mod stalls;
 pub mod upgrades;
 
-/// What a checker says.
+/// The result of a checker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Judgement {
+pub enum CheckResult {
     /// Nothing is wrong, and this much was looked at.
     Holds {
         /// How many observations the judgement rests on.
@@ -38,11 +38,11 @@ pub enum Judgement {
     ),
 }
 
-impl Judgement {
+impl CheckResult {
     /// Of two parts of the evidence together: the graver one counts.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
-        use Judgement::{Holds, Stalled, Undecided, Violated};
+        use CheckResult::{Holds, Stalled, Undecided, Violated};
         match (self, other) {
             (Holds { examined }, Holds { examined: more }) => Holds { examined: examined + more },
             (Stalled(one), Stalled(other)) => Stalled([one, other].concat()),
@@ -61,9 +61,9 @@ impl Judgement {
     /// Violated if there is any finding that the machine's disk does not explain.
     pub fn from_both(findings: Vec<String>, explained: Vec<String>, examined: usize) -> Self {
         match (findings.is_empty(), explained.is_empty()) {
-            (true, true) => Judgement::Holds { examined },
-            (true, false) => Judgement::Stalled(explained),
-            (false, _) => Judgement::Violated(findings.into_iter().chain(explained).collect()),
+            (true, true) => CheckResult::Holds { examined },
+            (true, false) => CheckResult::Stalled(explained),
+            (false, _) => CheckResult::Violated(findings.into_iter().chain(explained).collect()),
         }
     }
 }

@@ -18,10 +18,10 @@ use crate::faults::Fault;
 use crate::history::nanos;
 use crate::netns::cuts::{self, Hosts};
 use crate::netns::enter::is_there;
-use crate::netns::net::{self, Host, LOSS};
+use crate::netns::net::{self, Host, LOSS_PERCENT};
 use crate::netns::process::{done, output};
-use crate::run::{self, Contact, Options, Struck, Testbed};
-use crate::schedule::{Dice, Planned};
+use crate::run::{self, ClusterAccess, FaultOutcome, Options, Testbed};
+use crate::schedule::{PlannedFault, SeededRng};
 use crate::verdict::Verdict;
 
 /// The faults that need no more than an engine for containers.
@@ -103,7 +103,7 @@ impl Project {
         self.down()?;
         self.compose(&["up", "-d", "--no-build"])?;
         let id = |service: &&str| Ok(self.compose(&["ps", "-q", service])?.trim().to_owned());
-        let contact = Contact {
+        let contact = ClusterAccess {
             endpoints: (1..=NODES).map(|node| format!("127.0.0.1:710{node}")).collect(),
             agents: SERVICES[NODES..].iter().map(ToString::to_string).collect(),
             // It asks for none.
@@ -126,14 +126,14 @@ impl Drop for Project {
 /// Each list is in the order of [`SERVICES`].
 struct Containers {
     ids: Vec<String>,
-    contact: Contact,
+    contact: ClusterAccess,
     starts: [AtomicU32; SERVICES.len()],
     /// Of those that have their rules: a container that is started anew has another network namespace.
     hosts: Mutex<[Option<Host>; SERVICES.len()]>,
 }
 
 impl Testbed for Containers {
-    fn contact(&self) -> &Contact {
+    fn contact(&self) -> &ClusterAccess {
         &self.contact
     }
 
@@ -141,8 +141,8 @@ impl Testbed for Containers {
         Ok(self.starts[place].load(Ordering::Relaxed))
     }
 
-    async fn strike(&self, planned: &Planned) -> Result<Struck> {
-        let (mut dice, agents) = (Dice::new(planned.draw), SERVICES.len() - NODES);
+    async fn strike(&self, planned: &PlannedFault) -> Result<FaultOutcome> {
+        let (mut dice, agents) = (SeededRng::new(planned.draw), SERVICES.len() - NODES);
         let (nodes, agent) = (dice.shuffled(NODES), NODES + dice.below(agents));
         let leader = self.contact.leader().await?.map_or(nodes[0], |(place, _)| place);
         match planned.fault {
@@ -158,7 +158,7 @@ impl Testbed for Containers {
             }
             Fault::Loss => {
                 let dropped = self.dropping(planned.lasts, |hosts| net::lose(&hosts[..NODES])).await?;
-                Ok((format!("{LOSS} % between nodes"), dropped))
+                Ok((format!("{LOSS_PERCENT} % between nodes"), dropped))
             }
             cut => {
                 let shape = cuts::pairs(cut, Hosts { nodes: NODES, agents, leader }, &mut dice);
@@ -186,7 +186,7 @@ impl Containers {
         docker(&["inspect", "--format", what, &self.ids[place]])
     }
 
-    async fn pause(&self, place: usize, lasts: Duration) -> Result<Struck> {
+    async fn pause(&self, place: usize, lasts: Duration) -> Result<FaultOutcome> {
         docker(&["pause", &self.ids[place]])?;
         sleep(lasts).await;
         let stood = self.inspect(place, "{{.State.Paused}}")? == "true";
@@ -195,7 +195,7 @@ impl Containers {
     }
 
     /// Fails if one of them does not run.
-    fn restart(&self, places: &[usize]) -> Result<Struck> {
+    fn restart(&self, places: &[usize]) -> Result<FaultOutcome> {
         let all =
             |verb: &str| done(Command::new("docker").arg(verb).args(places.iter().map(|place| &self.ids[*place])));
         all("kill")?;

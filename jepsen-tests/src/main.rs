@@ -9,19 +9,19 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use rekindle_jepsen::faults::{self, Fault};
-use rekindle_jepsen::load::relay::{self, Part};
+use rekindle_jepsen::load::relay::{self, WorkerArgs};
 use rekindle_jepsen::netns::upgrade::{self, Build};
 use rekindle_jepsen::netns::{self, Layout, enter};
 use rekindle_jepsen::run::{self, Options};
-use rekindle_jepsen::schedule::{self, Planned};
-use rekindle_jepsen::sim::nodes::{self, Play};
+use rekindle_jepsen::schedule::{self, PlannedFault};
+use rekindle_jepsen::sim::nodes::{self, CaseRunner};
 use rekindle_jepsen::sim::{self, Case, Outcome};
 use rekindle_jepsen::verdict::Verdict;
 use rekindle_jepsen::{compose, search};
 use rekindle_statemachine::features::Level;
 
 /// Exit status of a run that could not take place here; what automake and others take for "skipped".
-const SKIPPED: u8 = 77;
+const EXIT_SKIPPED: u8 = 77;
 
 /// Injects faults into a Rekindle cluster and checks that its guarantees hold.
 ///
@@ -50,18 +50,18 @@ enum Command {
     /// Print the fault schedule of a seed, in the format of --schedule
     Schedule {
         #[command(flatten)]
-        what: What,
+        what: ScheduleArgs,
         /// Number of nodes
         #[arg(long, default_value_t = 5)]
         nodes: usize,
     },
     /// Run a worker of the test sessions
     #[command(hide = true)]
-    Worker(Part),
+    Worker(WorkerArgs),
 }
 
 #[derive(Args)]
-struct What {
+struct ScheduleArgs {
     /// Seed that determines the faults, their times and their targets
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -130,7 +130,7 @@ struct Upgrade {
     #[arg(long, default_value_t = 3)]
     nodes: usize,
     #[command(flatten)]
-    cluster: Around,
+    cluster: ClusterArgs,
     #[command(flatten)]
     load: Load,
 }
@@ -138,12 +138,12 @@ struct Upgrade {
 #[derive(Args)]
 struct Netns {
     #[command(flatten)]
-    what: What,
+    what: ScheduleArgs,
     /// Number of nodes
     #[arg(long, default_value_t = 5)]
     nodes: usize,
     #[command(flatten)]
-    cluster: Around,
+    cluster: ClusterArgs,
     #[command(flatten)]
     load: Load,
 }
@@ -151,7 +151,7 @@ struct Netns {
 #[derive(Args)]
 struct Compose {
     #[command(flatten)]
-    what: What,
+    what: ScheduleArgs,
     /// Number of nodes; the Compose file defines three
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=3))]
     nodes: u8,
@@ -164,7 +164,7 @@ struct Compose {
 
 /// What a cluster in namespaces has besides nodes.
 #[derive(Args)]
-struct Around {
+struct ClusterArgs {
     /// Number of agents
     #[arg(long, default_value_t = 2)]
     agents: usize,
@@ -206,7 +206,7 @@ fn main() -> Result<ExitCode> {
         Command::Sim(sim) => match sim.nodes {
             None => simulate(&sim, sim::kinds(), sim::planned, sim::run),
             Some(nodes) => {
-                let play = Play { program: std::env::current_exe()?, nodes: nodes.into(), mutant: None };
+                let play = CaseRunner { program: std::env::current_exe()?, nodes: nodes.into(), mutant: None };
                 simulate(&sim, play.kinds(), |case| play.planned(case), |case, traced| play.run(case, traced))
             }
         },
@@ -228,7 +228,7 @@ fn main() -> Result<ExitCode> {
 fn in_namespaces(options: impl FnOnce() -> Result<(Options, Layout)>) -> Result<ExitCode> {
     if let Some(obstacle) = enter::obstacle().filter(|_| !enter::is_inside()) {
         complain(&format!("skipped: {obstacle}"));
-        return Ok(ExitCode::from(SKIPPED));
+        return Ok(ExitCode::from(EXIT_SKIPPED));
     }
     // Whatever is wrong with the arguments is said before anything is made.
     let (options, layout) = options()?;
@@ -246,11 +246,11 @@ fn in_namespaces(options: impl FnOnce() -> Result<(Options, Layout)>) -> Result<
 fn in_containers(Compose { what, file, load, .. }: &Compose) -> Result<ExitCode> {
     if let Some(obstacle) = compose::obstacle() {
         complain(&format!("skipped: {obstacle}"));
-        return Ok(ExitCode::from(SKIPPED));
+        return Ok(ExitCode::from(EXIT_SKIPPED));
     }
     let named = faults::parse(&what.faults).map_err(anyhow::Error::msg)?;
     let options = options(what, if what.faults == "all" { &compose::FAULTS } else { &named }, load)?;
-    for Planned { fault, .. } in &options.plan {
+    for PlannedFault { fault, .. } in &options.plan {
         ensure!(compose::FAULTS.contains(fault), "`{fault}` is not supported in containers: use `netns`");
     }
     Ok(pronounce(&tokio::runtime::Runtime::new()?.block_on(compose::run(&options, file))?))
@@ -270,7 +270,7 @@ fn simulate<C>(
 where
     C: Default + Send + Display + for<'a> AddAssign<&'a C>,
 {
-    let kinds = search::Kinds::read(&wanted.faults, known).map_err(anyhow::Error::msg)?;
+    let kinds = search::FaultFilter::read(&wanted.faults, known).map_err(anyhow::Error::msg)?;
     let narrow = |case: &Case| kinds.narrow(case, planned(case));
     let seeds = wanted.seeds.unwrap_or(if wanted.duration.is_some() { u64::MAX } else { 1 });
     if seeds == 1 {
@@ -290,7 +290,7 @@ where
 }
 
 /// The faults of the list that make sense with so many nodes.
-fn known(what: &What, nodes: usize) -> Result<Vec<Fault>> {
+fn known(what: &ScheduleArgs, nodes: usize) -> Result<Vec<Fault>> {
     let faults = faults::parse(&what.faults).map_err(anyhow::Error::msg)?;
     if what.faults == "all" {
         let mut possible: Vec<Fault> = faults.into_iter().filter(|fault| fault.nodes() <= nodes).collect();
@@ -311,11 +311,11 @@ fn known(what: &What, nodes: usize) -> Result<Vec<Fault>> {
 }
 
 /// A run with these faults, or with those of the schedule that is named.
-fn options(what: &What, faults: &[Fault], load: &Load) -> Result<Options> {
+fn options(what: &ScheduleArgs, faults: &[Fault], load: &Load) -> Result<Options> {
     Ok(Options { plan: plan(what, faults)?, ..calm(what.seed, what.duration, load)? })
 }
 
-fn plan(what: &What, faults: &[Fault]) -> Result<Vec<Planned>> {
+fn plan(what: &ScheduleArgs, faults: &[Fault]) -> Result<Vec<PlannedFault>> {
     if let Some(file) = &what.schedule {
         let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
         return schedule::read(&text).map_err(anyhow::Error::msg);
@@ -333,7 +333,7 @@ fn calm(seed: u64, duration: Duration, load: &Load) -> Result<Options> {
     Ok(Options { seed, duration, plan: Vec::new(), clients, sessions, out, patience, unnoticed: false })
 }
 
-fn layout(cluster: Around, nodes: usize) -> Result<Layout> {
+fn layout(cluster: ClusterArgs, nodes: usize) -> Result<Layout> {
     ensure!((3..=9).contains(&nodes), "--nodes must be 3 to 9: a smaller cluster cannot tolerate a node failure");
     ensure!((1..=20).contains(&cluster.agents), "--agents must be 1 to 20");
     let beside = std::env::current_exe()?.with_file_name("rekindle");

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use anyhow::Result;
 
 use self::nemesis::Nemesis;
-use self::site::Site;
+use self::site::Cluster;
 use self::upgrade::Upgrade;
 use crate::run::{self, Options};
 use crate::verdict::Verdict;
@@ -55,7 +55,7 @@ pub async fn run(options: &Options, layout: &Layout) -> Result<Verdict> {
 async fn on_a_new_site(options: &Options, layout: &Layout, mounts: &Path) -> Result<Verdict> {
     options.prepare()?;
     enter::prepare(mounts)?;
-    let site = Site::new(options, layout, mounts)?;
+    let site = Cluster::new(options, layout, mounts)?;
     site.start()?;
     run::on(Arc::new(Nemesis::new(site, layout.upgrade.clone())), options, mounts).await
 }

@@ -28,13 +28,13 @@ pub struct Line {
     /// The agent that runs it.
     pub host: String,
     /// What it did.
-    pub what: What,
+    pub what: WorkerAction,
 }
 
 /// What a worker did.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "did", rename_all = "lowercase")]
-pub enum What {
+pub enum WorkerAction {
     /// It was started.
     Start {
         /// Events done for it.
@@ -91,9 +91,9 @@ fn is_frozen(pid: &str) -> bool {
     events.iter().any(|file| fs::read_to_string(file).is_ok_and(|events| events.contains("frozen 1")))
 }
 
-/// The pen of one worker.
+/// Writes the event log of one worker.
 #[derive(Debug)]
-pub struct Pen {
+pub struct EventLogWriter {
     file: File,
     /// Held as long as the process lives, if no other process held it.
     _lock: File,
@@ -101,7 +101,7 @@ pub struct Pen {
     line: Line,
 }
 
-impl Pen {
+impl EventLogWriter {
     /// Opens the session's file, and takes the role's lock if nobody holds it.
     pub fn open(folder: &Path, session: &str, role: &str, incarnation: u64, host: &str) -> io::Result<Self> {
         let file = File::options().create(true).append(true).open(path(folder, session))?;
@@ -120,9 +120,9 @@ impl Pen {
             incarnation,
             pid: std::process::id(),
             host: host.to_owned(),
-            what: What::Ask,
+            what: WorkerAction::Ask,
         };
-        Ok(Pen { file, _lock: lock, alone, line })
+        Ok(EventLogWriter { file, _lock: lock, alone, line })
     }
 
     /// Whether no other process of the role could act.
@@ -131,7 +131,7 @@ impl Pen {
     }
 
     /// Writes a line.
-    pub fn write(&mut self, what: What) -> io::Result<()> {
+    pub fn write(&mut self, what: WorkerAction) -> io::Result<()> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         self.line.at = u64::try_from(now).unwrap_or(u64::MAX);
         self.line.what = what;

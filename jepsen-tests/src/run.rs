@@ -15,34 +15,34 @@ use anyhow::{Context, Result, bail, ensure};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::convert::closed::WireEnum;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use self::report::{Evidence, is_change, report};
 use self::watch::Watch;
-use self::witness::Witness;
-use crate::checkers::liveness::Aftermath;
+use self::witness::DiskStallMonitor;
+use crate::checkers::liveness::RecoveryObservations;
 use crate::checkers::settling::Log;
 use crate::checkers::stalls::End;
 use crate::history::nanos;
 use crate::load::commands::{Clients, History};
 use crate::load::following::follow;
 use crate::load::sessions::{Sessions, phase};
-use crate::schedule::{self, Planned};
-use crate::verdict::{Bite, Verdict, Word};
+use crate::schedule::{self, PlannedFault};
+use crate::verdict::{FaultRecord, Verdict, VerdictKind};
 
-/// For the cluster to come up, and for clients to stop.
-const START: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(200);
+/// Time allowed for the cluster to start, and for clients to stop.
+const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Of a session. It lasts for a few faults: one whose workers can only begin anew has to get through between those that hit it.
 const ROUNDS: u64 = 120;
-/// Between two rounds of all sessions together, so that many of them are no more work than a few.
-const PAUSE: Duration = Duration::from_millis(5);
+/// Pause between two rounds of all sessions together, so that many sessions are no more work than a few.
+const ROUND_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Exit status of a run that says nothing because of the machine's disk; what `sysexits.h` has for "try again".
-const STALLED: u8 = 75;
+/// Exit status of a run that is inconclusive because the machine's disk stalled; `EX_TEMPFAIL` in `sysexits.h`.
+const EXIT_STALLED: u8 = 75;
 
 /// What is done to a cluster.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub struct Options {
     /// How long clients and faults run; calm run and aftermath come on top.
     pub duration: Duration,
     /// The faults.
-    pub plan: Vec<Planned>,
+    pub plan: Vec<PlannedFault>,
     /// How many clients.
     pub clients: u32,
     /// How many sessions at a time.
@@ -81,12 +81,12 @@ impl Options {
     }
 }
 
-/// On whom a fault was, and what shows that it had an effect.
-pub type Struck = (String, Option<String>);
+/// The target of a fault, and the evidence that it had an effect.
+pub type FaultOutcome = (String, Option<String>);
 
-/// How a cluster is reached.
+/// How to connect to a cluster.
 #[derive(Clone, Debug)]
-pub struct Contact {
+pub struct ClusterAccess {
     /// Of its nodes, which keep their places whatever numbers they have.
     pub endpoints: Vec<String>,
     /// Names of its agents.
@@ -95,7 +95,7 @@ pub struct Contact {
     pub secret: ClusterSecret,
 }
 
-impl Contact {
+impl ClusterAccess {
     /// A client of all nodes.
     pub fn client(&self) -> Result<Client> {
         Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)))
@@ -115,18 +115,18 @@ impl Contact {
 /// A cluster that runs, and can be broken.
 pub trait Testbed: Send + Sync + 'static {
     /// How it is reached.
-    fn contact(&self) -> &Contact;
+    fn contact(&self) -> &ClusterAccess;
 
     /// How often the node at this place has been started.
     fn starts(&self, place: usize) -> Result<u32>;
 
     /// What is done to it before the first fault. Times count from `begin`.
-    fn prelude(&self, _begin: Instant) -> impl Future<Output = Result<Vec<Bite>>> {
+    fn prelude(&self, _begin: Instant) -> impl Future<Output = Result<Vec<FaultRecord>>> {
         std::future::ready(Ok(Vec::new()))
     }
 
     /// Carries out one fault from its begin to its end. Everything runs again then.
-    fn strike(&self, planned: &Planned) -> impl Future<Output = Result<Struck>>;
+    fn strike(&self, planned: &PlannedFault) -> impl Future<Output = Result<FaultOutcome>>;
 
     /// Ends of processes that no fault brought about, each once. Times count from `begin`.
     fn take_ends(&self, begin: Instant) -> Result<Vec<End>>;
@@ -155,23 +155,23 @@ pub async fn unless_interrupted(
 /// Exit status of a verdict.
 pub fn exit_code(verdict: &Verdict) -> ExitCode {
     ExitCode::from(match verdict.word {
-        Word::Valid => 0,
-        Word::Invalid => 1,
-        Word::Unknown => 3,
-        Word::Stalled => STALLED,
+        VerdictKind::Valid => 0,
+        VerdictKind::Invalid => 1,
+        VerdictKind::Unknown => 3,
+        VerdictKind::Stalled => EXIT_STALLED,
     })
 }
 
 /// One run. `disk` is a folder on the disk that the nodes share.
 pub async fn on(bed: Arc<impl Testbed>, options: &Options, disk: &Path) -> Result<Verdict> {
-    let Contact { endpoints, agents, secret } = bed.contact().clone();
+    let ClusterAccess { endpoints, agents, secret } = bed.contact().clone();
     let sessions = Sessions {
         endpoints,
         secret,
         agents,
         folder: options.outside(),
         rounds: ROUNDS,
-        pause: PAUSE * u32::try_from(options.sessions)?,
+        pause: ROUND_INTERVAL * u32::try_from(options.sessions)?,
         seed: options.seed,
         stop: Arc::default(),
         started: Arc::default(),
@@ -182,7 +182,7 @@ pub async fn on(bed: Arc<impl Testbed>, options: &Options, disk: &Path) -> Resul
     let calm = sessions.calm().await?;
     note(&format!("fault-free reference: one session of {} rounds in {} ms", sessions.rounds, calm.as_millis()));
     let begin = Instant::now();
-    let witness = Witness::start(disk, begin)?;
+    let witness = DiskStallMonitor::start(disk, begin)?;
     let evidence = under_faults(options, &bed, sessions, (begin, &witness)).await?;
     report(options, &evidence)
 }
@@ -198,8 +198,12 @@ async fn ready(bed: &impl Testbed) -> Result<()> {
         if let Some(end) = bed.take_ends(begin)?.first() {
             bail!("{}: see its log", end.text);
         }
-        ensure!(begin.elapsed() < START, "the cluster is not ready after {} s: see the logs", START.as_secs());
-        sleep(LOOK).await;
+        ensure!(
+            begin.elapsed() < START_STOP_TIMEOUT,
+            "the cluster is not ready after {} s: see the logs",
+            START_STOP_TIMEOUT.as_secs()
+        );
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -207,11 +211,11 @@ async fn under_faults(
     options: &Options,
     bed: &Arc<impl Testbed>,
     sessions: Sessions,
-    (begin, witness): (Instant, &Witness),
+    (begin, witness): (Instant, &DiskStallMonitor),
 ) -> Result<Evidence> {
     let history = Arc::new(History::new(begin));
     let stop_clients = Arc::new(AtomicBool::new(false));
-    let Contact { endpoints, secret, .. } = bed.contact().clone();
+    let ClusterAccess { endpoints, secret, .. } = bed.contact().clone();
     let watch = Watch::new(begin, endpoints.len());
     let clients = Clients {
         endpoints,
@@ -245,14 +249,14 @@ async fn under_faults(
     let operations = history.take();
     let changes = operations.iter().filter(|operation| is_change(operation) && operation.invoked >= healed);
     let first = changes.map(|operation| operation.returned).min();
-    let aftermath = Aftermath { first_change_ms: first.map(|at| (at - healed) / 1_000_000), ..aftermath };
+    let aftermath = RecoveryObservations { first_change_ms: first.map(|at| (at - healed) / 1_000_000), ..aftermath };
     let (observations, findings, stalls) = (watch.seen(), bed.take_findings(), witness.stalls()?);
     let ends = bed.take_ends(begin)?;
     Ok(Evidence { operations, log, observations, aftermath, bites, findings, ends, stalls, agreed })
 }
 
 async fn joined<T>(task: JoinHandle<Result<T>>, what: &str) -> Result<T> {
-    let ended = tokio::time::timeout(START, task).await;
+    let ended = tokio::time::timeout(START_STOP_TIMEOUT, task).await;
     ended
         .with_context(|| format!("the {what} did not stop in time"))?
         .with_context(|| format!("the task of the {what} failed"))?
@@ -263,12 +267,12 @@ async fn strike(
     options: &Options,
     begin: Instant,
     is_whole: impl Fn() -> bool,
-) -> Result<Vec<Bite>> {
+) -> Result<Vec<FaultRecord>> {
     let (mut bites, mut planned_end) = (Vec::new(), Duration::ZERO);
     for planned in &options.plan {
         // A machine that falls behind does not make the run longer, but for a fault of a kind that it has not had.
         let is_late = begin.elapsed() > options.duration && planned.at < options.duration;
-        if is_late && bites.iter().any(|bite: &Bite| bite.fault == planned.fault.to_string()) {
+        if is_late && bites.iter().any(|bite: &FaultRecord| bite.fault == planned.fault.to_string()) {
             planned_end = planned.at + planned.lasts;
             continue;
         }
@@ -284,7 +288,7 @@ async fn strike(
             let ends: Vec<_> = bed.take_ends(begin).into_iter().flatten().map(|end| end.text).collect();
             format!("cannot inject the fault `{fault}`; processes that have exited: {ends:?}")
         })?;
-        let bite = Bite { fault, target, from, to: nanos(begin), effect };
+        let bite = FaultRecord { fault, target, from, to: nanos(begin), effect };
         note_bite(&bite);
         bites.push(bite);
         planned_end = planned.at + planned.lasts;
@@ -296,13 +300,13 @@ async fn strike(
     Ok(bites)
 }
 
-pub(crate) fn note_bite(bite: &Bite) {
+pub(crate) fn note_bite(bite: &FaultRecord) {
     let effect = bite.effect.as_deref().unwrap_or("NO EFFECT");
     note(&format!("{:>7} ms  {} on {}: {effect}", bite.from / 1_000_000, bite.fault, bite.target));
 }
 
 /// Waits until every session has ended, or patience is at its end: time in which the disk takes no writes does not count.
-async fn settle(sessions: &Sessions, patience: Duration, witness: &Witness) -> Result<Aftermath> {
+async fn settle(sessions: &Sessions, patience: Duration, witness: &DiskStallMonitor) -> Result<RecoveryObservations> {
     let client = sessions.client()?;
     let begin = Instant::now();
     let mut last: BTreeMap<String, String> = BTreeMap::new();
@@ -324,9 +328,9 @@ async fn settle(sessions: &Sessions, patience: Duration, witness: &Witness) -> R
         let settled = last.values().all(|phase| phase == "completed") && begin.elapsed() > Duration::from_secs(3);
         if settled || witness.elapsed(begin)? > patience {
             let waited_ms = u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
-            return Ok(Aftermath { sessions: last.into_iter().collect(), first_change_ms: None, waited_ms });
+            return Ok(RecoveryObservations { sessions: last.into_iter().collect(), first_change_ms: None, waited_ms });
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -335,13 +339,13 @@ async fn read_to_the_end(
     following: JoinHandle<Result<Log>>,
     clients: &Clients,
     patience: Duration,
-    witness: &Witness,
+    witness: &DiskStallMonitor,
 ) -> Result<Log> {
     let (begin, mut attempt) = (Instant::now(), 0);
     while !following.is_finished() {
         attempt += 1;
         let marked = clients.mark_the_end(attempt).await;
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         if witness.elapsed(begin)? > patience {
             marked.context("cannot commit a final log entry")?;
             break;
@@ -351,13 +355,13 @@ async fn read_to_the_end(
 }
 
 /// Waits until all nodes stand at one index, without load.
-async fn agree(watch: &Watch, patience: Duration, witness: &Witness) -> Result<Option<u64>> {
+async fn agree(watch: &Watch, patience: Duration, witness: &DiskStallMonitor) -> Result<Option<u64>> {
     let begin = Instant::now();
     while witness.elapsed(begin)? < patience {
         if let Some(index) = watch.agreement() {
             return Ok(Some(index));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(None)
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use crate::faults::Fault;
 
-/// A sequence of numbers from a seed (`SplitMix64`), the same in every release and on every machine.
+/// A seeded pseudo-random number generator (`SplitMix64`), the same in every release and on every machine.
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     /// The sequence of a seed.
     pub fn new(seed: u64) -> Self {
-        Dice(seed)
+        SeededRng(seed)
     }
 
     /// The next number.
@@ -48,7 +48,7 @@ impl Dice {
 
 /// One fault of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedFault {
     /// When it begins, since the run began.
     pub at: Duration,
     /// How long it lasts; zero if it is over at once.
@@ -59,26 +59,27 @@ pub struct Planned {
     pub draw: u64,
 }
 
-/// No fault before this: clients and sessions get under way, and the calm throughput is measured.
-pub const CALM: Duration = Duration::from_secs(5);
-const SHORTEST: Duration = Duration::from_millis(1500);
-const LONGEST: Duration = Duration::from_secs(5);
-const REST: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_millis(3500));
+/// No fault starts before this: clients and sessions start up, and the fault-free throughput is measured.
+pub const WARMUP: Duration = Duration::from_secs(5);
+const MIN_FAULT_DURATION: Duration = Duration::from_millis(1500);
+const MAX_FAULT_DURATION: Duration = Duration::from_secs(5);
+const FAULT_GAP_RANGE: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_millis(3500));
 
 /// The faults of a run: one at a time, each kind as often as the others, with time to recover in between.
-pub fn plan(seed: u64, duration: Duration, faults: &[Fault]) -> Vec<Planned> {
-    let mut dice = Dice::new(seed);
+pub fn plan(seed: u64, duration: Duration, faults: &[Fault]) -> Vec<PlannedFault> {
+    let mut dice = SeededRng::new(seed);
     let mut plan = Vec::new();
-    let mut at = CALM;
+    let mut at = WARMUP;
     if faults.is_empty() {
         return plan;
     }
     loop {
         for place in dice.shuffled(faults.len()) {
             let fault = faults[place];
-            let lasts = if fault.is_instant() { Duration::ZERO } else { dice.between(SHORTEST, LONGEST) };
-            let planned = Planned { at, lasts, fault, draw: dice.roll() };
-            at += lasts + dice.between(REST.0, REST.1);
+            let lasts =
+                if fault.is_instant() { Duration::ZERO } else { dice.between(MIN_FAULT_DURATION, MAX_FAULT_DURATION) };
+            let planned = PlannedFault { at, lasts, fault, draw: dice.roll() };
+            at += lasts + dice.between(FAULT_GAP_RANGE.0, FAULT_GAP_RANGE.1);
             if planned.at + lasts > duration {
                 return plan;
             }
@@ -88,7 +89,7 @@ pub fn plan(seed: u64, duration: Duration, faults: &[Fault]) -> Vec<Planned> {
 }
 
 /// The schedule as text, one fault a line: what `--schedule` reads.
-pub fn text(plan: &[Planned]) -> String {
+pub fn text(plan: &[PlannedFault]) -> String {
     plan.iter()
         .map(|planned| {
             let (at, lasts) = (planned.at.as_millis(), planned.lasts.as_millis());
@@ -98,7 +99,7 @@ pub fn text(plan: &[Planned]) -> String {
 }
 
 /// Reads what [`text`] wrote. Lines that begin with `#` are notes.
-pub fn read(text: &str) -> Result<Vec<Planned>, String> {
+pub fn read(text: &str) -> Result<Vec<PlannedFault>, String> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|line| {
@@ -107,7 +108,12 @@ pub fn read(text: &str) -> Result<Vec<Planned>, String> {
                 line.split_whitespace().collect::<Vec<_>>().try_into().map_err(|_| malformed())?;
             let fault = Fault::ALL.into_iter().find(|fault| fault.name() == name).ok_or_else(malformed)?;
             let millis = |text: &str| text.parse().map(Duration::from_millis).map_err(|_| malformed());
-            Ok(Planned { at: millis(at)?, lasts: millis(lasts)?, fault, draw: draw.parse().map_err(|_| malformed())? })
+            Ok(PlannedFault {
+                at: millis(at)?,
+                lasts: millis(lasts)?,
+                fault,
+                draw: draw.parse().map_err(|_| malformed())?,
+            })
         })
         .collect()
 }

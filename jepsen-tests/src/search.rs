@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use crate::sim::{self, Case, Coverage, Outcome, Violation};
 
-/// What a search came to.
+/// The result of a search over seeds.
 #[derive(Debug)]
-pub struct Found<C = Coverage> {
+pub struct SearchResult<C = Coverage> {
     /// Seeds that were run.
     pub seeds: u64,
     /// What they met.
@@ -22,11 +22,11 @@ pub struct Found<C = Coverage> {
     pub took: Duration,
 }
 
-/// Kinds of faults that are wanted; the others of a seed are left out.
+/// The kinds of fault to inject; a seed's other faults are skipped.
 #[derive(Debug)]
-pub struct Kinds(Vec<String>);
+pub struct FaultFilter(Vec<String>);
 
-impl Kinds {
+impl FaultFilter {
     /// Reads `all`, `none`, or some of the `known` names with commas between them. `kill-worker` is `KillWorker`.
     pub fn read(list: &str, known: Vec<String>) -> Result<Self, String> {
         let plain = |name: &str| name.trim().replace('-', "").to_lowercase();
@@ -35,9 +35,9 @@ impl Kinds {
             found.ok_or_else(|| format!("unknown fault `{name}`; valid values: all, none, {}", known.join(", ")))
         };
         match list {
-            "all" => Ok(Kinds(known)),
-            "none" => Ok(Kinds(Vec::new())),
-            _ => list.split(',').map(find).collect::<Result<_, _>>().map(Kinds),
+            "all" => Ok(FaultFilter(known)),
+            "none" => Ok(FaultFilter(Vec::new())),
+            _ => list.split(',').map(find).collect::<Result<_, _>>().map(FaultFilter),
         }
     }
 
@@ -49,7 +49,7 @@ impl Kinds {
 }
 
 /// Runs `count` seeds from `first` on, with so many threads, until one fails.
-pub fn search(first: u64, count: u64, threads: usize) -> Found {
+pub fn search(first: u64, count: u64, threads: usize) -> SearchResult {
     search_with(sim::run, first, count, threads, Duration::MAX)
 }
 
@@ -60,7 +60,7 @@ pub fn search_with<C>(
     count: u64,
     threads: usize,
     within: Duration,
-) -> Found<C>
+) -> SearchResult<C>
 where
     C: Default + Send + for<'a> AddAssign<&'a C>,
 {
@@ -89,7 +89,7 @@ where
     };
     thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(run))));
     let (seeds, coverage, failed) = sum.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    Found { seeds, coverage, failed, took: start.elapsed() }
+    SearchResult { seeds, coverage, failed, took: start.elapsed() }
 }
 
 /// The story of a case that breaks something, for a reader; with fewer faults, if it breaks the same without them.

@@ -46,15 +46,15 @@ use std::fmt;
 
 pub use costs::{Redone, crash_of};
 pub use coverage::Coverage;
-pub use deadlocks::{Fate, without_protocol};
+pub use deadlocks::{SessionOutcome, without_protocol};
 pub use invariants::Violation;
 
-use rekindle_session::RoleNow;
+use rekindle_session::RoleStatus;
 
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 use faults::Fault;
 use invariants::{replicas, watched};
-use setting::Setting;
+use setting::Scenario;
 use trace::Trace;
 use world::World;
 
@@ -92,12 +92,12 @@ pub fn run(case: &Case, traced: bool) -> Outcome {
     run_in(case.seed, setting, faults, traced)
 }
 
-fn draw(case: &Case) -> (Setting, Vec<faults::Planned>) {
-    let mut dice = Dice::new(case.seed);
+fn draw(case: &Case) -> (Scenario, Vec<faults::PlannedFault>) {
+    let mut dice = SeededRng::new(case.seed);
     let setting = match case.seed % 20 {
-        2 => Setting::draw_tight(&mut dice),
-        17 => Setting::draw(&mut dice).with_external_role(),
-        _ => Setting::draw(&mut dice),
+        2 => Scenario::draw_tight(&mut dice),
+        17 => Scenario::draw(&mut dice).with_external_role(),
+        _ => Scenario::draw(&mut dice),
     };
     let setting = setting.with_labels(case.seed).bounded(case.seed);
     let faults = faults::plan(case.seed, &mut dice, &setting, &case.without);
@@ -114,9 +114,9 @@ pub fn planned(case: &Case) -> Vec<(usize, String)> {
     draw(case).1.iter().map(|planned| (planned.number, format!("{:?}", planned.fault))).collect()
 }
 
-/// The most that a session took at any moment.
+/// The peak resource usage of a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct PeakUsage {
     /// Events that an agent remembered of a role.
     pub events: usize,
     /// Bytes of the session in the replicated state, as JSON.
@@ -124,13 +124,13 @@ pub struct Held {
 }
 
 /// Runs a session of about so many events for each role, with faults.
-pub fn run_long(seed: u64, events: usize) -> (Outcome, Held) {
-    let mut dice = Dice::new(seed);
-    let setting = Setting::draw_long(&mut dice, events).bounded(seed);
+pub fn run_long(seed: u64, events: usize) -> (Outcome, PeakUsage) {
+    let mut dice = SeededRng::new(seed);
+    let setting = Scenario::draw_long(&mut dice, events).bounded(seed);
     let faults = faults::plan(seed, &mut dice, &setting, &BTreeSet::new());
-    let mut held = Held::default();
+    let mut held = PeakUsage::default();
     let outcome = run_and(seed, setting, faults, true, |world| {
-        held = Held { events: world.checks.remembered, state: world.checks.session_bytes };
+        held = PeakUsage { events: world.checks.remembered, state: world.checks.session_bytes };
     });
     (outcome, held)
 }
@@ -138,8 +138,8 @@ pub fn run_long(seed: u64, events: usize) -> (Outcome, Held) {
 /// Where everybody stands after some roles have crashed in a quiet moment. `salt` decides in which order everything comes that
 /// follows.
 pub fn cut_after(seed: u64, salt: u64) -> Result<Vec<u64>, Violation> {
-    let mut dice = Dice::new(seed);
-    let mut setting = Setting::draw(&mut dice);
+    let mut dice = SeededRng::new(seed);
+    let mut setting = Scenario::draw(&mut dice);
     // Whether a failure that another one covers is counted depends on which comes first.
     (setting.spec.budget.max_restarts, setting.spec.budget.widen) = (1_000, false);
     setting.spec.roles.iter_mut().for_each(|role| role.stall_timeout_ms = None);
@@ -150,28 +150,28 @@ pub fn cut_after(seed: u64, salt: u64) -> Result<Vec<u64>, Violation> {
         let mut world = World::new(seed, setting, Vec::new(), Trace::default());
         world.steps(before);
         world.working = false;
-        world.steps(QUIET);
+        world.steps(QUIESCENCE_STEPS);
         for draw in draws {
             world.kill_worker(draw);
         }
         world.seed ^= salt;
-        world.steps(2 * QUIET);
+        world.steps(2 * QUIESCENCE_STEPS);
         cut = world.cut();
     })?;
     Ok(cut)
 }
 
-/// Steps after which nothing is under way any more.
-const QUIET: usize = 1_500;
+/// Steps after which nothing is in flight.
+const QUIESCENCE_STEPS: usize = 1_500;
 
-fn run_in(seed: u64, setting: Setting, faults: Vec<faults::Planned>, traced: bool) -> Outcome {
+fn run_in(seed: u64, setting: Scenario, faults: Vec<faults::PlannedFault>, traced: bool) -> Outcome {
     run_and(seed, setting, faults, traced, |_| ())
 }
 
 fn run_and(
     seed: u64,
-    setting: Setting,
-    faults: Vec<faults::Planned>,
+    setting: Scenario,
+    faults: Vec<faults::PlannedFault>,
     traced: bool,
     look: impl FnOnce(&World),
 ) -> Outcome {
@@ -272,7 +272,7 @@ impl World {
     /// Where every role stands.
     fn cut(&self) -> Vec<u64> {
         let here = self.agents.iter().filter_map(|agent| agent.session.as_ref());
-        let now: Vec<RoleNow> = here.flat_map(|session| session.describe(self.instant())).collect();
+        let now: Vec<RoleStatus> = here.flat_map(|session| session.describe(self.instant())).collect();
         let known = self.session().numbered_roles();
         known
             .map(|(id, role)| {

@@ -4,13 +4,13 @@ use std::fmt::Write as _;
 
 use crate::history::edn::ToEdn;
 use crate::history::{Operation, Outcome};
-use crate::verdict::{Bite, Verdict};
+use crate::verdict::{FaultRecord, Verdict};
 
 /// Pixels per second.
 const SCALE: f64 = 60.0;
 const LANE: u32 = 14;
-/// A page with more is not read by anybody; what is left out is said.
-const MOST: usize = 20_000;
+/// A page with more would be unreadable; the page states how many are omitted.
+const MAX_OPERATIONS: usize = 20_000;
 
 const STYLE: &str = "body{font:13px sans-serif;margin:16px}pre{background:#f4f4f4;padding:8px}
 .scroll{overflow-x:auto;border:1px solid #ccc}svg{display:block}
@@ -18,8 +18,8 @@ const STYLE: &str = "body{font:13px sans-serif;margin:16px}pre{background:#f4f4f
 text{font-size:10px}";
 
 /// The page.
-pub fn page<C: ToEdn, A: ToEdn>(operations: &[Operation<C, A>], bites: &[Bite], verdict: &Verdict) -> String {
-    let shown = &operations[..operations.len().min(MOST)];
+pub fn page<C: ToEdn, A: ToEdn>(operations: &[Operation<C, A>], bites: &[FaultRecord], verdict: &Verdict) -> String {
+    let shown = &operations[..operations.len().min(MAX_OPERATIONS)];
     let lanes = shown.iter().map(|operation| operation.client + 1).max().unwrap_or(1);
     let last = shown.iter().map(|operation| operation.returned).chain(bites.iter().map(|bite| bite.to)).max();
     let (width, height) = (x(last.unwrap_or(0)) + 80.0, lanes * LANE + 60);

@@ -4,12 +4,12 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use crate::checkers::Judgement;
+use crate::checkers::CheckResult;
 
-/// The word at the end of a run.
+/// The overall result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Word {
+pub enum VerdictKind {
     /// Everything holds, and every fault bit.
     Valid,
     /// What is wrong is only waiting, and the machine's disk took no writes meanwhile: the run says nothing of Rekindle.
@@ -20,9 +20,9 @@ pub enum Word {
     Unknown,
 }
 
-/// How one fault went.
+/// The outcome of one fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Bite {
+pub struct FaultRecord {
     /// Name of the fault.
     pub fault: String,
     /// On whom.
@@ -41,7 +41,7 @@ pub struct Section {
     /// Which checker.
     pub checker: &'static str,
     /// Its word.
-    pub word: Word,
+    pub word: VerdictKind,
     /// What it says.
     pub text: Vec<String>,
 }
@@ -50,17 +50,17 @@ pub struct Section {
 #[derive(Debug, Serialize)]
 pub struct Verdict {
     /// In a word.
-    pub word: Word,
+    pub word: VerdictKind,
     /// Per checker, the coverage last.
     pub sections: Vec<Section>,
 }
 
 /// What a checker came to. `Err`: it failed, or its evidence is not there.
-pub type Checked = (&'static str, Result<Judgement, String>);
+pub type Checked = (&'static str, Result<CheckResult, String>);
 
 impl Verdict {
     /// Judges a run by its checkers and by what its faults did.
-    pub fn new(checked: Vec<Checked>, bites: &[Bite]) -> Self {
+    pub fn new(checked: Vec<Checked>, bites: &[FaultRecord]) -> Self {
         let mut sections: Vec<Section> = checked.into_iter().map(section).collect();
         let idle: Vec<String> = bites
             .iter()
@@ -69,19 +69,19 @@ impl Verdict {
             .collect();
         let covered = format!("{} faults, each with an effect", bites.len());
         sections.push(if idle.is_empty() {
-            Section { checker: "coverage", word: Word::Valid, text: vec![covered] }
+            Section { checker: "coverage", word: VerdictKind::Valid, text: vec![covered] }
         } else {
-            Section { checker: "coverage", word: Word::Invalid, text: idle }
+            Section { checker: "coverage", word: VerdictKind::Invalid, text: idle }
         });
         let any = |word| sections.iter().any(|section| section.word == word);
-        let word = if any(Word::Invalid) {
-            Word::Invalid
-        } else if any(Word::Stalled) {
-            Word::Stalled
-        } else if any(Word::Unknown) {
-            Word::Unknown
+        let word = if any(VerdictKind::Invalid) {
+            VerdictKind::Invalid
+        } else if any(VerdictKind::Stalled) {
+            VerdictKind::Stalled
+        } else if any(VerdictKind::Unknown) {
+            VerdictKind::Unknown
         } else {
-            Word::Valid
+            VerdictKind::Valid
         };
         Verdict { word, sections }
     }
@@ -96,42 +96,42 @@ impl Verdict {
             }
         }
         let verdict = match self.word {
-            Word::Stalled => "invalid, because the machine's disk stalled",
-            Word::Valid | Word::Invalid | Word::Unknown => self.word.name(),
+            VerdictKind::Stalled => "invalid, because the machine's disk stalled",
+            VerdictKind::Valid | VerdictKind::Invalid | VerdictKind::Unknown => self.word.name(),
         };
         let _ = writeln!(text, "verdict: {verdict}");
         text
     }
 }
 
-impl Word {
+impl VerdictKind {
     /// In lower case.
     pub fn name(self) -> &'static str {
         match self {
-            Word::Valid => "valid",
-            Word::Stalled => "stalled",
-            Word::Invalid => "invalid",
-            Word::Unknown => "unknown",
+            VerdictKind::Valid => "valid",
+            VerdictKind::Stalled => "stalled",
+            VerdictKind::Invalid => "invalid",
+            VerdictKind::Unknown => "unknown",
         }
     }
 }
 
 fn section((checker, result): Checked) -> Section {
     let (word, text) = match result {
-        Ok(Judgement::Holds { examined: 0 }) => {
-            (Word::Invalid, vec!["the checker had no observations to check".to_owned()])
+        Ok(CheckResult::Holds { examined: 0 }) => {
+            (VerdictKind::Invalid, vec!["the checker had no observations to check".to_owned()])
         }
-        Ok(Judgement::Holds { examined }) => (Word::Valid, vec![format!("{examined} observations")]),
-        Ok(Judgement::Violated(findings)) => (Word::Invalid, findings),
-        Ok(Judgement::Stalled(findings)) => (Word::Stalled, findings),
-        Ok(Judgement::Undecided(why)) => (Word::Unknown, vec![why]),
-        Err(why) => (Word::Invalid, vec![format!("the checker failed: {why}")]),
+        Ok(CheckResult::Holds { examined }) => (VerdictKind::Valid, vec![format!("{examined} observations")]),
+        Ok(CheckResult::Violated(findings)) => (VerdictKind::Invalid, findings),
+        Ok(CheckResult::Stalled(findings)) => (VerdictKind::Stalled, findings),
+        Ok(CheckResult::Undecided(why)) => (VerdictKind::Unknown, vec![why]),
+        Err(why) => (VerdictKind::Invalid, vec![format!("the checker failed: {why}")]),
     };
     Section { checker, word, text }
 }
 
 /// Runs a checker; one that panics is one that failed.
-pub fn guarded(check: impl FnOnce() -> Judgement + std::panic::UnwindSafe) -> Result<Judgement, String> {
+pub fn guarded(check: impl FnOnce() -> CheckResult + std::panic::UnwindSafe) -> Result<CheckResult, String> {
     std::panic::catch_unwind(check).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
         format!("it panicked: {}", text.unwrap_or("no message"))

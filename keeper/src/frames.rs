@@ -14,8 +14,8 @@ use rustix::net::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Open files that come with one message.
-const FILES: usize = 3;
+/// Maximum number of descriptors that accompany one message.
+const MAX_FILES: usize = 3;
 /// Bytes of one message: a command and its environment, several times over.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
@@ -23,7 +23,7 @@ const MAX_MESSAGE_BYTES: usize = 8 << 20;
 pub(crate) fn send<T: Serialize>(mut socket: &UnixStream, message: &T, files: &[BorrowedFd<'_>]) -> io::Result<()> {
     let body = postcard::to_stdvec(message).map_err(io::Error::other)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes();
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FILES))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     if !files.is_empty() && !control.push(SendAncillaryMessage::ScmRights(files)) {
         return Err(io::Error::other("too many open files for one message"));
@@ -37,7 +37,7 @@ pub(crate) fn send<T: Serialize>(mut socket: &UnixStream, message: &T, files: &[
 pub(crate) fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
     let (mut length, mut known, mut files) = ([0; 4], 0, Vec::new());
     while known < length.len() {
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES))];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(MAX_FILES))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         let mut rest = [IoSliceMut::new(&mut length[known..])];
         let received = match recvmsg(socket, &mut rest, &mut control, RecvFlags::CMSG_CLOEXEC) {

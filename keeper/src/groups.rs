@@ -20,44 +20,44 @@ use nix::unistd::{AccessFlags, Pid, access, getppid};
 use crate::messages::since_boot;
 use crate::process_tree;
 
-/// What the names of all groups made here begin with.
-const PREFIX: &str = "rekindle-";
-/// What the names of those end with in which supervisors are.
-const SUPERVISOR: &str = "-supervisor";
+/// Prefix of the names of all cgroups created here.
+const NAME_PREFIX: &str = "rekindle-";
+/// Suffix of the names of the cgroups that contain agents.
+const AGENT_SUFFIX: &str = "-supervisor";
 /// How long processes that an earlier keeper left are waited for, once they are killed.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
-const TRIES: u32 = 5;
+const CREATE_ATTEMPTS: u32 = 5;
 /// What limits are made of.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
-/// The groups of one keeper.
+/// The cgroups of one keeper.
 #[derive(Debug)]
-pub(crate) struct Groups {
+pub(crate) struct Cgroups {
     /// In which the supervisor was started.
-    above: Group,
-    own: Group,
+    above: Cgroup,
+    own: Cgroup,
     /// Locked for as long as guard or keeper is there.
     _held: File,
 }
 
-/// One control group, which may have others below it.
+/// One cgroup, which may have children.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Group(PathBuf);
+pub(crate) struct Cgroup(PathBuf);
 
-impl Groups {
+impl Cgroups {
     /// Makes a place for groups, and ends what earlier keepers left there. `None` where the kernel has no such groups, or this
     /// process may make none.
     pub(crate) fn make() -> Option<Self> {
-        let above = Group::here()?.without_supervisor();
+        let above = Cgroup::here()?.without_agent();
         // Who may make groups may be forbidden to fill them.
         access(&above.0.join("cgroup.procs"), AccessFlags::W_OK).ok()?;
         above.sweep();
         // Another guard may take it for left over before it is locked.
-        let groups = (0..TRIES).find_map(|_| {
-            let name = format!("{PREFIX}{}-{}", std::process::id(), since_boot().as_micros());
-            let own = Group(above.0.join(name));
+        let groups = (0..CREATE_ATTEMPTS).find_map(|_| {
+            let name = format!("{NAME_PREFIX}{}-{}", std::process::id(), since_boot().as_micros());
+            let own = Cgroup(above.0.join(name));
             fs::create_dir(&own.0).ok()?;
-            Groups::join(own.0.clone()).filter(|groups| groups.own.read("cgroup.events").is_some())
+            Cgroups::join(own.0.clone()).filter(|groups| groups.own.read("cgroup.events").is_some())
         })?;
         // Linux before 5.14 cannot kill a group at once.
         if groups.own.0.join("cgroup.kill").exists() {
@@ -71,10 +71,10 @@ impl Groups {
     pub(crate) fn join(own: PathBuf) -> Option<Self> {
         let held = File::open(&own).ok()?;
         held.lock_shared().ok()?;
-        Some(Groups { above: Group(own.parent()?.to_owned()), own: Group(own), _held: held })
+        Some(Cgroups { above: Cgroup(own.parent()?.to_owned()), own: Cgroup(own), _held: held })
     }
 
-    pub(crate) fn folder(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         &self.own.0
     }
 
@@ -89,8 +89,8 @@ impl Groups {
     }
 
     /// A new group for a unit.
-    pub(crate) fn unit(&self, number: u64) -> io::Result<Group> {
-        let group = Group(self.own.0.join(number.to_string()));
+    pub(crate) fn unit(&self, number: u64) -> io::Result<Cgroup> {
+        let group = Cgroup(self.own.0.join(number.to_string()));
         fs::create_dir(&group.0)?;
         Ok(group)
     }
@@ -105,7 +105,7 @@ impl Groups {
         }
         let add = format!("+{controller}");
         if self.above.write("cgroup.subtree_control", &add).is_err() {
-            self.make_room()?;
+            self.move_agent_out()?;
             let added = self.above.write("cgroup.subtree_control", &add);
             added.map_err(|error| format!("the controller `{controller}` cannot be used here: {error}"))?;
         }
@@ -113,23 +113,23 @@ impl Groups {
         added.map_err(|error| format!("the controller `{controller}` cannot be used here: {error}"))
     }
 
-    /// Moves the supervisor and its children out of the way.
-    fn make_room(&self) -> Result<(), String> {
+    /// Moves the agent and its children to a cgroup of their own, so that controllers can be enabled in the one that
+    /// they leave.
+    fn move_agent_out(&self) -> Result<(), String> {
         let failed = |error: io::Error| format!("the agent cannot move to its own cgroup: {error}");
         // The parent of the keeper is the guard, whose parent is the supervisor.
         let guard = getppid().as_raw();
-        let supervisor = process_tree::Process::find(guard).map_or(guard, |guard| guard.parent);
-        let mut ours: Vec<i32> =
-            process_tree::descendants(&[supervisor]).into_iter().map(|process| process.pid).collect();
-        ours.push(supervisor);
-        let strangers = self.above.own_members().into_iter().filter(|pid| !ours.contains(pid)).count();
-        if strangers > 0 {
+        let agent = process_tree::Process::find(guard).map_or(guard, |guard| guard.parent);
+        let mut ours: Vec<i32> = process_tree::descendants(&[agent]).into_iter().map(|process| process.pid).collect();
+        ours.push(agent);
+        let foreign = self.above.own_members().into_iter().filter(|pid| !ours.contains(pid)).count();
+        if foreign > 0 {
             return Err(format!(
-                "{strangers} other processes are in the agent's cgroup: start it in its own cgroup, such as a \
+                "{foreign} other processes are in the agent's cgroup: start it in its own cgroup, such as a \
                  systemd unit with `Delegate=yes`"
             ));
         }
-        let beside = self.supervisors();
+        let beside = self.agent_cgroup();
         match fs::create_dir(&beside.0) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(failed(error)),
             _ => {}
@@ -144,16 +144,16 @@ impl Groups {
         Ok(())
     }
 
-    fn supervisors(&self) -> Group {
+    fn agent_cgroup(&self) -> Cgroup {
         let mut name = self.own.0.clone().into_os_string();
-        name.push(SUPERVISOR);
-        Group(name.into())
+        name.push(AGENT_SUFFIX);
+        Cgroup(name.into())
     }
 
     /// Removes all of it, with every process that is in a unit.
     pub(crate) fn remove(self) {
         self.own.end();
-        let beside = self.supervisors();
+        let beside = self.agent_cgroup();
         if !beside.0.exists() {
             return;
         }
@@ -169,32 +169,32 @@ impl Groups {
     }
 }
 
-impl Group {
+impl Cgroup {
     /// The group of a process, where the kernel shows it.
     pub(crate) fn of(pid: i32) -> Option<Self> {
         let groups = fs::read(format!("/proc/{pid}/cgroup")).ok()?;
-        find(&groups, &fs::read("/proc/self/mountinfo").ok()?).map(Group)
+        find(&groups, &fs::read("/proc/self/mountinfo").ok()?).map(Cgroup)
     }
 
     /// The group of this process.
     fn here() -> Option<Self> {
-        Group::of(i32::try_from(std::process::id()).ok()?)
+        Cgroup::of(i32::try_from(std::process::id()).ok()?)
     }
 
-    /// Of a supervisor that has moved to a group of its own, the one where it was.
-    fn without_supervisor(self) -> Self {
+    /// If this is the cgroup that an agent has moved to, returns the one that it was started in.
+    fn without_agent(self) -> Self {
         let name = self.0.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         match self.0.parent() {
-            Some(above) if name.starts_with(PREFIX) && name.ends_with(SUPERVISOR) => Group(above.to_owned()),
+            Some(above) if name.starts_with(NAME_PREFIX) && name.ends_with(AGENT_SUFFIX) => Cgroup(above.to_owned()),
             _ => self,
         }
     }
 
     pub(crate) fn at(folder: PathBuf) -> Self {
-        Group(folder)
+        Cgroup(folder)
     }
 
-    pub(crate) fn folder(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         &self.0
     }
 
@@ -264,9 +264,9 @@ impl Group {
         list.lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0).collect()
     }
 
-    fn below(&self) -> impl Iterator<Item = Group> + use<> {
+    fn below(&self) -> impl Iterator<Item = Cgroup> + use<> {
         let entries = fs::read_dir(&self.0).into_iter().flatten().flatten();
-        entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| Group(entry.path()))
+        entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| Cgroup(entry.path()))
     }
 
     /// Removes it with those below it, if nobody is in them.
@@ -290,10 +290,10 @@ impl Group {
     fn sweep(&self) {
         for group in self.below() {
             let name = group.0.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-            if !name.starts_with(PREFIX) {
+            if !name.starts_with(NAME_PREFIX) {
                 continue;
             }
-            if name.ends_with(SUPERVISOR) {
+            if name.ends_with(AGENT_SUFFIX) {
                 // It stays if anybody is in it.
                 group.remove();
             } else if File::open(&group.0).is_ok_and(|held| held.try_lock().is_ok()) {

@@ -18,11 +18,11 @@ use rekindle_os::priority;
 use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
-use crate::groups::Groups;
+use crate::groups::Cgroups;
 use crate::process_tree::Process;
 use crate::sentinel::Sentinel;
 use crate::stopped::Stopped;
-use crate::variables::{DEADLINE, ENTERS, GROUPS, GUARDED_BY, SENTINEL, WORKER_NICE};
+use crate::variables::{DEADLINE, GROUPS, GUARDED_BY, LAUNCHER_CGROUP, SENTINEL, WORKER_NICE};
 use crate::{inherited, keeper, launcher, process_tree};
 
 /// How long to wait for killed processes to exit.
@@ -33,20 +33,20 @@ const LONG_INTERVAL: Duration = Duration::from_millis(500);
 
 // Checks are counted instead of time, because the host may have been suspended together with both processes.
 /// Checks of a late keeper before the guard freezes the workers.
-const FREEZE_AFTER: u32 = 2;
+const FREEZE_AFTER_CHECKS: u32 = 2;
 /// Checks between two scans for processes outside the cgroups. A scan reads all of `/proc`.
-const SCAN_EVERY: u32 = 10;
+const SCAN_EVERY_CHECKS: u32 = 10;
 /// Checks before a keeper is killed that stays stopped in spite of `SIGCONT`, or whose agent is gone.
-const KILL_AFTER: u32 = 6;
+const KILL_AFTER_CHECKS: u32 = 6;
 /// Checks before any other late keeper is killed: at least two minutes.
-const HANG_AFTER: u32 = 2_400;
+const HANG_AFTER_CHECKS: u32 = 2_400;
 
 /// Runs a guard with its keeper until the agent at the other end of standard input is gone.
 ///
 /// The keeper is started as this program was, with the same arguments, which have to lead here again.
 pub fn run() -> io::Result<()> {
     let socket = io::stdin().as_fd().try_clone_to_owned()?;
-    if let Some(group) = std::env::var_os(ENTERS) {
+    if let Some(group) = std::env::var_os(LAUNCHER_CGROUP) {
         if let Some(nice) = std::env::var(WORKER_NICE).ok().and_then(|nice| nice.parse().ok()) {
             priority::set(nice);
         }
@@ -62,19 +62,19 @@ pub fn run() -> io::Result<()> {
         let sentinel = std::env::var(SENTINEL).ok();
         let _sentinel =
             sentinel.map(|number| inherited::take(&number, File::options().read(true).write(true))).transpose()?;
-        let groups = std::env::var_os(GROUPS).and_then(|folder| Groups::join(folder.into()));
+        let groups = std::env::var_os(GROUPS).and_then(|folder| Cgroups::join(folder.into()));
         keeper::run(socket, guard.parse().unwrap_or_default(), groups, deadline);
         return Ok(());
     }
     // The keeper inherits the priority: it competes for the CPU with all of its workers.
     let worker_nice = priority::raise();
-    let groups = Groups::make();
+    let groups = Cgroups::make();
     let sentinel = groups.as_ref().and_then(|groups| Sentinel::start(groups).ok());
     let deadline = Deadline::make()?;
     // This path still works after an upgrade has replaced the binary.
     let mut command = Command::new("/proc/self/exe");
     command.args(std::env::args_os().skip(1)).env(GUARDED_BY, std::process::id().to_string());
-    command.envs(groups.iter().map(|groups| (GROUPS, groups.folder()))).env(DEADLINE, deadline.name());
+    command.envs(groups.iter().map(|groups| (GROUPS, groups.directory()))).env(DEADLINE, deadline.name());
     command.envs(sentinel.iter().map(|sentinel| (SENTINEL, sentinel.name()))).env(WORKER_NICE, worker_nice.to_string());
     let keeper = command.stdin(Stdio::from(socket)).spawn();
     let outcome = keeper.and_then(|keeper| watch(keeper, &deadline, groups.as_ref()));
@@ -90,14 +90,14 @@ pub fn run() -> io::Result<()> {
 }
 
 /// Returns when the keeper has exited, with the reason if it had to be killed while its agent was running.
-fn watch(mut keeper: Child, deadline: &Deadline, groups: Option<&Groups>) -> io::Result<Option<&'static str>> {
+fn watch(mut keeper: Child, deadline: &Deadline, groups: Option<&Cgroups>) -> io::Result<Option<&'static str>> {
     let pid = process_tree::pid(&keeper);
     let known = pidfd_open(rustix::process::Pid::from_child(&keeper), PidfdFlags::empty())?;
     let agent = io::stdin();
     let mut freezer = Freezer { keeper: pid, groups, stopped: None };
-    let (mut late, mut stopped, mut alone, mut killed) = (0_u32, 0_u32, false, None);
+    let (mut late, mut stopped, mut agent_gone, mut killed) = (0_u32, 0_u32, false, None);
     loop {
-        let left = if alone { Some(Duration::ZERO) } else { deadline.left()? };
+        let left = if agent_gone { Some(Duration::ZERO) } else { deadline.left()? };
         if left == Some(Duration::ZERO) {
             late = late.saturating_add(1);
             let is_stopped = late > 1 && Process::find(pid).is_some_and(|keeper| keeper.is_stopped());
@@ -107,18 +107,20 @@ fn watch(mut keeper: Child, deadline: &Deadline, groups: Option<&Groups>) -> io:
         } else {
             (late, stopped) = (0, 0);
         }
-        if let Some(checks) = late.checked_sub(FREEZE_AFTER).filter(|checks| checks.is_multiple_of(SCAN_EVERY)) {
+        if let Some(checks) =
+            late.checked_sub(FREEZE_AFTER_CHECKS).filter(|checks| checks.is_multiple_of(SCAN_EVERY_CHECKS))
+        {
             freezer.freeze(groups.is_none() || checks > 0);
         } else if late == 0 && left.is_some() && freezer.thaw() && deadline.left()?.is_none_or(|left| left.is_zero()) {
             // The lease ended during the thaw, and the keeper skips processes that it finds stopped.
             freezer.freeze(true);
         }
-        if stopped > KILL_AFTER {
+        if stopped > KILL_AFTER_CHECKS {
             killed = Some("the keeper is stopped by a debugger or a frozen cgroup, and the lease has expired");
-        } else if late > HANG_AFTER {
+        } else if late > HANG_AFTER_CHECKS {
             killed = Some("the keeper has not responded for two minutes after the lease expired");
         }
-        if killed.is_some() || (alone && late > KILL_AFTER) {
+        if killed.is_some() || (agent_gone && late > KILL_AFTER_CHECKS) {
             keeper.kill()?;
         }
         let wait = if freezer.stopped.is_some() { SHORT_INTERVAL } else { left.unwrap_or(LONG_INTERVAL) };
@@ -126,21 +128,21 @@ fn watch(mut keeper: Child, deadline: &Deadline, groups: Option<&Groups>) -> io:
         // A hang-up is reported without being requested, and on every call.
         let mut watched =
             [PollFd::new(known.as_fd(), PollFlags::POLLIN), PollFd::new(agent.as_fd(), PollFlags::empty())];
-        let count = if alone { 1 } else { 2 };
+        let count = if agent_gone { 1 } else { 2 };
         if poll(&mut watched[..count], timeout).is_err() {
             continue;
         }
         if watched[0].any() == Some(true) {
             return keeper.wait().map(|_| killed);
         }
-        alone |= watched[1].any() == Some(true);
+        agent_gone |= watched[1].any() == Some(true);
     }
 }
 
 /// Freezes the workers of a late keeper.
 struct Freezer<'a> {
     keeper: i32,
-    groups: Option<&'a Groups>,
+    groups: Option<&'a Cgroups>,
     /// `Some` while the workers are frozen.
     stopped: Option<Stopped>,
 }

@@ -22,15 +22,15 @@ use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
 use crate::frames;
-use crate::groups::Groups;
+use crate::groups::Cgroups;
 use crate::launcher::Launcher;
 use crate::lineage;
-use crate::messages::{End, Event, Obstacle, Order, Program, since_boot};
-use crate::oom_kills::Starvation;
+use crate::messages::{End, Event, Order, Program, SpawnError, since_boot};
+use crate::oom_kills::OomKills;
 use crate::pacing::Pacer;
 use crate::process_tree::{self, Process};
 use crate::stopped::Stopped;
-use crate::worker::{self, Born, Start};
+use crate::worker::{self, Spawned, Start};
 
 /// How often the lease is looked at. The machine may have been suspended, which no timer notices.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -38,46 +38,46 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How often it is looked whether those have ended that were asked to.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How often orphans that have ended are buried.
-const ROUND: Duration = Duration::from_millis(500);
-/// A process that was killed so long ago hangs.
-const LINGERS: Duration = Duration::from_secs(2);
+/// How often exited orphans are reaped.
+const REAP_INTERVAL: Duration = Duration::from_millis(500);
+/// A process that still exists this long after it was killed counts as hung.
+const HANG_THRESHOLD: Duration = Duration::from_secs(2);
 /// Concurrent starts. Hundreds would leave the keeper no CPU time to process lease renewals. One more is allowed every [`LEASE_CHECK_INTERVAL`], because
 /// a start may hang.
-const STARTS: usize = 16;
-/// Launchers that wait for the next processes, while there are others: a crash may take several with it.
-const LAUNCHERS: usize = 2;
+const MAX_CONCURRENT_STARTS: usize = 16;
+/// Idle launchers that are kept ready while other processes run, because a crash may restart several at once.
+const SPARE_LAUNCHERS: usize = 2;
 /// They are started once nothing else has been for so long.
 const IDLE_DELAY: Duration = Duration::from_millis(30);
-const LONGEST_CALM: Duration = Duration::from_secs(5);
+const MAX_IDLE_DELAY: Duration = Duration::from_secs(5);
 /// How long the end of killed processes is waited for at the end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the keeper hears.
-enum Heard {
+/// An input of the keeper's main loop.
+enum Input {
     /// The supervisor has an order, which may come with open files.
     Order(Order, Vec<OwnedFd>),
-    /// The supervisor is gone, or the guard.
-    Alone,
+    /// The agent or the guard has exited.
+    PeerGone,
     /// A process was started, or not.
-    Born(u64, Result<Box<Born>, Obstacle>),
-    /// The leader of a unit has ended.
-    Dead(u64),
+    Spawned(u64, Result<Box<Spawned>, SpawnError>),
+    /// The leader of a unit has exited.
+    Exited(u64),
 }
 
 /// A process and what it started.
 struct Unit {
     marks: BTreeMap<String, String>,
     /// Once it runs.
-    leader: Option<Box<Born>>,
-    /// Its leader has ended.
-    dead: bool,
-    /// That was when the kernel killed somebody for want of memory.
-    starved: bool,
+    leader: Option<Box<Spawned>>,
+    /// Whether its leader has exited.
+    exited: bool,
+    /// Whether the leader exited right after an OOM kill on this host.
+    oom_killed: bool,
     /// Since when it is to be no more.
     killed: Option<Instant>,
-    /// Whether it was told that it hangs.
-    told: bool,
+    /// Whether the agent has been told that it hangs.
+    hang_reported: bool,
     /// When the time is over that it was given to end.
     deadline: Option<Instant>,
 }
@@ -85,63 +85,63 @@ struct Unit {
 struct Keeper {
     /// Told to the supervisor by a thread of its own: one that does not listen keeps nobody from the end of the lease.
     events: Sender<Event>,
-    heard: Sender<Heard>,
+    inputs: Sender<Input>,
     units: BTreeMap<u64, Unit>,
-    /// Processes that are being started.
-    under_way: usize,
+    /// Number of processes that are being started.
+    in_flight: usize,
     /// Where the kernel has such groups.
-    groups: Option<Arc<Groups>>,
+    groups: Option<Arc<Cgroups>>,
     launchers: Vec<Launcher>,
     /// Number of the next group.
     next_group: u64,
     last_start: Instant,
-    /// After which time without a start one more is started: longer each time that none can be.
-    calm: Duration,
+    /// Time without a start after which another launcher is started. It grows each time that this fails.
+    idle_delay: Duration,
     /// On the clock of [`since_boot`].
     lease: Option<Duration>,
     /// The same for the guard, as long as anything runs.
     deadline: Deadline,
-    starvation: Starvation,
+    oom_kills: OomKills,
     pacer: Pacer,
     /// Outside of any group and stopped because the lease was over, each with when it started.
     stopped: Option<Stopped>,
     /// To be started when the lease stands, and it is their turn.
     waiting: VecDeque<(u64, Program, Vec<OwnedFd>)>,
-    last_round: Instant,
+    last_reap: Instant,
 }
 
 /// Serves the supervisor at the other end of a socket until it is gone, or the guard.
-pub(crate) fn run(supervisor: OwnedFd, guard: i32, groups: Option<Groups>, deadline: Deadline) {
-    let socket = Arc::new(UnixStream::from(supervisor));
-    let (heard, inbox) = channel();
-    let (orders, from) = (heard.clone(), Arc::clone(&socket));
-    std::thread::spawn(move || listen(&from, &orders));
-    let alone = heard.clone();
+pub(crate) fn run(agent: OwnedFd, guard: i32, groups: Option<Cgroups>, deadline: Deadline) {
+    let socket = Arc::new(UnixStream::from(agent));
+    let (inputs, inbox) = channel();
+    let (orders, from) = (inputs.clone(), Arc::clone(&socket));
+    std::thread::spawn(move || receive_orders(&from, &orders));
+    let guard_watch = inputs.clone();
     std::thread::spawn(move || {
-        outlive(guard);
+        wait_for_guard_exit(guard);
         // The keeper has ended if nobody hears it.
-        let _ = alone.send(Heard::Alone);
+        let _ = guard_watch.send(Input::PeerGone);
     });
-    let (events, untold) = channel();
-    std::thread::spawn(move || tell(&socket, &untold));
+    let (events, outgoing) = channel();
+    std::thread::spawn(move || send_events(&socket, &outgoing));
     let groups = groups.map(Arc::new);
     let keeper = Keeper {
         events,
-        heard,
+        inputs,
         units: BTreeMap::new(),
-        under_way: 0,
+        in_flight: 0,
         groups: groups.clone(),
         launchers: Vec::new(),
         next_group: 1,
         last_start: Instant::now(),
-        calm: IDLE_DELAY,
+        idle_delay: IDLE_DELAY,
         lease: None,
         deadline,
-        starvation: Starvation::begin(),
+        oom_kills: OomKills::begin(),
         pacer: Pacer::new(),
         stopped: None,
         waiting: VecDeque::new(),
-        last_round: Instant::now(),
+        last_reap: Instant::now(),
     };
     keeper.run(&inbox);
     process_tree::end_all(KILL_TIMEOUT);
@@ -151,24 +151,23 @@ pub(crate) fn run(supervisor: OwnedFd, guard: i32, groups: Option<Groups>, deadl
     }
 }
 
-fn listen(supervisor: &UnixStream, heard: &Sender<Heard>) {
-    while let Ok(Some((order, files))) = frames::receive(supervisor) {
-        if heard.send(Heard::Order(order, files)).is_err() {
+fn receive_orders(agent: &UnixStream, inputs: &Sender<Input>) {
+    while let Ok(Some((order, files))) = frames::receive(agent) {
+        if inputs.send(Input::Order(order, files)).is_err() {
             return;
         }
     }
-    let _ = heard.send(Heard::Alone);
+    let _ = inputs.send(Input::PeerGone);
 }
 
-fn tell(supervisor: &UnixStream, events: &Receiver<Event>) {
+fn send_events(agent: &UnixStream, events: &Receiver<Event>) {
     for event in events {
         // A supervisor that does not listen any more is about to be gone.
-        let _ = frames::send(supervisor, &event, &[]);
+        let _ = frames::send(agent, &event, &[]);
     }
 }
 
-/// Returns when the guard is gone.
-fn outlive(guard: i32) {
+fn wait_for_guard_exit(guard: i32) {
     let Some(pid) = rustix::process::Pid::from_raw(guard) else { return };
     let Ok(known) = pidfd_open(pid, PidfdFlags::empty()) else { return };
     if getppid().as_raw() != guard {
@@ -179,64 +178,64 @@ fn outlive(guard: i32) {
 }
 
 impl Keeper {
-    fn run(mut self, inbox: &Receiver<Heard>) {
+    fn run(mut self, inbox: &Receiver<Input>) {
         loop {
-            match inbox.recv_timeout(self.patience()) {
-                Ok(Heard::Order(order, files)) => self.obey(order, files),
-                Ok(Heard::Born(number, born)) => self.born(number, born),
-                Ok(Heard::Dead(number)) => {
+            match inbox.recv_timeout(self.poll_timeout()) {
+                Ok(Input::Order(order, files)) => self.handle_order(order, files),
+                Ok(Input::Spawned(number, spawned)) => self.spawned(number, spawned),
+                Ok(Input::Exited(number)) => {
                     if let Some(unit) = self.units.get_mut(&number) {
-                        (unit.dead, unit.starved) = (true, unit.killed.is_none() && self.starvation.is_recent());
+                        (unit.exited, unit.oom_killed) = (true, unit.killed.is_none() && self.oom_kills.is_recent());
                     }
-                    self.settle(number);
+                    self.finish_unit(number);
                 }
                 Err(RecvTimeoutError::Timeout) => {}
-                Ok(Heard::Alone) | Err(RecvTimeoutError::Disconnected) => return,
+                Ok(Input::PeerGone) | Err(RecvTimeoutError::Disconnected) => return,
             }
-            self.look_at_the_time();
+            self.check_timers();
             self.start_waiting();
         }
     }
 
-    /// How long nothing needs to be looked at.
-    fn patience(&self) -> Duration {
+    /// How long the main loop may sleep.
+    fn poll_timeout(&self) -> Duration {
         if self.units.values().any(|unit| unit.killed.is_some()) {
             KILL_POLL_INTERVAL
         } else if self.units.values().any(|unit| unit.deadline.is_some()) {
             STOP_POLL_INTERVAL
-        } else if self.lacks_launchers() && self.calm == IDLE_DELAY {
+        } else if self.lacks_launchers() && self.idle_delay == IDLE_DELAY {
             IDLE_DELAY
         } else if (self.lease.is_some() || !self.waiting.is_empty()) && self.stopped.is_none() {
             LEASE_CHECK_INTERVAL
         } else {
-            ROUND
+            REAP_INTERVAL
         }
     }
 
-    fn obey(&mut self, order: Order, files: Vec<OwnedFd>) {
+    fn handle_order(&mut self, order: Order, files: Vec<OwnedFd>) {
         match order {
             Order::Start { number, program } => {
                 let marks = program.marks.clone();
                 let unit = Unit {
                     marks,
                     leader: None,
-                    dead: false,
-                    starved: false,
+                    exited: false,
+                    oom_killed: false,
                     killed: None,
-                    told: false,
+                    hang_reported: false,
                     deadline: None,
                 };
                 self.units.insert(number, unit);
                 self.waiting.push_back((number, program, files));
             }
             Order::Kill { number } => self.kill(number),
-            Order::Stop { number, grace_ms } => self.ask_to_end(number, Duration::from_millis(grace_ms)),
+            Order::Stop { number, grace_ms } => self.terminate(number, Duration::from_millis(grace_ms)),
             Order::Lease { until_ms } => {
                 let until = Duration::from_millis(until_ms);
                 self.lease = Some(until);
                 if since_boot() < until {
-                    self.tell_guard(Some(until));
-                    self.let_go_on();
+                    self.set_guard_deadline(Some(until));
+                    self.resume_all();
                 }
             }
         }
@@ -245,8 +244,8 @@ impl Keeper {
     fn start_waiting(&mut self) {
         while self.stopped.is_none()
             && !self.waiting.is_empty()
-            && self.pacer.allows(Load::current(), self.under_way, self.last_start.elapsed())
-            && (self.under_way < STARTS || self.last_start.elapsed() >= LEASE_CHECK_INTERVAL)
+            && self.pacer.allows(Load::current(), self.in_flight, self.last_start.elapsed())
+            && (self.in_flight < MAX_CONCURRENT_STARTS || self.last_start.elapsed() >= LEASE_CHECK_INTERVAL)
             && let Some((number, program, files)) = self.waiting.pop_front()
         {
             self.start(number, program, files);
@@ -254,16 +253,16 @@ impl Keeper {
     }
 
     fn start(&mut self, number: u64, program: Program, files: Vec<OwnedFd>) {
-        self.under_way += 1;
+        self.in_flight += 1;
         self.last_start = Instant::now();
         let launcher = self.launchers.pop();
         // If there is none, its thread starts one: a session begins with many at once.
         let start = Start { program, files, launcher, group: self.next_group, groups: self.groups.clone() };
         self.next_group += 1;
-        let (born, dead) = (self.heard.clone(), self.heard.clone());
-        let on_start = move |outcome| born.send(Heard::Born(number, outcome)).is_ok();
-        if let Err(error) = worker::start(start, on_start, move || drop(dead.send(Heard::Dead(number)))) {
-            self.born(number, Err(Obstacle::passing(format!("cannot start a thread for it: {error}"))));
+        let (spawned, exited) = (self.inputs.clone(), self.inputs.clone());
+        let on_start = move |outcome| spawned.send(Input::Spawned(number, outcome)).is_ok();
+        if let Err(error) = worker::start(start, on_start, move || drop(exited.send(Input::Exited(number)))) {
+            self.spawned(number, Err(SpawnError::transient(format!("cannot start a thread for it: {error}"))));
         }
     }
 
@@ -275,38 +274,38 @@ impl Keeper {
     }
 
     fn lacks_launchers(&self) -> bool {
-        let wanted = self.units.len().min(LAUNCHERS);
+        let wanted = self.units.len().min(SPARE_LAUNCHERS);
         self.launchers.len() < wanted && self.stopped.is_none()
     }
 
-    fn born(&mut self, number: u64, born: Result<Box<Born>, Obstacle>) {
-        self.under_way -= 1;
-        match born {
-            Ok(mut born) => {
-                let (pid, unlimited) = (born.pid, std::mem::take(&mut born.unlimited));
+    fn spawned(&mut self, number: u64, spawned: Result<Box<Spawned>, SpawnError>) {
+        self.in_flight -= 1;
+        match spawned {
+            Ok(mut spawned) => {
+                let (pid, unlimited) = (spawned.pid, std::mem::take(&mut spawned.unlimited));
                 self.pacer.started(pid);
-                self.tell(Event::Started { number, pid: u32::try_from(pid).unwrap_or_default(), unlimited });
+                self.send_event(Event::Started { number, pid: u32::try_from(pid).unwrap_or_default(), unlimited });
                 let Some(unit) = self.units.get_mut(&number) else { return };
                 if unit.killed.is_some() {
-                    born.signal(Signal::SIGKILL);
+                    spawned.signal(Signal::SIGKILL);
                 } else if unit.deadline.is_some() {
-                    born.signal(Signal::SIGTERM);
+                    spawned.signal(Signal::SIGTERM);
                 }
-                match (&mut self.stopped, &born.group) {
+                match (&mut self.stopped, &spawned.group) {
                     (Some(_), Some(group)) => group.freeze(true),
                     (Some(stopped), None) => {
-                        born.signal(Signal::SIGSTOP);
+                        spawned.signal(Signal::SIGSTOP);
                         if let Some(process) = Process::find(pid) {
                             stopped.add(&process);
                         }
                     }
                     (None, _) => {}
                 }
-                unit.leader = Some(born);
+                unit.leader = Some(spawned);
             }
-            Err(obstacle) => {
+            Err(spawn_error) => {
                 self.units.remove(&number);
-                self.tell(Event::NotStarted { number, obstacle });
+                self.send_event(Event::NotStarted { number, spawn_error });
             }
         }
     }
@@ -315,19 +314,19 @@ impl Keeper {
         if let Some(at) = self.waiting.iter().position(|(waiting, ..)| *waiting == number) {
             self.waiting.remove(at);
             self.units.remove(&number);
-            let obstacle = Obstacle::passing("it was stopped before it was started");
-            return self.tell(Event::NotStarted { number, obstacle });
+            let spawn_error = SpawnError::transient("it was stopped before it was started");
+            return self.send_event(Event::NotStarted { number, spawn_error });
         }
         let Some(unit) = self.units.get_mut(&number) else { return };
         unit.killed.get_or_insert_with(Instant::now);
         unit.deadline = None;
-        if let Some(leader) = unit.leader.as_ref().filter(|_| !unit.dead) {
+        if let Some(leader) = unit.leader.as_ref().filter(|_| !unit.exited) {
             leader.signal(Signal::SIGKILL);
         }
     }
 
-    /// What cannot run cannot end either: it is killed.
-    fn ask_to_end(&mut self, number: u64, grace: Duration) {
+    /// Sends `SIGTERM` to a unit. A unit that cannot run cannot exit either, and is killed.
+    fn terminate(&mut self, number: u64, grace: Duration) {
         let can_run = self.stopped.is_none() && !grace.is_zero();
         let unit = self.units.get_mut(&number).filter(|unit| unit.killed.is_none() && can_run);
         let Some(unit) = unit else { return self.kill(number) };
@@ -337,13 +336,14 @@ impl Keeper {
         leader.signal(Signal::SIGTERM);
         if leader.group.is_none() {
             let leader = leader.pid;
-            let mut elsewhere = [process_tree::descendants(&[leader]), self.left_of(number, leader)].concat();
+            let mut elsewhere =
+                [process_tree::descendants(&[leader]), self.remaining_processes(number, leader)].concat();
             elsewhere.retain(|process| process.group != leader);
             process_tree::signal_all(&elsewhere, Signal::SIGTERM);
         }
     }
 
-    fn look_at_the_time(&mut self) {
+    fn check_timers(&mut self) {
         if self.stopped.is_none() && self.lease.is_some_and(|until| since_boot() >= until) {
             self.stop_all();
         }
@@ -352,69 +352,69 @@ impl Keeper {
         for number in late.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.kill(number);
         }
-        let ending = self.units.iter().filter(|(_, unit)| unit.dead || unit.killed.is_some());
+        let ending = self.units.iter().filter(|(_, unit)| unit.exited || unit.killed.is_some());
         for number in ending.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.settle(number);
+            self.finish_unit(number);
         }
-        if self.under_way == 0
+        if self.in_flight == 0
             && self.waiting.is_empty()
             && self.lacks_launchers()
-            && self.last_start.elapsed() >= self.calm
+            && self.last_start.elapsed() >= self.idle_delay
         {
             let more = self.launcher();
             // Without one the next process waits for its own.
-            self.calm = if more.is_some() { IDLE_DELAY } else { (self.calm * 2).min(LONGEST_CALM) };
+            self.idle_delay = if more.is_some() { IDLE_DELAY } else { (self.idle_delay * 2).min(MAX_IDLE_DELAY) };
             self.last_start = now;
             self.launchers.extend(more);
         }
-        if now.duration_since(self.last_round) >= ROUND {
-            self.last_round = now;
-            self.starvation.look();
-            self.bury_orphans();
+        if now.duration_since(self.last_reap) >= REAP_INTERVAL {
+            self.last_reap = now;
+            self.oom_kills.sample();
+            self.reap_orphans();
         }
     }
 
-    /// Goes on with the end of a unit: told once nothing of it is left. Whoever is asked to end has its time, also if its leader is
-    /// gone: that may have been a script around it.
-    fn settle(&mut self, number: u64) {
+    /// Advances the end of a unit, and reports it once no process is left. A unit that was asked to stop keeps its
+    /// grace period after its leader has exited, because the leader may have been a wrapper script.
+    fn finish_unit(&mut self, number: u64) {
         let Some(unit) = self.units.get_mut(&number) else { return };
         let Some(leader) = unit.leader.as_ref().map(|leader| leader.pid) else { return };
-        let lingers = unit.killed.is_some_and(|since| since.elapsed() >= LINGERS) && !unit.told;
-        if !unit.dead {
-            if lingers {
-                unit.told = true;
+        let is_hung = unit.killed.is_some_and(|since| since.elapsed() >= HANG_THRESHOLD) && !unit.hang_reported;
+        if !unit.exited {
+            if is_hung {
+                unit.hang_reported = true;
                 // It may have children that do not hang.
                 process_tree::signal_all(&process_tree::descendants(&[leader]), Signal::SIGKILL);
-                self.tell(Event::Lingers { number, pid: u32::try_from(leader).unwrap_or_default() });
+                self.send_event(Event::Hung { number, pid: u32::try_from(leader).unwrap_or_default() });
             }
             return;
         }
-        let (has_time, starved) = (unit.deadline.is_some(), unit.starved);
-        let left = self.left_of(number, leader);
+        let (has_time, oom_killed) = (unit.deadline.is_some(), unit.oom_killed);
+        let left = self.remaining_processes(number, leader);
         if left.is_empty() {
             let Some(leader) = self.units.remove(&number).and_then(|unit| unit.leader) else { return };
-            let (end, used) = leader.bury(starved);
-            let comes_again = end != End::Status(0);
-            self.tell(Event::Ended { number, end, used });
-            if comes_again && self.launchers.is_empty() && self.stopped.is_none() {
+            let (end, used) = leader.reap(oom_killed);
+            let may_restart = end != End::Status(0);
+            self.send_event(Event::Ended { number, end, used });
+            if may_restart && self.launchers.is_empty() && self.stopped.is_none() {
                 // It gets ready while the cluster decides.
                 self.launchers = self.launcher().into_iter().collect();
             }
             return;
         }
         if has_time {
-            return self.bury_orphans();
+            return self.reap_orphans();
         }
-        self.end_rest(number, &left);
-        if let Some(process) = left.first().filter(|_| lingers) {
-            self.units.entry(number).and_modify(|unit| unit.told = true);
-            self.tell(Event::Lingers { number, pid: u32::try_from(process.pid).unwrap_or_default() });
+        self.kill_remaining(number, &left);
+        if let Some(process) = left.first().filter(|_| is_hung) {
+            self.units.entry(number).and_modify(|unit| unit.hang_reported = true);
+            self.send_event(Event::Hung { number, pid: u32::try_from(process.pid).unwrap_or_default() });
         }
-        self.bury_orphans();
+        self.reap_orphans();
     }
 
     /// Kills what is left of a unit whose leader has ended.
-    fn end_rest(&mut self, number: u64, left: &[Process]) {
+    fn kill_remaining(&mut self, number: u64, left: &[Process]) {
         let Some(unit) = self.units.get_mut(&number) else { return };
         unit.killed.get_or_insert_with(Instant::now);
         if let Some(group) = unit.leader.as_ref().and_then(|leader| leader.group.as_ref()) {
@@ -423,8 +423,8 @@ impl Keeper {
         process_tree::signal_all(left, Signal::SIGKILL);
     }
 
-    /// What is left of a unit beside its leader and, unless it has a group, what descends from that.
-    fn left_of(&self, number: u64, leader: i32) -> Vec<Process> {
+    /// The unit's remaining processes, except its leader and, without a cgroup, the leader's descendants.
+    fn remaining_processes(&self, number: u64, leader: i32) -> Vec<Process> {
         let Some(unit) = self.units.get(&number) else { return Vec::new() };
         if let Some(group) = unit.leader.as_ref().and_then(|leader| leader.group.as_ref()).filter(|it| !it.is_empty()) {
             return group.members().into_iter().filter_map(Process::find).collect();
@@ -447,7 +447,7 @@ impl Keeper {
         let others = self.units.iter().filter(|(other, _)| **other != number);
         let mut leaders = others.filter_map(|(_, unit)| Process::find(unit.leader.as_ref()?.pid));
         // A process that is being started looks like an orphan.
-        self.under_way > 0 || leaders.any(|leader| leader.started <= orphan.started)
+        self.in_flight > 0 || leaders.any(|leader| leader.started <= orphan.started)
     }
 
     /// Children of the keeper that it has not started.
@@ -458,8 +458,8 @@ impl Keeper {
         children.filter_map(Process::find)
     }
 
-    fn bury_orphans(&self) {
-        if self.under_way == 0 {
+    fn reap_orphans(&self) {
+        if self.in_flight == 0 {
             for process in self.orphans().filter(Process::is_zombie) {
                 // Whoever is no zombie any more was no orphan.
                 let _ = waitpid(Pid::from_raw(process.pid), Some(WaitPidFlag::WNOHANG));
@@ -475,11 +475,11 @@ impl Keeper {
         // Processes that are being started in a cgroup are frozen once they run.
         stopped.stop_descendants(me, self.groups.as_deref(), |_| false);
         self.stopped = Some(stopped);
-        self.tell_guard(None);
+        self.set_guard_deadline(None);
     }
 
-    /// Until when anything may run.
-    fn tell_guard(&self, until: Option<Duration>) {
+    /// Publishes the time until which workers may run.
+    fn set_guard_deadline(&self, until: Option<Duration>) {
         // It is in memory: a guard that it does not reach takes this process for one that hangs.
         let _ = self.deadline.set(until);
     }
@@ -490,14 +490,14 @@ impl Keeper {
         groups.for_each(|group| group.freeze(frozen));
     }
 
-    fn let_go_on(&mut self) {
+    fn resume_all(&mut self) {
         if let Some(stopped) = self.stopped.take() {
             self.freeze(false);
             stopped.resume();
         }
     }
 
-    fn tell(&self, event: Event) {
+    fn send_event(&self, event: Event) {
         // The thread that takes them ends after this one.
         let _ = self.events.send(event);
     }

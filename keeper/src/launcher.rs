@@ -15,37 +15,39 @@ use nix::sys::signal::Signal;
 use rekindle_os::KillSwitch;
 
 use crate::frames;
-use crate::groups::{Group, Groups};
+use crate::groups::{Cgroup, Cgroups};
 use crate::limits;
 use crate::lineage;
-use crate::messages::{Obstacle, Program};
+use crate::messages::{Program, SpawnError};
 use crate::process_tree;
-use crate::variables::ENTERS;
+use crate::variables::LAUNCHER_CGROUP;
 
 /// A launcher that waits for its program.
 #[derive(Debug)]
 pub(crate) struct Launcher {
     process: Child,
     socket: UnixStream,
-    group: Option<Group>,
+    group: Option<Cgroup>,
     kill_switch: KillSwitch,
 }
 
-/// What a launcher is told.
+/// Why a launcher did not run its program.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
-pub(crate) enum Failed {
-    /// It is not in its group, and has run nothing.
-    Outside,
+pub(crate) enum LauncherError {
+    /// The launcher is not in its cgroup, and has run nothing.
+    NotInCgroup,
     /// The program does not start.
-    Obstacle(Obstacle),
+    SpawnError(SpawnError),
 }
 
 impl Launcher {
     /// Starts one for this group, or for none.
-    pub(crate) fn start(group: Option<Group>) -> io::Result<Self> {
+    pub(crate) fn start(group: Option<Cgroup>) -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
         let mut command = Command::new("/proc/self/exe");
-        command.args(std::env::args_os().skip(1)).env(ENTERS, group.as_ref().map_or(Path::new(""), Group::folder));
+        command
+            .args(std::env::args_os().skip(1))
+            .env(LAUNCHER_CGROUP, group.as_ref().map_or(Path::new(""), Cgroup::directory));
         let started = command.stdin(Stdio::from(OwnedFd::from(theirs))).process_group(0).spawn();
         // Armed before the launcher receives its program, so no worker ever runs without it.
         let armed = started.and_then(|mut process| match KillSwitch::arm(process_tree::pid(&process)) {
@@ -55,14 +57,14 @@ impl Launcher {
         match armed {
             Ok((process, kill_switch)) => Ok(Launcher { process, socket: ours, group, kill_switch }),
             Err(error) => {
-                group.iter().for_each(Group::remove);
+                group.iter().for_each(Cgroup::remove);
                 Err(error)
             }
         }
     }
 
     /// The same in a new group of this number, where there are any.
-    pub(crate) fn start_in(groups: Option<&Groups>, number: u64) -> io::Result<Self> {
+    pub(crate) fn start_in(groups: Option<&Cgroups>, number: u64) -> io::Result<Self> {
         Self::start(groups.and_then(|groups| groups.unit(number).ok()))
     }
 
@@ -71,7 +73,7 @@ impl Launcher {
     }
 
     /// The group that it enters.
-    pub(crate) fn group(&self) -> Option<&Group> {
+    pub(crate) fn group(&self) -> Option<&Cgroup> {
         self.group.as_ref()
     }
 
@@ -80,7 +82,7 @@ impl Launcher {
         mut self,
         program: &Program,
         files: &[OwnedFd],
-    ) -> Result<(Child, Option<Group>, KillSwitch), Failed> {
+    ) -> Result<(Child, Option<Cgroup>, KillSwitch), LauncherError> {
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         let answer = frames::send(&self.socket, program, &files).and_then(|()| frames::receive(&self.socket));
         match answer {
@@ -89,12 +91,12 @@ impl Launcher {
             Ok(Some((failed, _))) => {
                 // It ends by itself.
                 let _ = self.process.wait();
-                self.group.iter().for_each(Group::remove);
+                self.group.iter().for_each(Cgroup::remove);
                 Err(failed)
             }
             Err(_) => {
                 self.end();
-                Err(Failed::Outside)
+                Err(LauncherError::NotInCgroup)
             }
         }
     }
@@ -103,7 +105,7 @@ impl Launcher {
     pub(crate) fn end(mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        self.group.iter().for_each(Group::remove);
+        self.group.iter().for_each(Cgroup::remove);
     }
 }
 
@@ -112,28 +114,28 @@ pub(crate) fn run(socket: OwnedFd, group: PathBuf) {
     // Covers a worker that joins another process group. The keeper's thread that started it lives as long as it does.
     let _ = set_pdeathsig(Signal::SIGKILL);
     let socket = UnixStream::from(socket);
-    let group = Some(group).filter(|group| !group.as_os_str().is_empty()).map(Group::at);
-    let entered = group.as_ref().map_or(Ok(()), Group::enter);
+    let group = Some(group).filter(|group| !group.as_os_str().is_empty()).map(Cgroup::at);
+    let entered = group.as_ref().map_or(Ok(()), Cgroup::enter);
     lineage::begin();
     let Ok(Some((program, files))) = frames::receive::<Program>(&socket) else { return };
     let failed = match entered {
-        Ok(()) => Failed::Obstacle(become_worker(&program, files, group.as_ref())),
-        Err(_) => Failed::Outside,
+        Ok(()) => LauncherError::SpawnError(become_worker(&program, files, group.as_ref())),
+        Err(_) => LauncherError::NotInCgroup,
     };
     // A keeper that is gone needs no answer.
     let _ = frames::send(&socket, &failed, &[]);
 }
 
-fn become_worker(program: &Program, files: Vec<OwnedFd>, group: Option<&Group>) -> Obstacle {
+fn become_worker(program: &Program, files: Vec<OwnedFd>, group: Option<&Cgroup>) -> SpawnError {
     match crate::program::command(program, files) {
         // The C library would have the shell run it, which it does nowhere else.
         Ok((path, _)) if crate::script::defect(&path).is_some() => {
-            crate::program::obstacle(&path, &Errno::ENOEXEC.into())
+            crate::program::spawn_error(&path, &Errno::ENOEXEC.into())
         }
         Ok((path, mut command)) => {
             let error = limits::while_limited(&program.limits, group, || command.exec());
-            crate::program::obstacle(&path, &error)
+            crate::program::spawn_error(&path, &error)
         }
-        Err(obstacle) => obstacle,
+        Err(spawn_error) => spawn_error,
     }
 }

@@ -7,25 +7,25 @@ use std::hint::black_box;
 
 use rustix::process::{Resource, Rlimit, getrlimit, prlimit, setrlimit};
 
-use crate::groups::{Group, Groups};
+use crate::groups::{Cgroup, Cgroups};
 use crate::messages::Limits;
 
 /// Over so many microseconds the time on processors is counted.
 const PERIOD_US: u64 = 100_000;
-/// The kernel takes no less.
-const SHORTEST_QUOTA_US: u64 = 1_000;
+/// The smallest quota that the kernel accepts.
+const MIN_QUOTA_US: u64 = 1_000;
 
 /// Bytes that a process may need to become another: several times what the kernel takes as arguments and environment.
 const EXEC_RESERVE_BYTES: usize = 8 << 20;
-/// What the allocator keeps when it is given back, as long as something above is in use.
-const PIECE: usize = 64 << 10;
+/// A size that the allocator retains when it is freed, as long as memory above it is in use.
+const RESERVE_CHUNK_BYTES: usize = 64 << 10;
 
-/// What is done instead, which some runtimes do not get on with.
-const ADDRESS_SPACE: &str = "; the address space of each process is limited instead, and programs that reserve more than they use, \
+/// Describes the fallback for a memory limit, which some runtimes do not tolerate.
+const ADDRESS_SPACE_WARNING: &str = "; the address space of each process is limited instead, and programs that reserve more than they use, \
                              as Java and Node.js do, may not start";
 
 /// Limits the unit that is to run in this group. Gives the limits that this host cannot keep to, each with the reason.
-pub(crate) fn set(limits: &Limits, place: Option<(&Groups, &Group)>) -> Vec<String> {
+pub(crate) fn set(limits: &Limits, place: Option<(&Cgroups, &Cgroup)>) -> Vec<String> {
     let mut unlimited = Vec::new();
     let mut set = |key: &str, controller: &str, file: &str, value: Option<String>| {
         let Some(value) = value else { return };
@@ -39,7 +39,7 @@ pub(crate) fn set(limits: &Limits, place: Option<(&Groups, &Group)>) -> Vec<Stri
             unlimited.push(format!("`{key}`: {why}"));
         }
     };
-    let quota = |thousandths: u64| (thousandths * PERIOD_US / 1_000).max(SHORTEST_QUOTA_US);
+    let quota = |thousandths: u64| (thousandths * PERIOD_US / 1_000).max(MIN_QUOTA_US);
     set("cpu", "cpu", "cpu.max", limits.cpu_thousandths.map(|share| format!("{} {PERIOD_US}", quota(share))));
     set("processes", "pids", "pids.max", limits.processes.map(|most| most.to_string()));
     set("memory", "memory", "memory.max", limits.memory_bytes.map(|most| most.to_string()));
@@ -48,14 +48,14 @@ pub(crate) fn set(limits: &Limits, place: Option<(&Groups, &Group)>) -> Vec<Stri
         let _ = group.write("memory.swap.max", "0");
         let _ = group.write("memory.oom.group", "1");
     }
-    if let Some(said) = unlimited.iter_mut().find(|said| said.starts_with("`memory`")) {
-        said.push_str(ADDRESS_SPACE);
+    if let Some(warning) = unlimited.iter_mut().find(|warning| warning.starts_with("`memory`")) {
+        warning.push_str(ADDRESS_SPACE_WARNING);
     }
     unlimited
 }
 
 /// Limits each process of a unit, beginning with this one, for good. Returns a warning if `open_files` cannot be granted.
-pub(crate) fn set_of_processes(pid: i32, limits: &Limits, group: Option<&Group>) -> Option<String> {
+pub(crate) fn set_of_processes(pid: i32, limits: &Limits, group: Option<&Cgroup>) -> Option<String> {
     limit(pid, Resource::As, address_space(limits, group));
     let hard = getrlimit(Resource::Nofile).maximum;
     if let (Some(usual), None) = (limits.usual_open_files, limits.open_files) {
@@ -70,13 +70,14 @@ pub(crate) fn set_of_processes(pid: i32, limits: &Limits, group: Option<&Group>)
 }
 
 /// Has this process become another, which has its limits from its first moment on. If it cannot, it has none again.
-pub(crate) fn while_limited<T>(limits: &Limits, group: Option<&Group>, exec: impl FnOnce() -> T) -> T {
+pub(crate) fn while_limited<T>(limits: &Limits, group: Option<&Cgroup>, exec: impl FnOnce() -> T) -> T {
     let most = [(Resource::As, address_space(limits, group)), (Resource::Nofile, limits.open_files)];
     let usual = most.map(|(resource, _)| (resource, getrlimit(resource)));
     // This process has more memory than most limits allow, and gets no more then: what it needs has to be there.
-    let room: Vec<Vec<u8>> = (0..EXEC_RESERVE_BYTES / PIECE).map(|_| Vec::with_capacity(PIECE)).collect();
-    let above = black_box(Vec::<u8>::with_capacity(PIECE));
-    drop(black_box(room));
+    let reserve: Vec<Vec<u8>> =
+        (0..EXEC_RESERVE_BYTES / RESERVE_CHUNK_BYTES).map(|_| Vec::with_capacity(RESERVE_CHUNK_BYTES)).collect();
+    let above = black_box(Vec::<u8>::with_capacity(RESERVE_CHUNK_BYTES));
+    drop(black_box(reserve));
     for (resource, most) in most {
         let Some(most) = most else { continue };
         let hard = getrlimit(resource).maximum;
@@ -95,12 +96,12 @@ pub(crate) fn while_limited<T>(limits: &Limits, group: Option<&Group>, exec: imp
 }
 
 /// Most address space of each process; `None` if the group limits memory.
-fn address_space(limits: &Limits, group: Option<&Group>) -> Option<u64> {
+fn address_space(limits: &Limits, group: Option<&Cgroup>) -> Option<u64> {
     limits.memory_bytes.filter(|_| group.and_then(memory).is_none())
 }
 
 /// Most memory of a group; `None` if it has no limit of its own.
-pub(crate) fn memory(group: &Group) -> Option<u64> {
+pub(crate) fn memory(group: &Cgroup) -> Option<u64> {
     group.read("memory.max")?.trim().parse().ok()
 }
 

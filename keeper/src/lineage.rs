@@ -10,12 +10,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::process_tree::Process;
 
-/// More than anybody sets as a limit; the id of the worker is added.
-const BASE: u64 = 1 << 30;
+/// Higher than any real limit. The worker's process id is added to it.
+const MARK_BASE: u64 = 1 << 30;
 
 /// The limit of all that descends from the worker with this id.
 pub fn mark(worker: u32) -> u64 {
-    BASE + u64::from(worker)
+    MARK_BASE + u64::from(worker)
 }
 
 /// Marks this process, and all that it starts.
@@ -40,5 +40,5 @@ pub fn descendants(worker: i32, started: u64) -> Vec<Process> {
 pub(crate) fn of(pid: i32) -> Option<i32> {
     let limits = read_proc(format!("/proc/{pid}/limits")).ok()?;
     let locks = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
-    locks.split_ascii_whitespace().next()?.parse::<u64>().ok()?.checked_sub(BASE)?.try_into().ok()
+    locks.split_ascii_whitespace().next()?.parse::<u64>().ok()?.checked_sub(MARK_BASE)?.try_into().ok()
 }

@@ -6,9 +6,9 @@ use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Where commands are looked for, in this order.
+/// The directories in which commands are looked up, in this order.
 #[derive(Clone, Debug)]
-pub struct Places {
+pub struct SearchPath {
     /// The folder of the deployment file.
     pub deployment: PathBuf,
     /// The folder of the running binary, where known; only for commands without a slash.
@@ -64,11 +64,11 @@ impl fmt::Display for NotFound {
     }
 }
 
-impl Places {
+impl SearchPath {
     /// The places for a deployment in `folder`; `path` as in the environment variable of that name.
     pub fn new(folder: &Path, path: Option<&OsStr>) -> Self {
         let binary = std::env::current_exe().ok();
-        Places {
+        SearchPath {
             deployment: folder.to_owned(),
             beside_binary: binary.as_deref().and_then(Path::parent).map(Path::to_owned),
             path: path.map(|path| std::env::split_paths(path).collect()).unwrap_or_default(),
@@ -127,7 +127,7 @@ mod tests {
     fn the_deployment_comes_before_the_binary_and_the_path() {
         let root = tempfile::tempdir().expect("a folder");
         let folder = |name: &str| root.path().join(name);
-        let places = Places {
+        let places = SearchPath {
             deployment: folder("d"),
             beside_binary: Some(folder("b")),
             path: vec![folder("p1"), folder("p2")],
@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn what_is_missing_is_said_with_every_place() {
         let root = tempfile::tempdir().expect("a folder");
-        let places = Places {
+        let places = SearchPath {
             deployment: root.path().join("d"),
             beside_binary: Some(root.path().join("b")),
             path: vec![root.path().join("p")],

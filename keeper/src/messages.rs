@@ -69,22 +69,22 @@ pub struct Limits {
 
 /// Why a process cannot be started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Obstacle {
+pub struct SpawnError {
     /// As a sentence.
     pub message: String,
-    /// Trying again does not help before somebody changes something on this host.
-    pub lasts: bool,
+    /// Whether retrying is useless until something changes on this host.
+    pub is_permanent: bool,
 }
 
-impl Obstacle {
-    /// One that is there until somebody removes it.
-    pub fn lasting(message: impl Into<String>) -> Self {
-        Obstacle { message: message.into(), lasts: true }
+impl SpawnError {
+    /// An error that persists until an operator fixes it.
+    pub fn permanent(message: impl Into<String>) -> Self {
+        SpawnError { message: message.into(), is_permanent: true }
     }
 
-    /// One that may be gone in a moment.
-    pub fn passing(message: impl Into<String>) -> Self {
-        Obstacle { message: message.into(), lasts: false }
+    /// An error that a retry may resolve.
+    pub fn transient(message: impl Into<String>) -> Self {
+        SpawnError { message: message.into(), is_permanent: false }
     }
 }
 
@@ -105,7 +105,7 @@ pub enum Event {
         /// Its number.
         number: u64,
         /// Why.
-        obstacle: Obstacle,
+        spawn_error: SpawnError,
     },
     /// A process has ended, and nothing of its unit is left.
     Ended {
@@ -114,10 +114,10 @@ pub enum Event {
         /// How.
         end: End,
         /// What it took, with all that it started.
-        used: Used,
+        used: Usage,
     },
-    /// A process was killed and is still there: it hangs in the kernel.
-    Lingers {
+    /// A killed process has not exited: it is blocked in the kernel.
+    Hung {
         /// Its number.
         number: u64,
         /// The process that hangs.
@@ -139,9 +139,9 @@ pub enum End {
     },
 }
 
-/// What a process took, with all that it started as far as this host can tell.
+/// The resource usage of a process and, as far as this host can tell, of its descendants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Used {
+pub struct Usage {
     /// Most bytes of memory at a time.
     pub memory_bytes: u64,
     /// Time on processors, in milliseconds.

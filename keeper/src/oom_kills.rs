@@ -7,17 +7,17 @@ use rekindle_os::read_proc;
 /// Looks that are remembered: it may take a moment until a process is gone that was killed with all its memory.
 const SAMPLES: usize = 4;
 
-/// What the last looks have shown, oldest first.
+/// The latest samples of the host's OOM kill counter, oldest first.
 #[derive(Debug)]
-pub(crate) struct Starvation([u64; SAMPLES]);
+pub(crate) struct OomKills([u64; SAMPLES]);
 
-impl Starvation {
+impl OomKills {
     pub(crate) fn begin() -> Self {
-        Starvation([count(); SAMPLES])
+        OomKills([count(); SAMPLES])
     }
 
-    /// Looks once more.
-    pub(crate) fn look(&mut self) {
+    /// Takes another sample.
+    pub(crate) fn sample(&mut self) {
         self.note(count());
     }
 
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn who_was_killed_long_ago_says_nothing_of_who_is_killed_now() {
-        let mut seen = Starvation([7; SAMPLES]);
+        let mut seen = OomKills([7; SAMPLES]);
         assert!(!seen.is_more(7));
         assert!(seen.is_more(8));
         (1..SAMPLES).for_each(|_| seen.note(8));

@@ -119,10 +119,10 @@ pub(crate) fn own_children() -> Vec<i32> {
     }
 }
 
-/// Kills whatever descends from this process, and buries it. Gives up on what does not die within `patience`: it hangs in the
+/// Kills whatever descends from this process, and buries it. Gives up on what does not die within `timeout`: it hangs in the
 /// kernel, and is dead when it comes back.
-pub(crate) fn end_all(patience: Duration) {
-    let end = Instant::now() + patience;
+pub(crate) fn end_all(timeout: Duration) {
+    let end = Instant::now() + timeout;
     let me = i32::try_from(std::process::id()).unwrap_or(i32::MAX);
     loop {
         let left = descendants(&[me]);

@@ -8,13 +8,13 @@ use std::process::{Command, Stdio};
 
 use nix::errno::Errno;
 
-use crate::lookup::Places;
-use crate::messages::{Obstacle, Program};
+use crate::lookup::SearchPath;
+use crate::messages::{Program, SpawnError};
 use crate::{script, variables};
 
 /// Why a program does not start that is there.
-pub(crate) fn obstacle(path: &Path, error: &io::Error) -> Obstacle {
-    let lasts =
+pub(crate) fn spawn_error(path: &Path, error: &io::Error) -> SpawnError {
+    let is_permanent =
         matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::ENOENT | Errno::EACCES | Errno::ENOEXEC));
     let why = match error.raw_os_error().map(Errno::from_raw) {
         // The program is there: it was found. What is not is named in its first line.
@@ -22,13 +22,13 @@ pub(crate) fn obstacle(path: &Path, error: &io::Error) -> Obstacle {
         Some(Errno::ENOEXEC) => script::defect(path).unwrap_or(script::NOT_A_PROGRAM).to_owned(),
         _ => error.to_string(),
     };
-    Obstacle { message: format!("`{}` does not start: {why}", path.display()), lasts }
+    SpawnError { message: format!("`{}` does not start: {why}", path.display()), is_permanent }
 }
 
 /// The file of a program, and how to run it.
-pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf, Command), Obstacle> {
+pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf, Command), SpawnError> {
     let Ok([input, output, error]) = <[OwnedFd; 3]>::try_from(files) else {
-        return Err(Obstacle::passing("the start request did not include its pipes"));
+        return Err(SpawnError::transient("the start request did not include its pipes"));
     };
     let folder = Path::new(&program.folder);
     // The `.` makes the lookup need search permission on the directory itself.
@@ -36,16 +36,17 @@ pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf
     if found.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
         let message =
             format!("permission denied: the agent's user cannot enter its working directory `{}`", program.folder);
-        return Err(Obstacle::lasting(message));
+        return Err(SpawnError::permanent(message));
     }
     if program.folder.is_empty() || found.is_err() {
         let message = format!("its working directory `{}` is not a directory on this host", program.folder);
-        return Err(Obstacle::lasting(message));
+        return Err(SpawnError::permanent(message));
     }
-    let (name, arguments) = program.command.split_first().ok_or_else(|| Obstacle::lasting("it has no command"))?;
+    let (name, arguments) = program.command.split_first().ok_or_else(|| SpawnError::permanent("it has no command"))?;
     let path = program.environment.get("PATH").map(Into::into).or_else(|| std::env::var_os("PATH"));
-    let found =
-        Places::new(folder, path.as_deref()).find(name).map_err(|error| Obstacle::lasting(error.to_string()))?;
+    let found = SearchPath::new(folder, path.as_deref())
+        .find(name)
+        .map_err(|error| SpawnError::permanent(error.to_string()))?;
     let mut command = Command::new(&found);
     let own: &BTreeMap<String, String> = &program.environment;
     command.args(arguments).current_dir(folder);

@@ -11,17 +11,17 @@ use std::process::{Command, Stdio};
 
 use rustix::io::{FdFlags, fcntl_setfd};
 
-use crate::groups::Groups;
+use crate::groups::Cgroups;
 
 /// The guard's end of the pipe. The guard kills and reaps the shell with its other descendants.
 pub(crate) struct Sentinel(PipeWriter);
 
 impl Sentinel {
     /// Fails on a host without `/bin/sh`. The next process that the caller starts inherits the pipe.
-    pub(crate) fn start(groups: &Groups) -> io::Result<Self> {
+    pub(crate) fn start(groups: &Cgroups) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", "read -r line; echo 1 > cgroup.kill"]).current_dir(groups.folder()).env_clear();
+        shell.args(["-c", "read -r line; echo 1 > cgroup.kill"]).current_dir(groups.directory()).env_clear();
         shell.stdin(reader).stderr(Stdio::null()).process_group(0).spawn()?;
         fcntl_setfd(&writer, FdFlags::empty())?;
         Ok(Sentinel(writer))

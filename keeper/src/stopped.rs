@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use nix::sys::signal::Signal;
 
-use crate::groups::{Group, Groups};
+use crate::groups::{Cgroup, Cgroups};
 use crate::process_tree::{Process, descendants, signal_all};
 
 impl Process {
     /// Whether it is stopped, by a signal or with its control group.
     pub fn is_stopped(&self) -> bool {
-        matches!(self.state, 'T' | 't') || Group::of(self.pid).is_some_and(|group| group.is_frozen())
+        matches!(self.state, 'T' | 't') || Cgroup::of(self.pid).is_some_and(|group| group.is_frozen())
     }
 }
 
@@ -23,7 +23,7 @@ impl Stopped {
     pub(crate) fn stop_descendants(
         &mut self,
         ancestor: i32,
-        groups: Option<&Groups>,
+        groups: Option<&Cgroups>,
         exempt: impl Fn(&Process) -> bool,
     ) {
         // Repeats until no process has forked in the meantime.

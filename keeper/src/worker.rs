@@ -14,31 +14,31 @@ use nix::unistd::Pid;
 use rekindle_os::KillSwitch;
 use wait4::Wait4;
 
-use crate::groups::{Group, Groups};
-use crate::launcher::{Failed, Launcher};
+use crate::groups::{Cgroup, Cgroups};
+use crate::launcher::{Launcher, LauncherError};
 use crate::limits;
-use crate::messages::{End, Obstacle, Program, Used};
+use crate::messages::{End, Program, SpawnError, Usage};
 use crate::process_tree::pid;
 
-/// Of a thread that does little.
-const STACK: usize = 128 << 10;
-const KILLED: i32 = Signal::SIGKILL as i32;
+/// Small, because the thread does little.
+const STACK_BYTES: usize = 128 << 10;
+const SIGKILL_NUMBER: i32 = Signal::SIGKILL as i32;
 
 /// A process that was started.
 #[derive(Debug)]
-pub(crate) struct Born {
+pub(crate) struct Spawned {
     /// Its id, and that of its process group.
     pub(crate) pid: i32,
     pub(crate) process: Child,
     /// With all that it starts, where the kernel has such groups.
-    pub(crate) group: Option<Group>,
+    pub(crate) group: Option<Cgroup>,
     /// Limits that are not kept to, in words.
     pub(crate) unlimited: Vec<String>,
     /// Kills its process group if the keeper dies.
     _kill_switch: KillSwitch,
 }
 
-impl Born {
+impl Spawned {
     /// Sends a signal to its group.
     pub(crate) fn signal(&self, signal: Signal) {
         match &self.group {
@@ -51,16 +51,16 @@ impl Born {
         }
     }
 
-    /// Reaps the leader, which has ended, and removes its group. `starved`: the kernel has just killed somebody on this machine for
-    /// want of memory, which says something where nobody counts that for the group.
-    pub(crate) fn bury(mut self, starved: bool) -> (End, Used) {
+    /// Reaps the exited leader and removes its cgroup. `oom_killed` is whether the kernel has just made an OOM kill on
+    /// this host; it is used if the cgroup does not count them.
+    pub(crate) fn reap(mut self, oom_killed: bool) -> (End, Usage) {
         let reaped = self.process.wait4();
         let group = self.group.as_ref();
         let own = |file, name| group.and_then(|group| group.value(file, name));
         let used = reaped.as_ref().map(|reaped| &reaped.rusage).ok();
         let cpu = used.map(|used| used.utime + used.stime).unwrap_or_default();
         let peak = group.and_then(|group| group.read("memory.peak")?.trim().parse().ok());
-        let used = Used {
+        let used = Usage {
             memory_bytes: peak.or(used.map(|used| used.maxrss)).unwrap_or_default(),
             cpu_ms: own("cpu.stat", "usage_usec")
                 .map_or(cpu, Duration::from_micros)
@@ -68,12 +68,12 @@ impl Born {
                 .try_into()
                 .unwrap_or(u64::MAX),
         };
-        let starved = own("memory.events", "oom_kill").map_or(starved, |kills| kills > 0);
-        let limit_bytes = group.filter(|_| starved).and_then(limits::memory);
+        let oom_killed = own("memory.events", "oom_kill").map_or(oom_killed, |kills| kills > 0);
+        let limit_bytes = group.filter(|_| oom_killed).and_then(limits::memory);
         let status = reaped.map(|reaped| reaped.status);
         let end = match status.as_ref().map(|status| (status.code(), status.signal())) {
             Ok((Some(status), _)) => End::Status(status),
-            Ok((None, Some(KILLED))) if starved => End::OutOfMemory { limit_bytes },
+            Ok((None, Some(SIGKILL_NUMBER))) if oom_killed => End::OutOfMemory { limit_bytes },
             Ok((None, signal)) => End::Signal(signal.unwrap_or_default()),
             Err(_) => End::Signal(0),
         };
@@ -92,20 +92,20 @@ pub(crate) struct Start {
     pub(crate) launcher: Option<Launcher>,
     /// Number of the group if there is none.
     pub(crate) group: u64,
-    pub(crate) groups: Option<Arc<Groups>>,
+    pub(crate) groups: Option<Arc<Cgroups>>,
 }
 
 /// Starts a process on a thread of its own. `on_start` returns whether the keeper still listens.
 pub(crate) fn start(
     start: Start,
-    on_start: impl FnOnce(Result<Box<Born>, Obstacle>) -> bool + Send + 'static,
+    on_start: impl FnOnce(Result<Box<Spawned>, SpawnError>) -> bool + Send + 'static,
     on_exit: impl FnOnce() + Send + 'static,
 ) -> io::Result<()> {
-    let thread = std::thread::Builder::new().name(start.program.name.clone()).stack_size(STACK);
+    let thread = std::thread::Builder::new().name(start.program.name.clone()).stack_size(STACK_BYTES);
     thread.spawn(move || {
-        let born = spawn(start);
-        let pid = born.as_ref().ok().map(|born| born.pid);
-        if !on_start(born.map(Box::new)) {
+        let spawned = spawn(start);
+        let pid = spawned.as_ref().ok().map(|spawned| spawned.pid);
+        if !on_start(spawned.map(Box::new)) {
             return;
         }
         if let Some(pid) = pid {
@@ -119,23 +119,24 @@ pub(crate) fn start(
     Ok(())
 }
 
-fn spawn(start: Start) -> Result<Born, Obstacle> {
+fn spawn(start: Start) -> Result<Spawned, SpawnError> {
     let Start { program, files, launcher, group, groups } = start;
     let own = launcher.or_else(|| Launcher::start_in(groups.as_deref(), group).ok());
     let group = own.as_ref().and_then(Launcher::group).cloned();
     let mut unlimited = limits::set(&program.limits, groups.as_deref().zip(group.as_ref()));
-    let mut launched = own.map_or(Err(Failed::Outside), |own| own.launch(&program, &files));
-    if matches!(launched, Err(Failed::Outside)) {
+    let mut launched = own.map_or(Err(LauncherError::NotInCgroup), |own| own.launch(&program, &files));
+    if matches!(launched, Err(LauncherError::NotInCgroup)) {
         unlimited = limits::set(&program.limits, None);
         let outside = Launcher::start(None);
-        let outside = outside.map_err(|error| Obstacle::passing(format!("cannot create a process for it: {error}")))?;
+        let outside =
+            outside.map_err(|error| SpawnError::transient(format!("cannot create a process for it: {error}")))?;
         launched = outside.launch(&program, &files);
     }
     let (process, group, kill_switch) = launched.map_err(|failed| match failed {
-        Failed::Obstacle(obstacle) => obstacle,
-        Failed::Outside => Obstacle::passing("its launcher process has exited"),
+        LauncherError::SpawnError(spawn_error) => spawn_error,
+        LauncherError::NotInCgroup => SpawnError::transient("its launcher process has exited"),
     })?;
     let pid = pid(&process);
     unlimited.extend(limits::set_of_processes(pid, &program.limits, group.as_ref()));
-    Ok(Born { pid, process, group, unlimited, _kill_switch: kill_switch })
+    Ok(Spawned { pid, process, group, unlimited, _kill_switch: kill_switch })
 }

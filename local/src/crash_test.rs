@@ -25,13 +25,13 @@ use rekindle_statemachine::printable;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use self::compare::Places;
-use self::sessions::{Cast, End, Played};
+use self::compare::FieldPaths;
+use self::sessions::{End, Harness, ReplayResult};
 use crate::{LocalSite, SiteConfig, workers};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How many crash points are listed for one finding.
-const LISTED: usize = 8;
+const MAX_LISTED_POINTS: usize = 8;
 
 /// What to test.
 pub struct Options {
@@ -52,12 +52,12 @@ pub struct Options {
     pub timeout: Duration,
 }
 
-/// Breaks off with the number of a signal.
-type Steps<T> = Result<ControlFlow<i32, T>>;
+/// A result that breaks with the signal number if a signal interrupted the work.
+type Interruptible<T> = Result<ControlFlow<i32, T>>;
 
 /// Runs the test on embedded clusters whose data is in `folder`.
-pub async fn run(args: &Options, folder: &Path, interrupts: &mut Interrupts) -> Steps<Report> {
-    let cast = Cast::new(args, folder)?;
+pub async fn run(args: &Options, folder: &Path, interrupts: &mut Interrupts) -> Interruptible<Report> {
+    let cast = Harness::new(args, folder)?;
     known_role(cast.image(), "--role", &args.role)?;
     let record = async |client: &Client| cast.record(client, args.events).await;
     let first = SiteConfig::new(folder.join("first"), &args.log);
@@ -74,7 +74,8 @@ pub async fn run(args: &Options, folder: &Path, interrupts: &mut Interrupts) -> 
         |events: &u64| CrashAt { session: Some(SessionId(session(*events))), role: args.role.clone(), events: *events };
     let crashes = wanted.iter().map(crash).collect();
     // They say the same each time.
-    let then = SiteConfig { words: workers::silence(), crashes, ..SiteConfig::new(folder.join("then"), &args.log) };
+    let then =
+        SiteConfig { worker_logs: workers::silence(), crashes, ..SiteConfig::new(folder.join("then"), &args.log) };
     on_site(then, args.timeout, interrupts, async |client| {
         let unsteady = cast.repeat(client, &script).await?;
         let mut report = Report::new(&args.role, last, &unsteady);
@@ -102,7 +103,7 @@ async fn on_site<T>(
     timeout: Duration,
     interrupts: &mut Interrupts,
     work: impl AsyncFnOnce(&Client) -> Result<T>,
-) -> Steps<T> {
+) -> Interruptible<T> {
     // Individual crashes are not reported.
     let (told, _) = mpsc::unbounded_channel();
     let site = LocalSite::start(config, told).await?;
@@ -146,7 +147,7 @@ impl Report {
         self.findings.is_empty()
     }
 
-    fn new(role: &str, events: u64, unsteady: &Places) -> Self {
+    fn new(role: &str, events: u64, unsteady: &FieldPaths) -> Self {
         let unsteady = unsteady.iter().map(|(label, path)| format!("`{}`{}", printable::printable(label), path));
         Report {
             role: role.to_owned(),
@@ -159,7 +160,7 @@ impl Report {
     }
 
     /// Only the first thing counts: others may follow from it.
-    fn take(&mut self, after: u64, played: &Played, unsteady: &Places) {
+    fn take(&mut self, after: u64, played: &ReplayResult, unsteady: &FieldPaths) {
         self.killed += 1;
         self.recoveries += u64::from(played.recoveries);
         let counts = |place: &Option<(String, String)>| place.as_ref().is_none_or(|place| !unsteady.contains(place));
@@ -186,9 +187,9 @@ pub fn text(report: &Report) -> String {
         lines.push(format!("differs between runs, so not compared: {}", report.unsteady.join(", ")));
     }
     lines.extend(report.findings.iter().map(|finding| {
-        let mut after: Vec<String> = finding.killed_after.iter().take(LISTED).map(u64::to_string).collect();
-        if finding.killed_after.len() > LISTED {
-            after.push(format!("{} more", finding.killed_after.len() - LISTED));
+        let mut after: Vec<String> = finding.killed_after.iter().take(MAX_LISTED_POINTS).map(u64::to_string).collect();
+        if finding.killed_after.len() > MAX_LISTED_POINTS {
+            after.push(format!("{} more", finding.killed_after.len() - MAX_LISTED_POINTS));
         }
         format!("killed after event {}: {}", after.join(", "), finding.what)
     }));
@@ -203,14 +204,14 @@ mod tests {
     use super::compare::Difference;
     use super::*;
 
-    fn played(end: End, differences: Vec<Difference>) -> Played {
-        Played { end, differences, recoveries: 1 }
+    fn played(end: End, differences: Vec<Difference>) -> ReplayResult {
+        ReplayResult { end, differences, recoveries: 1 }
     }
 
     #[test]
     fn what_is_wrong_after_several_events_is_told_once() {
         let place = |path: &str| Some(("price".to_owned(), path.to_owned()));
-        let unsteady = Places::from([("price".to_owned(), ".time".to_owned())]);
+        let unsteady = FieldPaths::from([("price".to_owned(), ".time".to_owned())]);
         let mut report = Report::new("B", 4, &unsteady);
         let wrong = Difference { place: place(".total"), text: "its message 1 to A differs".into() };
         let time = Difference { place: place(".time"), text: "the time is another one".into() };

@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 pub use self::nodes::LocalNodes;
 
 /// Locked as long as an installation runs.
-pub const LOCK: &str = "lock";
+pub const LOCK_FILE: &str = "lock";
 
 /// What to start, and which faults to inject.
 pub struct SiteConfig {
@@ -33,8 +33,8 @@ pub struct SiteConfig {
     pub blobs: Option<String>,
     /// Log filter of the nodes.
     pub log: String,
-    /// Where the words of workers go.
-    pub words: LogSink,
+    /// Where worker logs go.
+    pub worker_logs: LogSink,
     /// Which workers to kill, and when.
     pub crashes: Vec<CrashAt>,
     /// Kill the leader in the moment of the first crash.
@@ -58,7 +58,7 @@ impl SiteConfig {
             folder,
             blobs: None,
             log: log.to_owned(),
-            words: workers::log(),
+            worker_logs: workers::log(),
             crashes: Vec::new(),
             kill_leader: false,
             limits: Limits::default(),
@@ -108,7 +108,7 @@ impl LocalSite {
             .with_context(|| format!("cannot create the directory {}", config.folder.display()))?;
         let lock = lock(&config.folder)?;
         let secret_file = config.secret_file.as_deref();
-        let secret = secret_file.map(secret::of_folder).transpose()?;
+        let secret = secret_file.map(secret::read_or_create).transpose()?;
         let nodes = LocalNodes::start_at(&config.addresses, &config.folder, secret_file, &config.log)?;
         let endpoints = nodes.endpoints().to_vec();
         let listener = TcpListener::bind("127.0.0.1:0").context("cannot bind a port on 127.0.0.1")?;
@@ -122,7 +122,7 @@ impl LocalSite {
         agent.faults = config.crashes;
         agent.limits = config.limits;
         agent.resources = (!config.resources.is_empty()).then(|| config.resources.into_iter().collect());
-        agent.log = config.words;
+        agent.log = config.worker_logs;
         let (events, inbox) = mpsc::unbounded_channel();
         let (attach, attached) = watch::channel(false);
         agent.hook = Arc::new(move |event: &LocalEvent| {
@@ -178,8 +178,8 @@ impl LocalSite {
 
 /// One run at a time has a folder: two would each write down where their nodes are.
 fn lock(folder: &Path) -> Result<File> {
-    let path = folder.join(LOCK);
-    let file = rekindle_files::open_own(&path, File::options().write(true))
+    let path = folder.join(LOCK_FILE);
+    let file = rekindle_files::open_private(&path, File::options().write(true))
         .with_context(|| format!("cannot write {}", path.display()))?;
     match file.try_lock() {
         Ok(()) => Ok(file),

@@ -21,16 +21,16 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use rekindle_node::Ending;
+use rekindle_node::ExitKind;
 
 const NODES: usize = 3;
-/// Many times what the file has.
-const ADDRESSES_BYTES: u64 = 4 << 10;
+/// Far more than the address file needs.
+const MAX_ADDRESSES_BYTES: u64 = 4 << 10;
 /// Also if another one has taken the place of its file since, as an update does.
 const THIS_PROGRAM: &str = "/proc/self/exe";
-/// Before a node that ended is started again; longer each time that it ends soon.
-const FIRST_DELAY: Duration = Duration::from_millis(500);
-const LONGEST_DELAY: Duration = Duration::from_secs(10);
+/// Delay before restarting a node that exited; it grows each time the node exits early.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// A node that ran for so long was well.
 const HEALTHY_UPTIME: Duration = Duration::from_mins(1);
 
@@ -52,8 +52,8 @@ enum Order {
     Stop,
 }
 
-/// What is needed to start one node, again and again.
-struct Plan {
+/// Everything needed to start or restart one node.
+struct NodeLaunch {
     id: NodeId,
     address: SocketAddr,
     peers: String,
@@ -77,7 +77,7 @@ impl LocalNodes {
         let peers: Vec<_> = addresses.iter().map(|(id, address)| format!("{id}={address}")).collect();
         let mut nodes = BTreeMap::new();
         for (id, listener) in listeners {
-            let plan = Plan {
+            let plan = NodeLaunch {
                 id,
                 address: listener.local_addr()?,
                 peers: peers.join(","),
@@ -126,7 +126,7 @@ pub(crate) fn any_ports() -> Vec<String> {
 ///
 /// The nodes of a data folder know each other by address, so the folder remembers the addresses for the next run.
 fn listeners(file: &Path, wanted: &[String]) -> Result<BTreeMap<NodeId, TcpListener>> {
-    let remembered = match rekindle_files::read_text(file, ADDRESSES_BYTES, Links::Refused) {
+    let remembered = match rekindle_files::read_text(file, MAX_ADDRESSES_BYTES, Links::Refused) {
         Ok(text) => text.lines().map(str::to_owned).collect(),
         Err(error) if error.kind() == ErrorKind::NotFound => wanted.to_vec(),
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
@@ -151,9 +151,9 @@ fn listeners(file: &Path, wanted: &[String]) -> Result<BTreeMap<NodeId, TcpListe
     Ok((1..).map(NodeId).zip(listeners).collect())
 }
 
-impl Plan {
+impl NodeLaunch {
     fn spawn(&self, listener: TcpListener) -> Result<Child> {
-        let log = rekindle_files::open_own(&self.log, File::options().append(true))
+        let log = rekindle_files::open_private(&self.log, File::options().append(true))
             .with_context(|| format!("cannot write {}", self.log.display()))?;
         let mut command = Command::new(THIS_PROGRAM);
         // Those are for another cluster.
@@ -184,9 +184,9 @@ impl Plan {
 }
 
 /// Owns one node's process until told to stop.
-async fn keep(plan: Plan, mut child: Child, mut orders: mpsc::Receiver<Order>) {
+async fn keep(plan: NodeLaunch, mut child: Child, mut orders: mpsc::Receiver<Order>) {
     let mut ordered = false;
-    let mut backoff = Backoff::new(FIRST_DELAY, LONGEST_DELAY);
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut started = Instant::now();
     loop {
         tokio::select! {
@@ -204,7 +204,7 @@ async fn keep(plan: Plan, mut child: Child, mut orders: mpsc::Receiver<Order>) {
             },
             status = child.wait() => {
                 let code = status.as_ref().ok().and_then(std::process::ExitStatus::code);
-                if [Ending::NoPart, Ending::Removed].iter().any(|end| code == Some(i32::from(end.exit_status()))) {
+                if [ExitKind::NoPart, ExitKind::Removed].iter().any(|end| code == Some(i32::from(end.exit_status()))) {
                     tracing::error!("node {} cannot join the cluster and is not restarted; the reason is in {}", plan.id, plan.log.display());
                     return forgo(orders).await;
                 }
@@ -236,7 +236,7 @@ async fn forgo(mut orders: mpsc::Receiver<Order>) {
 }
 
 /// Starts a node that ended; `None` if told to stop meanwhile.
-async fn revive(plan: &Plan, orders: &mut mpsc::Receiver<Order>, backoff: &mut Backoff) -> Option<Child> {
+async fn revive(plan: &NodeLaunch, orders: &mut mpsc::Receiver<Order>, backoff: &mut Backoff) -> Option<Child> {
     loop {
         let delay = tokio::time::sleep(backoff.next_wait());
         tokio::pin!(delay);

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use rekindle_net::secret::{ClusterSecret, SecretError};
 
-/// The secret of a cluster that lives in a folder of its own; made with the first use of the folder.
-pub fn of_folder(file: &Path) -> Result<ClusterSecret, SecretError> {
+/// Reads the secret of a cluster that has its own directory, creating it on first use.
+pub fn read_or_create(file: &Path) -> Result<ClusterSecret, SecretError> {
     let new = ClusterSecret::generate();
     match new.write(file) {
         Ok(()) => Ok(new),

@@ -21,17 +21,17 @@ impl Backoff {
 
     /// The next wait.
     pub fn next_wait(&mut self) -> Duration {
-        self.next_drawn(rand::random())
+        self.next_with_jitter(rand::random())
     }
 
-    /// The next wait, where randomness is somebody else's matter: `drawn` is from 0 to 1.
-    pub fn next_drawn(&mut self, drawn: f64) -> Duration {
-        self.0.advance().mul_f64(0.5 + drawn.clamp(0.0, 1.0) / 2.0)
+    /// The next delay, with randomness supplied by the caller: `jitter` is from 0 to 1.
+    pub fn next_with_jitter(&mut self, jitter: f64) -> Duration {
+        self.0.advance().mul_f64(0.5 + jitter.clamp(0.0, 1.0) / 2.0)
     }
 
-    /// The next wait, but not shorter than who was asked wishes; a wish beyond the longest wait is not heeded.
-    pub fn next_at_least(&mut self, wish: Duration) -> Duration {
-        self.next_wait().max(wish.min(self.0.longest()))
+    /// The next delay, but at least `retry_after`, which is capped at the maximum delay.
+    pub fn next_at_least(&mut self, retry_after: Duration) -> Duration {
+        self.next_wait().max(retry_after.min(self.0.longest()))
     }
 
     /// It worked: start over.
@@ -49,29 +49,29 @@ impl Backoff {
 mod tests {
     use super::*;
 
-    const FIRST: Duration = Duration::from_millis(10);
-    const LONGEST: Duration = Duration::from_millis(100);
+    const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+    const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
     #[test]
     fn waits_double_up_to_the_longest_and_start_over() {
-        let mut backoff = Backoff::new(FIRST, LONGEST);
-        let waits: Vec<u128> = (0..6).map(|_| backoff.next_drawn(1.0).as_millis()).collect();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        let waits: Vec<u128> = (0..6).map(|_| backoff.next_with_jitter(1.0).as_millis()).collect();
         assert_eq!(waits, [10, 20, 40, 80, 100, 100]);
         backoff.reset();
-        assert_eq!(backoff.next_drawn(0.0), FIRST / 2);
+        assert_eq!(backoff.next_with_jitter(0.0), INITIAL_BACKOFF / 2);
     }
 
     #[test]
     fn jitter_spreads_each_wait_over_its_upper_half() {
-        for wait in Backoff::new(FIRST, LONGEST).waits().skip(4).take(100) {
-            assert!((LONGEST / 2..=LONGEST).contains(&wait), "{wait:?}");
+        for wait in Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF).waits().skip(4).take(100) {
+            assert!((MAX_BACKOFF / 2..=MAX_BACKOFF).contains(&wait), "{wait:?}");
         }
     }
 
     #[test]
     fn a_wish_is_heeded_up_to_the_longest_wait() {
-        let mut backoff = Backoff::new(FIRST, LONGEST);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         assert_eq!(backoff.next_at_least(Duration::from_millis(50)), Duration::from_millis(50));
-        assert_eq!(backoff.next_at_least(Duration::from_secs(50)), LONGEST);
+        assert_eq!(backoff.next_at_least(Duration::from_secs(50)), MAX_BACKOFF);
     }
 }

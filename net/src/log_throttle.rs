@@ -10,21 +10,21 @@ use std::time::{Duration, Instant};
 /// Long enough that a log with nothing but refusals grows by a few lines a minute.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// When each kind of refusal was told last. Clones share it.
+/// Rate-limits logging: records when each kind of rejection was last logged. Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub struct Complaints(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
+pub struct LogThrottle(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
 
-impl Complaints {
+impl LogThrottle {
     /// Whether a refusal of this kind is to be told now. Whoever asks tells it.
     pub fn is_due(&self, kind: &'static str) -> bool {
         self.is_due_at(kind, Instant::now())
     }
 
     fn is_due_at(&self, kind: &'static str, now: Instant) -> bool {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let due = told.get(kind).is_none_or(|last| now.duration_since(*last) >= LOG_INTERVAL);
+        let mut last_logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let due = last_logged.get(kind).is_none_or(|last| now.duration_since(*last) >= LOG_INTERVAL);
         if due {
-            told.insert(kind, now);
+            last_logged.insert(kind, now);
         }
         due
     }
@@ -36,10 +36,10 @@ mod tests {
 
     #[test]
     fn each_kind_is_told_once_within_a_time() {
-        let (complaints, start) = (Complaints::default(), Instant::now());
-        let told = |after| ["vote", "append"].map(|kind| complaints.clone().is_due_at(kind, start + after));
-        assert_eq!(told(Duration::ZERO), [true, true]);
-        assert_eq!(told(LOG_INTERVAL / 2), [false, false], "however they take turns");
-        assert_eq!(told(LOG_INTERVAL), [true, true]);
+        let (log_throttle, start) = (LogThrottle::default(), Instant::now());
+        let last_logged = |after| ["vote", "append"].map(|kind| log_throttle.clone().is_due_at(kind, start + after));
+        assert_eq!(last_logged(Duration::ZERO), [true, true]);
+        assert_eq!(last_logged(LOG_INTERVAL / 2), [false, false], "however they take turns");
+        assert_eq!(last_logged(LOG_INTERVAL), [true, true]);
     }
 }

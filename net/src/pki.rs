@@ -22,21 +22,21 @@ pub const CA_KEY: &str = "ca-key.pem";
 const CLOCK_SKEW: Duration = Duration::from_hours(1);
 const MAX_KEY_BYTES: u64 = 16 << 10;
 
-/// Who a certificate is for. Nodes and agents listen, and call each other; clients only call.
-const PARTS: [(&str, &[ExtendedKeyUsagePurpose]); 3] = [
+/// The kinds of certificate and their key usages. Nodes and agents are both servers and clients; clients never listen.
+const CERTIFICATE_PROFILES: [(&str, &[ExtendedKeyUsagePurpose]); 3] = [
     ("node", &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
     ("agent", &[ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth]),
     ("client", &[ExtendedKeyUsagePurpose::ClientAuth]),
 ];
 
-/// The key that signs certificates, and how long these are to be good.
-pub struct Authority {
+/// The key that signs certificates, and their validity period.
+pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
     days: u32,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Opens the CA of the directory, or creates one.
     pub fn open(folder: &Path, days: u32) -> Result<Self> {
         let file = folder.join(CA_KEY);
@@ -49,26 +49,28 @@ impl Authority {
         }
         let key = key(&file)?;
         existing::check_ca(folder, key.public_key_raw())?;
-        let mut params = lasting(days)?;
+        let mut params = params_valid_for(days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         // Authorities differ in their names, too, and one of the same key has the same name.
         let number: String = params.key_identifier(&key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
         params.distinguished_name.push(DnType::CommonName, format!("Rekindle {number}"));
         let certificate = params.self_signed(&key)?.pem();
-        Ok(Authority { issuer: Issuer::new(params, key), certificate, days })
+        Ok(CertificateAuthority { issuer: Issuer::new(params, key), certificate, days })
     }
 
     /// Issues or renews the certificates in the subdirectories `node`, `agent` and `client`.
     pub fn issue(&self, folder: &Path, hosts: &[String]) -> Result<()> {
-        PARTS.into_iter().try_for_each(|(part, purposes)| self.certify(&folder.join(part), hosts, purposes))
+        CERTIFICATE_PROFILES
+            .into_iter()
+            .try_for_each(|(part, purposes)| self.certify(&folder.join(part), hosts, purposes))
     }
 
     /// An existing key is kept, so that a concurrent reader always finds a matching key and certificate.
     fn certify(&self, folder: &Path, hosts: &[String], purposes: &[ExtendedKeyUsagePurpose]) -> Result<()> {
-        rekindle_files::own_folder(folder, &["key.pem"], Links::Followed)?;
+        rekindle_files::ensure_private_dir(folder, &["key.pem"], Links::Followed)?;
         let key = key(&folder.join("key.pem"))?;
-        let mut params = lasting(self.days)?;
+        let mut params = params_valid_for(self.days)?;
         params.subject_alt_names = CertificateParams::new(hosts)?.subject_alt_names;
         params.extended_key_usages = purposes.to_vec();
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -97,8 +99,8 @@ fn key(file: &Path) -> Result<KeyPair> {
     }
 }
 
-/// Good from now on, for so long.
-fn lasting(days: u32) -> Result<CertificateParams> {
+/// Certificate parameters that are valid from now for `days` days.
+fn params_valid_for(days: u32) -> Result<CertificateParams> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).context("the clock is wrong")?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();

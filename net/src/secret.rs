@@ -24,14 +24,14 @@ pub use self::file::read as read_private;
 use self::keyring::{Keyring, MAX_SECRETS};
 pub use self::keyring::{read_all, replace_all};
 pub use self::token::Token;
-use crate::log_throttle::Complaints;
-use crate::relaying::{origin, pass_on};
+use crate::log_throttle::LogThrottle;
+use crate::relaying::{origin, set_origin};
 
-const BYTES: usize = 32;
+const SECRET_BYTES: usize = 32;
 /// As text: two hexadecimal digits for each byte.
-const DIGITS: usize = 2 * BYTES;
-const SECRET: &str = "rekindle-secret";
-const TOKEN: &str = "authorization";
+const SECRET_HEX_DIGITS: usize = 2 * SECRET_BYTES;
+const SECRET_HEADER: &str = "rekindle-secret";
+const TOKEN_HEADER: &str = "authorization";
 /// In front of a token.
 const BEARER: &[u8] = b"Bearer ";
 
@@ -55,7 +55,7 @@ pub mod variables {
 
 /// A secret. One that was read from a file stands for all the secrets that the file has now. Cheap to clone.
 #[derive(Clone)]
-pub struct ClusterSecret(Arc<[u8; DIGITS]>, Option<Arc<Keyring>>);
+pub struct ClusterSecret(Arc<[u8; SECRET_HEX_DIGITS]>, Option<Arc<Keyring>>);
 
 impl fmt::Debug for ClusterSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -101,9 +101,9 @@ pub enum SecretError {
 impl ClusterSecret {
     /// A new one, from the random numbers of the system.
     pub fn generate() -> Self {
-        let mut bytes = [0; BYTES];
+        let mut bytes = [0; SECRET_BYTES];
         rand::rng().fill_bytes(&mut bytes);
-        let mut text = [0; DIGITS];
+        let mut text = [0; SECRET_HEX_DIGITS];
         for (digits, byte) in text.chunks_exact_mut(2).zip(bytes) {
             digits[0] = digit(byte >> 4);
             digits[1] = digit(byte & 0xf);
@@ -146,7 +146,7 @@ impl ClusterSecret {
 }
 
 fn digits(text: &[u8]) -> Option<ClusterSecret> {
-    let text: [u8; DIGITS] = text.try_into().ok()?;
+    let text: [u8; SECRET_HEX_DIGITS] = text.try_into().ok()?;
     text.iter().all(u8::is_ascii_hexdigit).then(|| ClusterSecret(Arc::new(text), None))
 }
 
@@ -207,16 +207,16 @@ impl Credential {
     pub fn sign<T>(&self, request: &mut Request<T>) {
         let metadata = request.metadata_mut();
         if let Some(token) = &self.token {
-            metadata.insert(TOKEN, token.clone());
+            metadata.insert(TOKEN_HEADER, token.clone());
         }
         if let Some(secret) = &self.secret {
-            metadata.remove(SECRET);
+            metadata.remove(SECRET_HEADER);
             for value in secret.current().iter().filter_map(|secret| sensitive(secret.digits())) {
-                metadata.append(SECRET, value);
+                metadata.append(SECRET_HEADER, value);
             }
         }
         if let Some(from) = self.from {
-            pass_on(request, from);
+            set_origin(request, from);
         }
     }
 }
@@ -235,77 +235,81 @@ impl Interceptor for Credential {
     }
 }
 
-/// What a call shows of who makes it.
+/// The credential that a call presents.
 #[derive(Clone, Debug)]
-pub enum Shown {
-    /// The cluster has no secret: nobody has to show anything.
-    NoNeed,
+pub enum CallCredential {
+    /// The cluster has no secret, so no credential is required.
+    NotRequired,
     /// The secret of the cluster.
     Secret,
     /// A token, which may be good for something.
     Token(Token),
-    /// Nothing that is worth anything; what, in words.
-    Nothing(&'static str),
+    /// A missing or invalid credential, with a description of the problem.
+    Invalid(&'static str),
 }
 
 /// Lets only calls with the secret pass. Clones share how often they complain.
 #[derive(Clone, Debug)]
 pub struct Guard {
     secret: Option<ClusterSecret>,
-    complaints: Complaints,
+    log_throttle: LogThrottle,
 }
 
 impl Guard {
     /// Without a secret, every call passes.
     pub fn new(secret: Option<ClusterSecret>) -> Self {
-        Guard { secret, complaints: Complaints::default() }
+        Guard { secret, log_throttle: LogThrottle::default() }
     }
 
-    /// What a call shows.
-    pub fn look<T>(&self, request: &Request<T>) -> Shown {
-        self.look_at(request.metadata().as_ref())
+    /// The credential that a call presents.
+    pub fn inspect<T>(&self, request: &Request<T>) -> CallCredential {
+        self.inspect_headers(request.metadata().as_ref())
     }
 
-    /// What a call with these headers shows.
-    pub fn look_at(&self, headers: &HeaderMap) -> Shown {
-        let Some(secret) = &self.secret else { return Shown::NoNeed };
-        if headers.contains_key(SECRET) {
-            let (accepted, mut presented) = (secret.current(), headers.get_all(SECRET).iter().take(MAX_SECRETS));
+    /// The credential that a call with these headers presents.
+    pub fn inspect_headers(&self, headers: &HeaderMap) -> CallCredential {
+        let Some(secret) = &self.secret else { return CallCredential::NotRequired };
+        if headers.contains_key(SECRET_HEADER) {
+            let (accepted, mut presented) = (secret.current(), headers.get_all(SECRET_HEADER).iter().take(MAX_SECRETS));
             let known = presented.any(|presented| accepted.iter().any(|secret| secret.is(presented.as_bytes())));
-            return if known { Shown::Secret } else { Shown::Nothing("the secret of another cluster") };
+            return if known {
+                CallCredential::Secret
+            } else {
+                CallCredential::Invalid("the secret of another cluster")
+            };
         }
-        match headers.get(TOKEN) {
+        match headers.get(TOKEN_HEADER) {
             Some(shown) => shown
                 .as_bytes()
                 .strip_prefix(BEARER)
                 .and_then(Token::parse)
-                .map_or_else(|| Shown::Nothing("a malformed token"), Shown::Token),
-            None => Shown::Nothing("no secret"),
+                .map_or_else(|| CallCredential::Invalid("a malformed token"), CallCredential::Token),
+            None => CallCredential::Invalid("no secret"),
         }
     }
 
-    /// Whether a call with these headers carries the secret, if there is one.
-    pub fn knows(&self, headers: &HeaderMap) -> bool {
-        matches!(self.look_at(headers), Shown::NoNeed | Shown::Secret)
+    /// Whether a call with these headers carries the secret, or none is required.
+    pub fn is_authenticated(&self, headers: &HeaderMap) -> bool {
+        matches!(self.inspect_headers(headers), CallCredential::NotRequired | CallCredential::Secret)
     }
 
     /// Whether a call carries the secret.
     pub fn check<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        let problem = match self.look(request) {
-            Shown::NoNeed | Shown::Secret => return Ok(()),
-            Shown::Token(_) => "a client token",
-            Shown::Nothing(shown) => shown,
+        let problem = match self.inspect(request) {
+            CallCredential::NotRequired | CallCredential::Secret => return Ok(()),
+            CallCredential::Token(_) => "a client token",
+            CallCredential::Invalid(shown) => shown,
         };
-        self.complain(&origin(request), problem);
+        self.log_rejection(&origin(request), problem);
         Err(Status::unauthenticated(format!(
             "the call carries {problem}, but this cluster requires its secret: start every node and agent of the \
              cluster with the same --secret-file"
         )))
     }
 
-    /// Says in the log that a call is refused, now and then.
-    pub fn complain(&self, from: &str, problem: &'static str) {
-        if self.complaints.is_due(problem) {
+    /// Logs that a call was rejected, subject to the throttle.
+    pub fn log_rejection(&self, from: &str, problem: &'static str) {
+        if self.log_throttle.is_due(problem) {
             tracing::warn!(from, "rejected a call: it carries {problem}");
         }
     }
@@ -369,7 +373,7 @@ mod tests {
     #[test]
     fn what_is_no_secret_is_refused_by_name() {
         let folder = tempfile::tempdir().expect("a folder");
-        for (name, content) in [("empty", ""), ("short", "abcd\n"), ("words", &"z".repeat(DIGITS))] {
+        for (name, content) in [("empty", ""), ("short", "abcd\n"), ("words", &"z".repeat(SECRET_HEX_DIGITS))] {
             let path = folder.path().join(name);
             fs::write(&path, content).expect("written");
             fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("changed");

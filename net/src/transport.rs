@@ -35,25 +35,26 @@ use tonic::transport::{Channel, Endpoint};
 
 pub use self::coalescing::Coalescing;
 pub use self::errors::is_refusal;
-use self::files::Loaded;
+use self::files::LoadedTls;
 pub use self::files::{Certificates, TlsError, TlsFiles, certificates};
-use self::network::Through;
-pub use self::network::{Line, Network};
-pub use self::prefixed::Opened;
-use crate::log_throttle::Complaints;
+use self::network::NetworkConnector;
+pub use self::network::{ByteStream, Network};
+pub use self::prefixed::PrefixedStream;
+use crate::log_throttle::LogThrottle;
 use crate::secret::Credential;
 
-/// How long the other side may take until both know each other.
-const HANDSHAKE: Duration = Duration::from_secs(5);
-/// Between two looks at the files.
+/// Time allowed for the mutual TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the certificate files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-/// What every TLS connection begins with.
-const TLS: u8 = 0x16;
-/// Settings, and the end of a connection without TLS: HTTP/2, as far as it is needed to say so.
-const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+/// The first byte of every TLS connection.
+const TLS_HANDSHAKE_BYTE: u8 = 0x16;
+/// Just enough HTTP/2 to reject a plaintext connection with a reason: an empty SETTINGS frame, then GOAWAY.
+const SETTINGS_FRAME: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
 const GO_AWAY: u8 = 7;
 const INADEQUATE_SECURITY: u8 = 0xc;
-const TLS_ONLY: &[u8] = b"this port requires TLS: start with --tls-dir, or with --tls-ca, --tls-cert and --tls-key";
+const TLS_REQUIRED_MESSAGE: &[u8] =
+    b"this port requires TLS: start with --tls-dir, or with --tls-ca, --tls-cert and --tls-key";
 
 /// How others are reached, and how they come in. Clones share the certificates.
 #[derive(Clone, Default)]
@@ -68,9 +69,9 @@ enum Kind {
     Other(Arc<dyn Network>),
 }
 
-/// How one comes to others, and what one shows there.
+/// The transport and the credential for outgoing connections.
 #[derive(Clone, Debug, Default)]
-pub struct Approach {
+pub struct Dialer {
     /// Over which connections.
     pub transport: Transport,
     /// With each call.
@@ -79,8 +80,8 @@ pub struct Approach {
 
 struct Tls {
     files: TlsFiles,
-    now: RwLock<Loaded>,
-    complaints: Complaints,
+    now: RwLock<LoadedTls>,
+    log_throttle: LogThrottle,
 }
 
 impl fmt::Debug for Transport {
@@ -96,8 +97,8 @@ impl fmt::Debug for Transport {
 impl Transport {
     /// Over TLS.
     pub fn tls(files: TlsFiles) -> Result<Self, TlsError> {
-        let now = RwLock::new(Loaded::read(&files)?);
-        Ok(Transport(Kind::Tls(Arc::new(Tls { files, now, complaints: Complaints::default() }))))
+        let now = RwLock::new(LoadedTls::read(&files)?);
+        Ok(Transport(Kind::Tls(Arc::new(Tls { files, now, log_throttle: LogThrottle::default() }))))
     }
 
     /// As they are, over another network than the system's.
@@ -122,8 +123,10 @@ impl Transport {
                 let (endpoint, plain) = Plain::to(endpoint);
                 endpoint.connect_with_connector(plain).await
             }
-            Kind::Tls(tls) => endpoint.connect_with_connector(Dial { tls: Arc::clone(tls), tells: false }).await,
-            Kind::Other(network) => endpoint.connect_with_connector(Through(Arc::clone(network))).await,
+            Kind::Tls(tls) => {
+                endpoint.connect_with_connector(TlsDialer { tls: Arc::clone(tls), logs_errors: false }).await
+            }
+            Kind::Other(network) => endpoint.connect_with_connector(NetworkConnector(Arc::clone(network))).await,
         }
     }
 
@@ -134,24 +137,26 @@ impl Transport {
                 let (endpoint, plain) = Plain::to(endpoint);
                 endpoint.connect_with_connector_lazy(plain)
             }
-            Kind::Tls(tls) => endpoint.connect_with_connector_lazy(Dial { tls: Arc::clone(tls), tells: true }),
-            Kind::Other(network) => endpoint.connect_with_connector_lazy(Through(Arc::clone(network))),
+            Kind::Tls(tls) => {
+                endpoint.connect_with_connector_lazy(TlsDialer { tls: Arc::clone(tls), logs_errors: true })
+            }
+            Kind::Other(network) => endpoint.connect_with_connector_lazy(NetworkConnector(Arc::clone(network))),
         }
     }
 
     /// Lets somebody in who has connected; `None` for who is refused.
-    pub async fn accept<IO>(&self, io: IO) -> Option<Secured<IO>>
+    pub async fn accept<IO>(&self, io: IO) -> Option<AcceptedStream<IO>>
     where
         IO: AsyncRead + AsyncWrite + Connected + Unpin,
     {
-        let Kind::Tls(tls) = &self.0 else { return Some(Secured::Plain(Coalescing::new(io))) };
-        let refused = match timeout(HANDSHAKE, tls.accept(io)).await {
-            Ok(Ok(stream)) => return Some(Secured::Tls(Box::new(Coalescing::new(stream)))),
+        let Kind::Tls(tls) = &self.0 else { return Some(AcceptedStream::Plain(Coalescing::new(io))) };
+        let refused = match timeout(HANDSHAKE_TIMEOUT, tls.accept(io)).await {
+            Ok(Ok(stream)) => return Some(AcceptedStream::Tls(Box::new(Coalescing::new(stream)))),
             Ok(Err(error)) => errors::why(&error),
             Err(_) => Some("the TLS handshake timed out"),
         };
         if let Some(reason) = refused
-            && tls.complaints.is_due(reason)
+            && tls.log_throttle.is_due(reason)
         {
             tracing::warn!(reason, "rejected a connection");
         }
@@ -163,7 +168,7 @@ impl Transport {
         self,
         incoming: impl Stream<Item = Result<IO, E>> + Send + 'static,
         together: usize,
-    ) -> impl Stream<Item = Result<Secured<IO>, E>> + Send + 'static
+    ) -> impl Stream<Item = Result<AcceptedStream<IO>, E>> + Send + 'static
     where
         IO: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
         E: Send + 'static,
@@ -183,23 +188,23 @@ impl Transport {
     /// Looks for new certificates, for as long as this is polled.
     pub async fn follow_files(self) {
         let Kind::Tls(tls) = self.0 else { return };
-        let mut told = None;
+        let mut last_logged = None;
         loop {
             sleep(RELOAD_INTERVAL).await;
             let here = Arc::clone(&tls);
             // On a disk that hangs this takes as long as that.
-            let news = tokio::task::spawn_blocking(move || here.look()).await;
+            let news = tokio::task::spawn_blocking(move || here.reload()).await;
             match news {
                 Ok(Ok(false)) => {}
                 Ok(Ok(true)) => {
-                    told = None;
+                    last_logged = None;
                     tracing::info!("reloaded the certificates: new connections use them");
                 }
                 Ok(Err(error)) => {
                     let error = error.to_string();
-                    if told.as_ref() != Some(&error) {
+                    if last_logged.as_ref() != Some(&error) {
                         tracing::warn!(error, "cannot use the new certificates: the previous ones stay in use");
-                        told = Some(error);
+                        last_logged = Some(error);
                     }
                 }
                 // The runtime ends, or the thread has panicked, which is told by its hook.
@@ -210,30 +215,30 @@ impl Transport {
 }
 
 impl Tls {
-    fn now(&self) -> Loaded {
+    fn now(&self) -> LoadedTls {
         self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Takes new files; says whether there were any.
-    fn look(&self) -> Result<bool, TlsError> {
-        if self.now().is_of(&self.files) {
+    /// Reloads the certificate files if they have changed, and returns whether they had.
+    fn reload(&self) -> Result<bool, TlsError> {
+        if self.now().is_current(&self.files) {
             return Ok(false);
         }
-        let new = Loaded::read(&self.files)?;
+        let new = LoadedTls::read(&self.files)?;
         *self.now.write().unwrap_or_else(PoisonError::into_inner) = new;
         Ok(true)
     }
 
-    async fn accept<IO>(&self, mut io: IO) -> io::Result<server::TlsStream<Opened<IO>>>
+    async fn accept<IO>(&self, mut io: IO) -> io::Result<server::TlsStream<PrefixedStream<IO>>>
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let first = io.read_u8().await?;
-        if first != TLS {
-            say_that_tls_is_spoken(&mut io).await?;
+        if first != TLS_HANDSHAKE_BYTE {
+            reject_plaintext(&mut io).await?;
             return Err(errors::no_tls());
         }
-        TlsAcceptor::from(self.now().server).accept(Opened::new(vec![first].into(), io)).await
+        TlsAcceptor::from(self.now().server).accept(PrefixedStream::new(vec![first].into(), io)).await
     }
 
     async fn dial(&self, uri: &Uri) -> io::Result<client::TlsStream<TcpStream>> {
@@ -252,7 +257,7 @@ async fn await_admission(stream: &mut client::TlsStream<TcpStream>) -> io::Resul
     let (tcp, tls) = stream.get_mut();
     while tls.tls13_tickets_received() == 0 && tls.wants_read() {
         tcp.readable().await?;
-        match tls.read_tls(&mut Arrived(tcp)) {
+        match tls.read_tls(&mut NonBlockingReader(tcp)) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(_) => {
                 tls.process_new_packets().map_err(io::Error::other)?;
@@ -264,20 +269,20 @@ async fn await_admission(stream: &mut client::TlsStream<TcpStream>) -> io::Resul
     Ok(())
 }
 
-/// What has come already.
-struct Arrived<'a>(&'a TcpStream);
+/// Reads only the bytes that have already arrived.
+struct NonBlockingReader<'a>(&'a TcpStream);
 
-impl Read for Arrived<'_> {
+impl Read for NonBlockingReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.try_read(buffer)
     }
 }
 
-/// To somebody who begins to speak without it.
-async fn say_that_tls_is_spoken(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
-    let length = u8::try_from(8 + TLS_ONLY.len()).unwrap_or(u8::MAX);
+/// Informs a peer that connected without TLS that TLS is required.
+async fn reject_plaintext(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
+    let length = u8::try_from(8 + TLS_REQUIRED_MESSAGE.len()).unwrap_or(u8::MAX);
     let head = [0, 0, length, GO_AWAY, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, INADEQUATE_SECURITY];
-    io.write_all(&[&SETTINGS, &head[..], TLS_ONLY].concat()).await?;
+    io.write_all(&[&SETTINGS_FRAME, &head[..], TLS_REQUIRED_MESSAGE].concat()).await?;
     io.shutdown().await?;
     // What it has sent meanwhile is taken: otherwise the system would tell it that the connection is broken, and no more.
     let mut rest = [0; 1024];
@@ -292,9 +297,9 @@ impl Plain {
     /// It keeps the time itself, which it divides among the addresses of a name. The endpoint's own clock is put out of the way: what
     /// it breaks off is no [`tonic::ConnectError`], by which callers know that nothing was sent.
     fn to(endpoint: &Endpoint) -> (Endpoint, Self) {
-        let (mut connector, patience) = (HttpConnector::new(), endpoint.get_connect_timeout());
+        let (mut connector, connect_timeout) = (HttpConnector::new(), endpoint.get_connect_timeout());
         connector.set_nodelay(true);
-        connector.set_connect_timeout(patience);
+        connector.set_connect_timeout(connect_timeout);
         (endpoint.clone().connect_timeout(Duration::MAX), Plain(connector))
     }
 }
@@ -316,13 +321,13 @@ impl Service<Uri> for Plain {
 
 /// Connects over TLS.
 #[derive(Clone)]
-struct Dial {
+struct TlsDialer {
     tls: Arc<Tls>,
-    /// Nobody else says why a connection does not come about.
-    tells: bool,
+    /// Whether to log rejected connections, because no caller reports them.
+    logs_errors: bool,
 }
 
-impl Service<Uri> for Dial {
+impl Service<Uri> for TlsDialer {
     type Response = TokioIo<Coalescing<client::TlsStream<TcpStream>>>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
@@ -332,14 +337,14 @@ impl Service<Uri> for Dial {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Dial { tls, tells } = self.clone();
+        let TlsDialer { tls, logs_errors } = self.clone();
         Box::pin(async move {
             let error = match tls.dial(&uri).await {
                 Ok(stream) => return Ok(TokioIo::new(Coalescing::new(stream))),
                 Err(error) => error,
             };
             let Some(reason) = errors::why(&error) else { return Err(error) };
-            if tells && tls.complaints.is_due(reason) {
+            if logs_errors && tls.log_throttle.is_due(reason) {
                 let peer = uri.authority().map(ToString::to_string).unwrap_or_default();
                 tracing::warn!(peer, reason, "cannot establish a connection");
             }
@@ -348,21 +353,21 @@ impl Service<Uri> for Dial {
     }
 }
 
-/// A connection that is let in.
-pub enum Secured<IO> {
+/// An accepted connection, plain or over TLS.
+pub enum AcceptedStream<IO> {
     /// As it is.
     Plain(Coalescing<IO>),
     /// With certificates on both sides.
-    Tls(Box<Coalescing<server::TlsStream<Opened<IO>>>>),
+    Tls(Box<Coalescing<server::TlsStream<PrefixedStream<IO>>>>),
 }
 
-impl<IO: Connected> Connected for Secured<IO> {
+impl<IO: Connected> Connected for AcceptedStream<IO> {
     type ConnectInfo = IO::ConnectInfo;
 
     fn connect_info(&self) -> IO::ConnectInfo {
         match self {
-            Secured::Plain(io) => io.get_ref().connect_info(),
-            Secured::Tls(stream) => stream.get_ref().get_ref().0.connect_info(),
+            AcceptedStream::Plain(io) => io.get_ref().connect_info(),
+            AcceptedStream::Tls(stream) => stream.get_ref().get_ref().0.connect_info(),
         }
     }
 }
@@ -370,11 +375,11 @@ impl<IO: Connected> Connected for Secured<IO> {
 macro_rules! either {
     ($secured:expr, $io:ident => $call:expr) => {
         match $secured.get_mut() {
-            Secured::Plain($io) => {
+            AcceptedStream::Plain($io) => {
                 let $io = Pin::new($io);
                 $call
             }
-            Secured::Tls($io) => {
+            AcceptedStream::Tls($io) => {
                 let $io = Pin::new(&mut **$io);
                 $call
             }
@@ -382,13 +387,13 @@ macro_rules! either {
     };
 }
 
-impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<IO> {
+impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for AcceptedStream<IO> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         either!(self, io => io.poll_read(cx, buffer))
     }
 }
 
-impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<IO> {
+impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for AcceptedStream<IO> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         either!(self, io => io.poll_write(cx, bytes))
     }
@@ -411,8 +416,8 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Secured<IO> {
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Secured::Plain(io) => io.is_write_vectored(),
-            Secured::Tls(stream) => stream.is_write_vectored(),
+            AcceptedStream::Plain(io) => io.is_write_vectored(),
+            AcceptedStream::Tls(stream) => stream.is_write_vectored(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The whole state of a cluster in a file, and a new cluster that begins with it.
 //!
 //! Shape: [`MAGIC`], the length of the header (4 bytes, little-endian), the header, the snapshot of the state machine, and BLAKE3 of
-//! all that comes before. If there are finished sessions, their records stand before the snapshot: [`HISTORY`], then pages, each with
+//! all that comes before. If there are finished sessions, their records stand before the snapshot: [`HISTORY_MAGIC`], then pages, each with
 //! its length, and the length 0. Large checkpoints may follow, after [`CHECKPOINTS`]; the command line writes and verifies those.
 //!
 //! Invariants
@@ -36,17 +36,18 @@ const MAGIC: &[u8] = b"rekindle cluster snapshot\n";
 /// Starts the checkpoints that follow the state.
 pub const CHECKPOINTS: &[u8] = b"rekindle checkpoints 1\n";
 /// Starts the records of finished sessions.
-const HISTORY: &[u8] = b"rekindle history 1\n";
+const HISTORY_MAGIC: &[u8] = b"rekindle history 1\n";
 /// Of what stands before the state.
 pub(crate) const HEADER: Format = Format::file("header of a cluster's snapshot", 1);
-const LENGTH: usize = 4;
-const CHECKSUM: usize = blake3::OUT_LEN;
-/// More than a header has.
-const HEAD_BYTES: u64 = 4 << 10;
+const LENGTH_BYTES: usize = 4;
+const CHECKSUM_BYTES: usize = blake3::OUT_LEN;
+/// Larger than any header.
+const MAX_HEADER_BYTES: u64 = 4 << 10;
 /// More than the state machine's limits allow.
-const LIMIT: u64 = 4 << 30;
-/// So many entries the old cluster may have gone on for after it was saved: more than a month of ten thousand in a second.
-const SKIPPED: u64 = 1 << 35;
+const MAX_STATE_BYTES: u64 = 4 << 30;
+/// Log indexes that the new cluster skips, because the old one may have continued after the backup: more than a month
+/// at ten thousand entries per second.
+const INDEX_GAP: u64 = 1 << 35;
 
 /// What is said of a saved state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,22 +166,25 @@ pub(crate) fn parts(
 pub(crate) fn history(store: &HistoryStore) -> io::Result<Vec<u8>> {
     let (mut bytes, mut from) = (Vec::new(), Vec::new());
     while let Some(page) = store.export(&from)? {
-        if bytes.len() as u64 > LIMIT / 2 {
-            return Err(io::Error::other(format!("a backup holds at most {} bytes of finished sessions", LIMIT / 2)));
+        if bytes.len() as u64 > MAX_STATE_BYTES / 2 {
+            return Err(io::Error::other(format!(
+                "a backup holds at most {} bytes of finished sessions",
+                MAX_STATE_BYTES / 2
+            )));
         }
         bytes.extend(u32::try_from(page.records.len()).map_err(io::Error::other)?.to_le_bytes());
         bytes.extend(page.records);
         from = page.next;
     }
-    Ok(if bytes.is_empty() { bytes } else { [HISTORY, &bytes, &[0; LENGTH]].concat() })
+    Ok(if bytes.is_empty() { bytes } else { [HISTORY_MAGIC, &bytes, &[0; LENGTH_BYTES]].concat() })
 }
 
 /// The writes that store the records of finished sessions, and the snapshot after them.
 fn split_history(state: &[u8]) -> io::Result<(Vec<Op>, &[u8])> {
-    let Some(mut rest) = state.strip_prefix(HISTORY) else { return Ok((Vec::new(), state)) };
+    let Some(mut rest) = state.strip_prefix(HISTORY_MAGIC) else { return Ok((Vec::new(), state)) };
     let mut writes = Vec::new();
     loop {
-        let next = rest.split_first_chunk::<LENGTH>();
+        let next = rest.split_first_chunk::<LENGTH_BYTES>();
         let next = next.and_then(|(length, rest)| rest.split_at_checked(u32::from_le_bytes(*length) as usize));
         let (page, after) = next.ok_or_else(|| io::Error::other("its history is truncated"))?;
         if page.is_empty() {
@@ -247,12 +251,12 @@ impl Restoration {
         let Restoration { restored, identity, mut state, history, folder } = self;
         let node = NodeId(restored.node);
         state.note_nodes([node]);
-        state.go_on_elsewhere(node, &rand::random());
+        state.restore_into_new_cluster(node, &rand::random());
         let data = Bytes::from(state.snapshot());
         data_dir::fill(&folder, &restored.cluster, node, |disk| {
             older_history(disk)?;
             disk.write(&history, Durability::Buffered)?;
-            let mut marks = restore::write(disk, node, endpoint, restored.from.index + SKIPPED, &data)?;
+            let mut marks = restore::write(disk, node, endpoint, restored.from.index + INDEX_GAP, &data)?;
             marks.push(participation::keep(identity));
             Ok(marks)
         })?;
@@ -275,8 +279,8 @@ fn read(path: &Path) -> Result<(Contents, StateMachine, Vec<Op>), BackupError> {
 fn read_state(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = rekindle_files::open(path, Links::Followed)?;
     let mut bytes = Vec::new();
-    (&mut file).take(HEAD_BYTES).read_to_end(&mut bytes)?;
-    let end = state_end(&bytes).unwrap_or(LIMIT).min(LIMIT);
+    (&mut file).take(MAX_HEADER_BYTES).read_to_end(&mut bytes)?;
+    let end = state_end(&bytes).unwrap_or(MAX_STATE_BYTES).min(MAX_STATE_BYTES);
     file.take((end + CHECKPOINTS.len() as u64).saturating_sub(bytes.len() as u64)).read_to_end(&mut bytes)?;
     let end = usize::try_from(end).unwrap_or(usize::MAX);
     if bytes.get(end..).is_some_and(|rest| rest.starts_with(CHECKPOINTS)) {
@@ -287,9 +291,11 @@ fn read_state(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Where the state ends according to the header.
 fn state_end(head: &[u8]) -> Option<u64> {
-    let (length, _) = head.get(MAGIC.len()..)?.split_first_chunk::<LENGTH>()?;
+    let (length, _) = head.get(MAGIC.len()..)?.split_first_chunk::<LENGTH_BYTES>()?;
     let (header, _) = split(head)?.ok()?;
-    header.bytes.checked_add(u64::from(u32::from_le_bytes(*length)) + (MAGIC.len() + LENGTH + CHECKSUM) as u64)
+    header
+        .bytes
+        .checked_add(u64::from(u32::from_le_bytes(*length)) + (MAGIC.len() + LENGTH_BYTES + CHECKSUM_BYTES) as u64)
 }
 
 fn decode(bytes: &[u8]) -> Result<(Header, StateMachine, Vec<Op>), String> {
@@ -297,7 +303,8 @@ fn decode(bytes: &[u8]) -> Result<(Header, StateMachine, Vec<Op>), String> {
         return Err("it is not a cluster snapshot, or its header is damaged".to_owned());
     }
     let parts = split(bytes);
-    let whole = bytes.split_last_chunk::<CHECKSUM>().is_some_and(|(rest, sum)| *blake3::hash(rest).as_bytes() == *sum);
+    let whole =
+        bytes.split_last_chunk::<CHECKSUM_BYTES>().is_some_and(|(rest, sum)| *blake3::hash(rest).as_bytes() == *sum);
     match parts {
         Some(Ok((header, state))) if whole && state.len() as u64 == header.bytes => {
             let (history, state) = split_history(state).map_err(|error| error.to_string())?;
@@ -315,9 +322,9 @@ fn decode(bytes: &[u8]) -> Result<(Header, StateMachine, Vec<Op>), String> {
 
 /// The header, if it can be read, and what should be the state. `None` if the file ends before that.
 fn split(bytes: &[u8]) -> Option<Result<(Header, &[u8]), String>> {
-    let (length, rest) = bytes.get(MAGIC.len()..)?.split_first_chunk::<LENGTH>()?;
+    let (length, rest) = bytes.get(MAGIC.len()..)?.split_first_chunk::<LENGTH_BYTES>()?;
     let (header, rest) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)?;
-    let state = &rest[..rest.len().saturating_sub(CHECKSUM)];
+    let state = &rest[..rest.len().saturating_sub(CHECKSUM_BYTES)];
     Some(HEADER.decode::<Header>(header).map(|header| (header, state)).map_err(|error| error.to_string()))
 }
 
@@ -399,12 +406,12 @@ mod tests {
         let saved = saved();
         assert!(refused(b"{}").contains("not a cluster snapshot,"));
         assert!(refused(b"").contains("not a cluster snapshot,"));
-        assert!(refused(&saved[..saved.len() - CHECKSUM - 1]).contains("it is truncated: it has"));
+        assert!(refused(&saved[..saved.len() - CHECKSUM_BYTES - 1]).contains("it is truncated: it has"));
         let mut damaged = saved.clone();
-        damaged[saved.len() - CHECKSUM - 1] ^= 1;
+        damaged[saved.len() - CHECKSUM_BYTES - 1] ^= 1;
         assert!(refused(&damaged).contains("it is damaged"));
-        let mut newer = saved[..saved.len() - CHECKSUM].to_vec();
-        newer[MAGIC.len() + LENGTH] += 1;
+        let mut newer = saved[..saved.len() - CHECKSUM_BYTES].to_vec();
+        newer[MAGIC.len() + LENGTH_BYTES] += 1;
         newer.extend(blake3::hash(&newer).as_bytes());
         assert!(refused(&newer).contains("format version 2"), "{}", refused(&newer));
     }
@@ -452,7 +459,7 @@ mod tests {
         names.sort();
         assert_eq!(names, ["After", "Before"]);
         let status = client.get_status(v1::GetStatusRequest::default()).await.expect("a status");
-        assert!(status.last_log_index > SKIPPED + 41, "{status:?}");
+        assert!(status.last_log_index > INDEX_GAP + 41, "{status:?}");
         node.shutdown().await;
     }
 }

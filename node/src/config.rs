@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_net::secret::ClusterSecret;
-use rekindle_net::server::incoming::Bounds;
+use rekindle_net::server::incoming::ConnectionLimits;
 use rekindle_net::transport::Transport;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_statemachine::features::Level;
@@ -61,7 +61,7 @@ pub struct NodeConfig {
     /// Bytes of finished sessions on disk above which this node, as the leader, rejects new sessions.
     pub history_budget: u64,
     /// Of the connections to this node.
-    pub connections: Bounds,
+    pub connections: ConnectionLimits,
     /// Of the consensus.
     pub timings: Timings,
     /// When the log is made into a snapshot.
@@ -85,16 +85,17 @@ pub struct Timings {
     pub replication_timeout: Duration,
     /// A snapshot must be received and installed within this time.
     pub snapshot_timeout: Duration,
-    /// A node whose disk has not finished a write within this time takes no work, and leads no more, until it has.
-    pub disk_patience: Duration,
+    /// A node whose disk has not finished a write within this time accepts no work and does not lead until the write
+    /// finishes.
+    pub disk_stall_timeout: Duration,
     /// One whose disk has not finished it within this time ends.
     pub disk_timeout: Duration,
 }
 
 impl Timings {
-    /// How long another node may take to open a connection, or to say who it is: with TLS that is three round trips, and then one
-    /// more. Elections tell how long one may be.
-    pub(crate) fn reach(&self) -> Duration {
+    /// How long another node may take to accept a connection or to identify itself: three round trips with TLS, and
+    /// then one more. It is derived from the election timeout, which bounds a round trip.
+    pub(crate) fn connect_timeout(&self) -> Duration {
         (self.election_min * 5 / 2).max(Duration::from_millis(500))
     }
 }
@@ -145,7 +146,7 @@ impl NodeConfig {
             highest_level: Level::HIGHEST,
             token_rate: Self::TOKEN_RATE,
             history_budget: Self::HISTORY_BUDGET,
-            connections: Bounds::default(),
+            connections: ConnectionLimits::default(),
             timings: Timings::default(),
             compaction: Compaction::default(),
         }
@@ -179,7 +180,7 @@ impl Default for Timings {
             election_max: Duration::from_millis(180),
             replication_timeout: Duration::from_secs(1),
             snapshot_timeout: Duration::from_secs(30),
-            disk_patience: Duration::from_secs(2),
+            disk_stall_timeout: Duration::from_secs(2),
             disk_timeout: Duration::from_mins(1),
         }
     }
@@ -196,28 +197,28 @@ impl Default for Compaction {
     }
 }
 
-/// What a simulation replaces. [`Seams::default`] is the real world.
+/// The dependencies that a simulation replaces. [`Environment::default`] uses the real ones.
 #[derive(Clone)]
-pub struct Seams {
+pub struct Environment {
     /// Time that passes, and time that is shown.
     pub clock: Arc<dyn Clock>,
     /// Where bytes are kept; `None` is `RocksDB` in the data folder.
     pub disk: Option<Arc<dyn Disk>>,
-    /// How much room there is for them; `None` is what the file system of the data folder says, and without such a folder
-    /// as much as is wanted.
-    pub room: Option<Arc<dyn FreeSpace>>,
+    /// Reports free disk space. `None` uses the file system of the data directory, or unlimited space if there is no
+    /// such directory.
+    pub free_space: Option<Arc<dyn FreeSpace>>,
     /// Who writes them.
     pub writer: WriterMode,
     /// How other nodes are reached.
     pub connector: Arc<dyn Connector>,
 }
 
-impl Default for Seams {
+impl Default for Environment {
     fn default() -> Self {
-        Seams {
+        Environment {
             clock: Arc::new(SystemClock::default()),
             disk: None,
-            room: None,
+            free_space: None,
             writer: WriterMode::Thread,
             connector: Arc::new(Transport::default()),
         }

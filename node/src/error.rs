@@ -7,9 +7,9 @@ use rekindle_proto::client::ClientError;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 
-use crate::runtime::exit::{Ending, is_full};
+use crate::runtime::exit::{ExitKind, is_full};
 
-const HINT_OF_LEVEL: &str = "hint: start it with the release of the other nodes, and without --highest-level; a feature level cannot be \
+const LEVEL_HINT: &str = "hint: start it with the release of the other nodes, and without --highest-level; a feature level cannot be \
      lowered";
 
 /// Why a node did not start.
@@ -147,28 +147,28 @@ pub enum FailureCause {
 
 impl FailureCause {
     /// How the process should end.
-    pub fn ending(&self) -> Ending {
+    pub fn ending(&self) -> ExitKind {
         match self {
-            FailureCause::Refused(Refusal::Removed { .. }) => Ending::Removed,
-            FailureCause::Refused(_) => Ending::NoPart,
-            FailureCause::Disk(_) => Ending::DiskFailed,
-            FailureCause::Stopped(_) => Ending::Stopped,
+            FailureCause::Refused(Refusal::Removed { .. }) => ExitKind::Removed,
+            FailureCause::Refused(_) => ExitKind::NoPart,
+            FailureCause::Disk(_) => ExitKind::DiskFailed,
+            FailureCause::Stopped(_) => ExitKind::Stopped,
         }
     }
 }
 
 impl StartError {
     /// How the process should end, if there is a status for it.
-    pub fn ending(&self) -> Option<Ending> {
+    pub fn ending(&self) -> Option<ExitKind> {
         match self {
-            StartError::PeersChanged { .. } | StartError::Refused(_) => Some(Ending::NoPart),
+            StartError::PeersChanged { .. } | StartError::Refused(_) => Some(ExitKind::NoPart),
             // Restarting does not help: the cluster has a voter at this address, or is at a feature level that this node lacks.
             StartError::Join { source: ClientError::Refused { reason, .. } }
                 if matches!(reason.as_str(), "ADDRESS_TAKEN" | "LEVEL") =>
             {
-                Some(Ending::NoPart)
+                Some(ExitKind::NoPart)
             }
-            StartError::DataDir { source, .. } if is_full(source) => Some(Ending::DiskFull),
+            StartError::DataDir { source, .. } if is_full(source) => Some(ExitKind::DiskFull),
             StartError::Config(_)
             | StartError::Foreign { .. }
             | StartError::InUse { .. }
@@ -270,7 +270,7 @@ pub enum Refusal {
          {}",
         Level::LOWEST,
         if level > highest {
-            HINT_OF_LEVEL
+            LEVEL_HINT
         } else {
             "hint: start it with the release of the other nodes, then upgrade through the releases in between"
         }
@@ -291,7 +291,7 @@ pub enum Refusal {
     #[error(
         "node {id} supports no feature level above {highest}, but the cluster is now at {level}: it cannot apply \
          the log, and does not join\n\
-         {HINT_OF_LEVEL}"
+         {LEVEL_HINT}"
     )]
     LevelInLog {
         /// This node.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::Stream;
 use futures::future::BoxFuture;
-use rekindle_net::log_throttle::Complaints;
+use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::{ClusterSecret, Guard};
 use rekindle_net::server::incoming::incoming;
 use rekindle_proto::v1::agents_server::AgentsServer;
@@ -31,9 +31,9 @@ use tonic::{Request, Status};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-use crate::admission::blocking_pool::{BlockingPool, Room};
-use crate::admission::rate_limit::Rates;
-use crate::config::{NodeConfig, Seams};
+use crate::admission::blocking_pool::{BlockingPool, WorkLimiter};
+use crate::admission::rate_limit::RateLimiter;
+use crate::config::{Environment, NodeConfig};
 use crate::error::{FailureCause, NodeFailure, Refusal, StartError};
 use crate::leases::Leases;
 use crate::leases::leader::Leader;
@@ -41,10 +41,10 @@ use crate::membership::bootstrap;
 use crate::membership::discovery::Discovery;
 use crate::membership::feature_level::Levels;
 use crate::membership::join;
-use crate::membership::leader_transfer::Handover;
-use crate::membership::members::{Expected, Members};
+use crate::membership::leader_transfer::LeaderTransfer;
+use crate::membership::members::{ExpectedNodes, Members};
 use crate::membership::participation::{Gate, Participation};
-use crate::membership::peer_info::Inquirer;
+use crate::membership::peer_info::PeerInfoClient;
 use crate::membership::peers;
 use crate::membership::round_trips::RoundTrips;
 use crate::net::connector::Connector;
@@ -63,18 +63,18 @@ use crate::services::identity::{self as introductions, IdentityService};
 use crate::services::observer::{Observed, Observer};
 use crate::services::reflection;
 use crate::services::relay::Relay;
-use crate::services::server::{Door, Serving, serve};
+use crate::services::server::{ServerSecurity, ServerTask, serve};
 use crate::state::hub::Hub;
-use crate::state::metrics::Measured;
+use crate::state::metrics::MeasuredDisk;
 use crate::state::replica::Replica;
 use crate::storage::Disk;
 use crate::storage::data_dir;
-use crate::storage::free_space::{self, FolderSpace, FreeSpace, Limits, Space};
+use crate::storage::free_space::{self, DirectorySpace, FreeSpace, Limits, Space};
 use crate::storage::reserve::Reserve;
 use crate::storage::writer::{Writer, WriterMode, WriterThread};
 
-/// Bytes of a question for the health of a node, which anybody may ask.
-const HEALTH_QUESTION: usize = 1 << 10;
+/// Health checks need no authentication, so their size is limited.
+const MAX_HEALTH_REQUEST_BYTES: usize = 1 << 10;
 /// How long open calls may take when the node stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -89,11 +89,11 @@ pub struct RunningNode {
     /// Why it may not take part, or no more; nothing comes as long as it may.
     refused: mpsc::Receiver<Refusal>,
     /// What it does before it ends.
-    handover: Handover,
+    leader_transfer: LeaderTransfer,
     /// What others may see of it.
     observed: Arc<Observed>,
     /// Of nodes, on the threads of the consensus, and of clients.
-    servers: [Serving; 2],
+    servers: [ServerTask; 2],
     tasks: TaskTracker,
     writer: WriterThread,
     threads: Threads,
@@ -120,8 +120,8 @@ pub async fn start(config: NodeConfig, listener: std::net::TcpListener) -> Resul
     };
     // Connections end with the threads that they are on.
     let incoming = incoming(listener, config.connections, CancellationToken::new());
-    let seams = Seams { connector: Arc::new(config.transport.clone()), ..Seams::default() };
-    start_on(threads, config, seams, address, incoming).await
+    let environment = Environment { connector: Arc::new(config.transport.clone()), ..Environment::default() };
+    start_on(threads, config, environment, address, incoming).await
 }
 
 /// Starts a node in a world of the caller's: another clock, disk, network.
@@ -129,7 +129,7 @@ pub async fn start(config: NodeConfig, listener: std::net::TcpListener) -> Resul
 /// `incoming` are the connections to it, `address` is where they come in.
 pub async fn start_with<IO, E>(
     config: NodeConfig,
-    seams: Seams,
+    environment: Environment,
     address: SocketAddr,
     incoming: impl Stream<Item = Result<IO, E>> + Send + 'static,
 ) -> Result<RunningNode, StartError>
@@ -137,17 +137,17 @@ where
     IO: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
-    let threads = match seams.writer {
+    let threads = match environment.writer {
         WriterMode::Thread => Threads::own().map_err(StartError::Threads)?,
-        WriterMode::Task => Threads::of_the_caller(),
+        WriterMode::Task => Threads::on_current_runtime(),
     };
-    start_on(threads, config, seams, address, incoming).await
+    start_on(threads, config, environment, address, incoming).await
 }
 
 async fn start_on<IO, E>(
     threads: Threads,
     config: NodeConfig,
-    seams: Seams,
+    environment: Environment,
     address: SocketAddr,
     incoming: impl Stream<Item = Result<IO, E>> + Send + 'static,
 ) -> Result<RunningNode, StartError>
@@ -156,23 +156,24 @@ where
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
     check(&config)?;
-    let Storage { disk, room, limits, reserve } = open_storage(&config, &seams)?;
-    let folder = seams.disk.is_none().then(|| config.data_dir.clone());
-    let (tell_space, space) = watch::channel(Space::Enough);
+    let Storage { disk, free_space, limits, reserve } = open_storage(&config, &environment)?;
+    let folder = environment.disk.is_none().then(|| config.data_dir.clone());
+    let (space_tx, space) = watch::channel(Space::Enough);
     let recovery = |reason: String| StartError::Recovery { id: config.id, reason };
     let stop = CancellationToken::new();
     let hub = Arc::new(Hub::default());
-    let replica = Arc::new(Replica::new(Arc::clone(&hub), Arc::clone(&seams.clock)));
-    let disk: Arc<dyn Disk> = Arc::new(Measured { disk, metrics: replica.metrics().clone() });
+    let replica = Arc::new(Replica::new(Arc::clone(&hub), Arc::clone(&environment.clock)));
+    let disk: Arc<dyn Disk> = Arc::new(MeasuredDisk { disk, metrics: replica.metrics().clone() });
     let (writer, thread) =
-        Writer::start(Arc::clone(&disk), seams.writer, space).map_err(|error| recovery(error.to_string()))?;
-    let connector = Arc::clone(&seams.connector);
+        Writer::start(Arc::clone(&disk), environment.writer, space).map_err(|error| recovery(error.to_string()))?;
+    let connector = Arc::clone(&environment.connector);
     let guard = Guard::new(config.secret.clone());
     let (store, queue, state) = (Arc::clone(&disk), writer.clone(), Arc::clone(&replica));
-    let engine = consensus::start(config.clone(), seams, store, queue, state, guard, (Handle::current(), stop.clone()));
+    let engine =
+        consensus::start(config.clone(), environment, store, queue, state, guard, (Handle::current(), stop.clone()));
     let engine = threads.run(engine).await.map_err(|error| recovery(error.to_string()))?;
     let engine = engine.map_err(|error| {
-        unspoken(&config, &replica).map_or_else(|| recovery(error.to_string()), StartError::Refused)
+        unsupported_level(&config, &replica).map_or_else(|| recovery(error.to_string()), StartError::Refused)
     })?;
     let consensus = &engine.consensus;
     if let Err(refusal) = peers::check(&config, consensus, disk.as_ref(), &writer).await {
@@ -185,8 +186,8 @@ where
     let participation = Arc::new(participation.map_err(|error| recovery(error.to_string()))?);
     drop(disk);
     let tasks = TaskTracker::new();
-    if let Some(room) = room {
-        let watching = free_space::watch(room, limits, reserve, Arc::new(tell_space));
+    if let Some(free_space) = free_space {
+        let watching = free_space::watch(free_space, limits, reserve, Arc::new(space_tx));
         tasks.spawn(stop.clone().run_until_cancelled_owned(watching));
     }
     let run = |task: BoxFuture<'static, ()>| drop(tasks.spawn(stop.clone().run_until_cancelled_owned(task)));
@@ -197,18 +198,19 @@ where
     run(Box::pin(ClusterSecret::follow_file(config.secret.clone())));
     run(Box::pin(replica.metrics().clone().follow(consensus.leadership())));
     let gate = Gate::of(&participation);
-    let (members, refused) = be_a_member(&config, consensus, (participation, &replica), &connector, run);
-    let handover = members.handover.clone();
-    let relay = Relay::new(consensus.leadership(), connector, config.timings.reach());
+    let (members, refused) = start_membership(&config, consensus, (participation, &replica), &connector, run);
+    let leader_transfer = members.leader_transfer.clone();
+    let relay = Relay::new(consensus.leadership(), connector, config.timings.connect_timeout());
     let leases = Arc::new(Leases::new(config.lease_ttl));
     let guard = Guard::new(config.secret.clone());
-    let rates = Rates::new(config.token_rate);
-    let admission = Arc::new(Admission { guard, consensus: consensus.clone(), replica: Arc::clone(&replica), rates });
+    let rate_limiter = RateLimiter::new(config.token_rate);
+    let admission =
+        Arc::new(Admission { guard, consensus: consensus.clone(), replica: Arc::clone(&replica), rate_limiter });
     let observed = Arc::new(Observed { consensus: consensus.clone(), replica, leases });
     let clients = services(&engine, &members, (hub, &observed, started_empty), &admission, &relay, &tasks, &stop);
     drop(members);
-    let door = Door { transport: config.transport.clone(), admission };
-    let servers = serve(&threads, (incoming, door), for_nodes(&engine, gate), clients, &tasks, &stop);
+    let security = ServerSecurity { transport: config.transport.clone(), admission };
+    let servers = serve(&threads, (incoming, security), for_nodes(&engine, gate), clients, &tasks, &stop);
     tracing::info!(id = %config.id, %address, cluster = config.cluster, "node is running");
     Ok(RunningNode {
         id: config.id,
@@ -217,7 +219,7 @@ where
         engine,
         folder,
         refused,
-        handover,
+        leader_transfer,
         observed,
         servers,
         tasks,
@@ -228,54 +230,55 @@ where
 
 /// Why the log is applied no further, if that is its feature level. A node meets it as it starts, or a moment later if it ended
 /// before it had noted that the entry is committed.
-fn unspoken(config: &NodeConfig, replica: &Replica) -> Option<Refusal> {
+fn unsupported_level(config: &NodeConfig, replica: &Replica) -> Option<Refusal> {
     replica.stopped_at().map(|level| Refusal::LevelInLog { id: config.id, highest: config.highest_level, level })
 }
 
-/// Starts what a node does about the cluster that it belongs to. What comes out is why it may not take part, if so.
-fn be_a_member(
+/// Starts the membership tasks. The receiver yields the reason if this node may not take part in the cluster.
+fn start_membership(
     config: &NodeConfig,
     consensus: &Consensus,
     (participation, replica): (Arc<Participation>, &Arc<Replica>),
     connector: &Arc<dyn Connector>,
     run: impl Fn(BoxFuture<'static, ()>),
 ) -> (Arc<Members>, mpsc::Receiver<Refusal>) {
-    let inquirer = Inquirer::new(config, Arc::clone(connector));
-    let handover = Handover { config: config.clone(), inquirer: inquirer.clone(), consensus: consensus.clone() };
-    run(Box::pin(handover.clone().when_unfit()));
-    run(Box::pin(handover.clone().when_stuck()));
-    let belonging = Discovery {
+    let peer_client = PeerInfoClient::new(config, Arc::clone(connector));
+    let leader_transfer =
+        LeaderTransfer { config: config.clone(), peer_client: peer_client.clone(), consensus: consensus.clone() };
+    run(Box::pin(leader_transfer.clone().when_unfit()));
+    run(Box::pin(leader_transfer.clone().when_stuck()));
+    let discovery = Discovery {
         config: config.clone(),
-        inquirer: inquirer.clone(),
+        peer_client: peer_client.clone(),
         consensus: consensus.clone(),
         participation: Arc::clone(&participation),
         replica: Arc::clone(replica),
     };
     let (refuse, refused) = mpsc::channel(1);
-    run(Box::pin(belong(belonging, Arc::clone(connector), refuse)));
+    run(Box::pin(run_membership(discovery, Arc::clone(connector), refuse)));
     let members = Arc::new(Members {
         config: config.clone(),
-        inquirer,
+        peer_client,
         consensus: consensus.clone(),
         replica: Arc::clone(replica),
         participation,
-        handover,
-        turn: Mutex::new(Expected::default()),
+        leader_transfer,
+        turn: Mutex::new(ExpectedNodes::default()),
     });
     run(Box::pin(Arc::clone(&members).run()));
     (members, refused)
 }
 
-/// Takes the node's part in the cluster, and says when it has none, or none any more.
-async fn belong(belonging: Discovery, connector: Arc<dyn Connector>, refuse: mpsc::Sender<Refusal>) {
-    let Discovery { config, inquirer, consensus, participation, .. } = &belonging;
+/// Bootstraps or joins the cluster, and sends a refusal if this node is not, or no longer, a member.
+async fn run_membership(discovery: Discovery, connector: Arc<dyn Connector>, refuse: mpsc::Sender<Refusal>) {
+    let Discovery { config, peer_client, consensus, participation, .. } = &discovery;
     let settled = if config.join.is_empty() {
         bootstrap::settle(config.clone(), connector, Arc::clone(participation), consensus.clone()).await
     } else {
-        join::settle(config, inquirer, participation, consensus).await
+        join::settle(config, peer_client, participation, consensus).await
     };
     let refusal = match settled {
-        Ok(()) => belonging.run().await,
+        Ok(()) => discovery.run().await,
         Err(refusal) => refusal,
     };
     // A node that is being shut down has nobody who asks.
@@ -286,33 +289,38 @@ async fn belong(belonging: Discovery, connector: Arc<dyn Connector>, refuse: mps
 struct Storage {
     disk: Arc<dyn Disk>,
     /// `None` is as much as is wanted.
-    room: Option<Arc<dyn FreeSpace>>,
+    free_space: Option<Arc<dyn FreeSpace>>,
     limits: Limits,
     reserve: Option<Arc<Reserve>>,
 }
 
-fn open_storage(config: &NodeConfig, seams: &Seams) -> Result<Storage, StartError> {
-    if let Some(disk) = &seams.disk {
+fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storage, StartError> {
+    if let Some(disk) = &environment.disk {
         let limits = Limits::of(u64::MAX, config.keep_free);
-        return Ok(Storage { disk: Arc::clone(disk), room: seams.room.clone(), limits, reserve: None });
+        return Ok(Storage {
+            disk: Arc::clone(disk),
+            free_space: environment.free_space.clone(),
+            limits,
+            reserve: None,
+        });
     }
     let folder = &config.data_dir;
     let io = |source| StartError::DataDir { path: folder.clone(), source };
     data_dir::claim(folder).map_err(io)?;
-    let room = seams.room.clone().unwrap_or_else(|| Arc::new(FolderSpace(folder.clone())));
-    let volume = room.look().map_err(io)?;
+    let free_space = environment.free_space.clone().unwrap_or_else(|| Arc::new(DirectorySpace(folder.clone())));
+    let volume = free_space.look().map_err(io)?;
     let limits = Limits::of(volume.total, config.keep_free);
     let reserve = Reserve::open(folder, limits.reserve).map_err(io)?;
     if volume.free < limits.critical {
-        reserve.give().map_err(io)?;
+        reserve.release().map_err(io)?;
     }
     let disk = data_dir::open(folder, &config.cluster, config.id, limits)?;
     // From here on the folder is this node's alone.
-    if let Some(words) = reserve.last_words().map_err(io)? {
+    if let Some(words) = reserve.take_exit_reason().map_err(io)? {
         tracing::warn!(id = %config.id, words, "the previous run of this node exited unexpectedly");
     }
-    exit::keep_words_in(reserve.handle().map_err(io)?);
-    Ok(Storage { disk, room: Some(room), limits, reserve: Some(Arc::new(reserve)) })
+    exit::set_exit_reason_file(reserve.handle().map_err(io)?);
+    Ok(Storage { disk, free_space: Some(free_space), limits, reserve: Some(Arc::new(reserve)) })
 }
 
 /// What nodes say to each other once both take part.
@@ -330,10 +338,10 @@ fn services(
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) -> Routes {
-    let Members { config, consensus, inquirer, .. } = &**members;
+    let Members { config, consensus, peer_client, .. } = &**members;
     let (participation, replica) = (Arc::clone(&members.participation), Arc::clone(&members.replica));
     let leases = Arc::clone(&observed.leases);
-    let levels = Arc::new(Levels::new(config, inquirer.clone(), consensus.clone(), Arc::clone(&replica)));
+    let levels = Arc::new(Levels::new(config, peer_client.clone(), consensus.clone(), Arc::clone(&replica)));
     let leader = Leader {
         consensus: consensus.clone(),
         replica: Arc::clone(&replica),
@@ -348,17 +356,17 @@ fn services(
     tasks.spawn(stop.clone().run_until_cancelled_owned(leader.run()));
     let (health, health_service) = tonic_health::server::health_reporter();
     tasks.spawn(stop.clone().run_until_cancelled_owned(report_health(consensus.clone(), health)));
-    let room = Room::new();
+    let limiter = WorkLimiter::new();
     let cluster = ClusterService {
         cluster: config.cluster.clone(),
         started: Instant::now(),
         consensus: consensus.clone(),
         replica: Arc::clone(&replica),
-        compilers: BlockingPool::new(&room),
-        networks: BlockingPool::new(&room),
-        tables: BlockingPool::new(&room),
-        room,
-        saving: Room::new(),
+        compilers: BlockingPool::new(&limiter),
+        networks: BlockingPool::new(&limiter),
+        tables: BlockingPool::new(&limiter),
+        limiter,
+        saving: WorkLimiter::new(),
         hub: Arc::clone(&hub),
         leases: Arc::clone(&leases),
         members: Arc::clone(members),
@@ -384,7 +392,7 @@ fn services(
         hub,
         leases,
         levels,
-        complaints: Complaints::default(),
+        log_throttle: LogThrottle::default(),
         tasks: tasks.clone(),
         stop: stop.clone(),
         participation,
@@ -394,7 +402,7 @@ fn services(
         let indexes = move || (*applied.borrow(), consensus.progress().snapshot);
         tasks.spawn(stop.clone().run_until_cancelled_owned(memory::trim_at_rest(indexes)));
     }
-    let routes = reflection::add(Routes::new(health_service.max_decoding_message_size(HEALTH_QUESTION)));
+    let routes = reflection::add(Routes::new(health_service.max_decoding_message_size(MAX_HEALTH_REQUEST_BYTES)));
     add_applications(routes, &cluster, relay, tasks)
         .add_service(InterceptedService::new(
             introductions.max_decoding_message_size(introductions::MESSAGE_LIMIT),
@@ -470,9 +478,9 @@ impl RunningNode {
 
     /// Returns when the node cannot go on; the process should exit then.
     pub async fn failed(&mut self) -> NodeFailure {
-        let told = &mut self.refused;
+        let refusals = &mut self.refused;
         let refused = async move {
-            match told.recv().await {
+            match refusals.recv().await {
                 Some(refusal) => refusal,
                 // It is being shut down.
                 None => std::future::pending().await,
@@ -499,7 +507,8 @@ impl RunningNode {
             served = nodes => stopped(served),
             served = clients => stopped(served),
         };
-        let cause = unspoken(&self.handover.config, &self.observed.replica).map_or(cause, FailureCause::Refused);
+        let cause = unsupported_level(&self.leader_transfer.config, &self.observed.replica)
+            .map_or(cause, FailureCause::Refused);
         NodeFailure { id: self.id, cause }
     }
 
@@ -508,9 +517,9 @@ impl RunningNode {
     ///
     /// Nothing needs it: a node that is killed goes on from the same state.
     pub async fn shutdown(self) {
-        let RunningNode { stop, engine, servers, tasks, writer, threads, handover, observed, .. } = self;
-        handover.before_the_end().await;
-        drop((handover, observed));
+        let RunningNode { stop, engine, servers, tasks, writer, threads, leader_transfer, observed, .. } = self;
+        leader_transfer.before_shutdown().await;
+        drop((leader_transfer, observed));
         stop.cancel();
         for mut server in servers {
             if timeout(SHUTDOWN_TIMEOUT, &mut server).await.is_err() {

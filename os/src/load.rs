@@ -7,11 +7,11 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// From this many runnable tasks per CPU on, a host is overloaded. A fully used host has one or two, and bursts of parallel work reach eight.
-const OVERLOADED: u32 = 12;
+const OVERLOAD_THRESHOLD: u32 = 12;
 /// Bounds how long a real failure of an overloaded host goes unnoticed.
 const MAX_SLOWDOWN: u32 = 10;
 /// Time constant of the average. The kernel's own averages take a minute to react, which is longer than any lease.
-const SMOOTHING: Duration = Duration::from_secs(2);
+const SMOOTHING_PERIOD: Duration = Duration::from_secs(2);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Limits the weight of one sample after a long gap.
 const MAX_WEIGHT: f64 = 0.4;
@@ -29,12 +29,12 @@ impl Load {
 
     /// Whether processes wait much longer for a CPU than they run.
     pub fn is_overload(self) -> bool {
-        self.0 >= OVERLOADED
+        self.0 >= OVERLOAD_THRESHOLD
     }
 
     /// The factor by which to stretch a timeout: 1 without overload, 2 where that begins, and at most 10.
     pub fn slowdown(self) -> u32 {
-        if self.is_overload() { (2 + (self.0 - OVERLOADED) / 2).min(MAX_SLOWDOWN) } else { 1 }
+        if self.is_overload() { (2 + (self.0 - OVERLOAD_THRESHOLD) / 2).min(MAX_SLOWDOWN) } else { 1 }
     }
 }
 
@@ -64,7 +64,7 @@ impl Default for LoadMeter {
 impl LoadMeter {
     /// Takes a sample if one is due, and returns the average.
     fn measure(&mut self) -> Load {
-        let elapsed = self.sampled.map_or(SMOOTHING, |sampled| sampled.elapsed());
+        let elapsed = self.sampled.map_or(SMOOTHING_PERIOD, |sampled| sampled.elapsed());
         if elapsed >= SAMPLE_INTERVAL {
             self.sampled = Some(Instant::now());
             self.add(crate::read_proc("/proc/loadavg").ok().and_then(|text| runnable(&text)).unwrap_or(0), elapsed);
@@ -73,7 +73,7 @@ impl LoadMeter {
     }
 
     fn add(&mut self, runnable: u32, elapsed: Duration) {
-        let weight = elapsed.div_duration_f64(SMOOTHING).min(MAX_WEIGHT);
+        let weight = elapsed.div_duration_f64(SMOOTHING_PERIOD).min(MAX_WEIGHT);
         self.average += (f64::from(runnable) / self.cpus - self.average) * weight;
     }
 

@@ -3,12 +3,12 @@
 use rustix::process::{getpid, getpriority_process, getsid, setpriority_process};
 
 /// About nine times the CPU share of an ordinary task.
-const BOOST: i32 = -10;
+const NICE_BOOST: i32 = -10;
 
 /// Raises the priority of the calling thread, which new threads and processes inherit. Returns the previous nice value.
 pub fn raise() -> i32 {
     let usual = getpriority_process(None).unwrap_or(0);
-    set(usual + BOOST);
+    set(usual + NICE_BOOST);
     usual
 }
 
@@ -24,6 +24,6 @@ pub fn set(nice: i32) {
 pub fn raise_session() {
     let is_default = || crate::read_proc("/proc/self/autogroup").is_ok_and(|text| text.trim_end().ends_with(" nice 0"));
     if getsid(None) == Ok(getpid()) && is_default() {
-        let _ = std::fs::write("/proc/self/autogroup", BOOST.to_string());
+        let _ = std::fs::write("/proc/self/autogroup", NICE_BOOST.to_string());
     }
 }

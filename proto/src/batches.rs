@@ -8,15 +8,15 @@ use crate::payload::Format;
 use crate::v1::BatchPiece;
 
 const BATCH: Format = Format::wire("batch of application messages", 1);
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 /// Above what the limits of a session allow an assignment to be.
-const BATCH_BYTES: usize = 1 << 31;
+const MAX_BATCH_BYTES: usize = 1 << 31;
 
 pub fn split<T: Serialize>(messages: &[T]) -> Vec<BatchPiece> {
     let bytes = bytes::Bytes::from(BATCH.encode(messages));
-    let count = bytes.len().div_ceil(PIECE_BYTES);
+    let count = bytes.len().div_ceil(CHUNK_BYTES);
     let piece = |(chunk, number)| BatchPiece { data: bytes.slice_ref(chunk), more: number < count };
-    bytes.chunks(PIECE_BYTES).zip(1..).map(piece).collect()
+    bytes.chunks(CHUNK_BYTES).zip(1..).map(piece).collect()
 }
 
 #[derive(Debug, Default)]
@@ -27,8 +27,8 @@ pub struct Assembler {
 impl Assembler {
     /// Returns the batch with its last piece.
     pub fn add<T: DeserializeOwned>(&mut self, piece: &BatchPiece) -> Result<Option<Vec<T>>, Status> {
-        if self.begun.len() + piece.data.len() > BATCH_BYTES {
-            return Err(Status::invalid_argument(format!("a batch exceeds {BATCH_BYTES} bytes")));
+        if self.begun.len() + piece.data.len() > MAX_BATCH_BYTES {
+            return Err(Status::invalid_argument(format!("a batch exceeds {MAX_BATCH_BYTES} bytes")));
         }
         self.begun.extend_from_slice(&piece.data);
         if piece.more {
@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn a_batch_of_any_size_arrives_whole() {
         let mut assembler = Assembler::default();
-        for length in [0, 1, PIECE_BYTES - 5, PIECE_BYTES, 3 * PIECE_BYTES] {
+        for length in [0, 1, CHUNK_BYTES - 5, CHUNK_BYTES, 3 * CHUNK_BYTES] {
             let batch = vec!["x".repeat(length)];
             let pieces = split(&batch);
             let arrived: Vec<Vec<String>> = pieces.iter().filter_map(|it| assembler.add(it).expect("valid")).collect();

@@ -24,9 +24,9 @@ use std::time::{Duration, SystemTime};
 
 use futures::Stream;
 use rekindle_net::backoff::Backoff;
-use rekindle_net::relaying::ask_the_node_itself;
+use rekindle_net::relaying::disable_relay;
 use rekindle_net::secret::{ClusterSecret, Credential};
-use rekindle_net::transport::{Approach, Transport};
+use rekindle_net::transport::{Dialer, Transport};
 use rekindle_statemachine::ids::RequestId;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::metadata::MetadataMap;
@@ -34,7 +34,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 pub use self::apps::Feed;
-use self::dial::{Asked, Dial, Found, Relays, Unfound};
+use self::dial::{ClusterStub, Dial, RelayPolicy, Route, SearchError};
 pub use self::dial::{Leader, find_leader, normalise};
 pub use self::error::ClientError;
 use crate::status::{REVISION, Verdict, verdict};
@@ -42,10 +42,10 @@ use crate::v1;
 
 /// How long a call may take if nothing else is said.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-/// After this long without an answer another node is asked: a leader that hangs must not take the whole deadline.
-const ATTEMPT: Duration = Duration::from_secs(2);
-/// How long one node is given to accept a connection.
-const DIAL: Duration = Duration::from_millis(500);
+/// Timeout of one attempt, after which another node is tried: a hung leader must not use up the whole deadline.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for connecting to one node.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// After this long the leader itself is looked for again: a relay is a detour.
 const RELAY_LIFETIME: Duration = Duration::from_secs(10);
 
@@ -57,14 +57,14 @@ pub struct Client {
     leader: Arc<Mutex<Option<Node>>>,
     /// Held by who looks for the leader, while others wait for what it finds: a thousand that came to every node at once would
     /// keep the cluster from anything else. It guards no data.
-    search: Arc<Search>,
+    search: Arc<SearchLock>,
     /// See [`Client::take_revision`]; 0 for none.
     revision: Arc<AtomicU64>,
     timeout: Duration,
-    approach: Approach,
+    dialer: Dialer,
 }
 
-type Search = tokio::sync::Mutex<()>;
+type SearchLock = tokio::sync::Mutex<()>;
 
 /// A node with a connection to it.
 #[derive(Clone, Debug)]
@@ -82,9 +82,9 @@ impl Node {
     }
 }
 
-/// What an attempt that failed leaves open.
+/// Whether the failed attempts of a call may have taken effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Doubt {
+enum SideEffect {
     /// Nothing was changed by any attempt, or the call changes nothing.
     None,
     /// One attempt may have been carried out.
@@ -108,7 +108,7 @@ impl Client {
         if seeds.is_empty() {
             return Err(ClientError::NoEndpoint);
         }
-        let (seeds, approach) = (Arc::new(seeds), Approach::default());
+        let (seeds, dialer) = (Arc::new(seeds), Dialer::default());
         Ok(Client {
             seeds,
             members: Arc::default(),
@@ -116,7 +116,7 @@ impl Client {
             search: Arc::default(),
             revision: Arc::default(),
             timeout: DEFAULT_TIMEOUT,
-            approach,
+            dialer,
         })
     }
 
@@ -136,26 +136,26 @@ impl Client {
     /// The same client, over connections of this kind.
     #[must_use]
     pub fn with_transport(mut self, transport: Transport) -> Self {
-        self.approach.transport = transport;
+        self.dialer.transport = transport;
         self
     }
 
-    /// The same client, which comes to nodes like this.
+    /// The same client with this transport and credential.
     #[must_use]
-    pub fn with_approach(self, approach: Approach) -> Self {
-        Client { approach, ..self }
+    pub fn with_dialer(self, dialer: Dialer) -> Self {
+        Client { dialer, ..self }
     }
 
     /// The same client, which shows this with each call.
     #[must_use]
     pub fn with_credential(mut self, credential: Credential) -> Self {
-        self.approach.credential = credential;
+        self.dialer.credential = credential;
         self
     }
 
-    /// A client that comes to these nodes as this one does to its own.
-    pub fn towards<S: AsRef<str>>(&self, endpoints: impl IntoIterator<Item = S>) -> Result<Self, ClientError> {
-        Ok(Client::connect(endpoints)?.with_timeout(self.timeout).with_approach(self.approach.clone()))
+    /// A client for other nodes, with the same timeout, transport and credential.
+    pub fn for_endpoints<S: AsRef<str>>(&self, endpoints: impl IntoIterator<Item = S>) -> Result<Self, ClientError> {
+        Ok(Client::connect(endpoints)?.with_timeout(self.timeout).with_dialer(self.dialer.clone()))
     }
 
     /// The endpoints it was given.
@@ -165,10 +165,10 @@ impl Client {
 
     /// Asks all endpoints at once, again and again, until one of them, or one that they name, leads.
     pub async fn find_leader(&self) -> Result<Leader, ClientError> {
-        let found = self.approach.search(self.candidate_set(), Instant::now() + self.timeout, Relays::WillNot);
+        let found = self.dialer.search(self.candidate_set(), Instant::now() + self.timeout, RelayPolicy::Deny);
         match found.await {
-            Ok(Found::Leader(node) | Found::Relay(node)) => Ok(node),
-            Err(unfound) => Err(self.unreached(None, Doubt::None, unfound)),
+            Ok(Route::Leader(node) | Route::Relay(node)) => Ok(node),
+            Err(failure) => Err(self.search_error(None, SideEffect::None, failure)),
         }
     }
 
@@ -216,13 +216,13 @@ impl Client {
         &self,
         requests: impl Stream<Item = v1::CommandRequest> + Send + 'static,
     ) -> Result<Streaming<v1::CommandReply>, ClientError> {
-        let node = self.leading(Instant::now() + self.timeout).await;
-        let node = node.map_err(|unfound| self.unreached(None, Doubt::None, unfound))?;
+        let node = self.leader_node(Instant::now() + self.timeout).await;
+        let node = node.map_err(|failure| self.search_error(None, SideEffect::None, failure))?;
         let mut wire = Request::new(requests);
         if node.relays.is_none() {
-            ask_the_node_itself(&mut wire);
+            disable_relay(&mut wire);
         }
-        match self.approach.cluster(node.channel.clone()).execute(wire).await {
+        match self.dialer.cluster(node.channel.clone()).execute(wire).await {
             Ok(replies) => Ok(replies.into_inner()),
             Err(status) => {
                 self.forget(&node);
@@ -234,7 +234,7 @@ impl Client {
     async fn change<Q, R, F, A>(&self, id: RequestId, request: Q, attempt: F) -> Result<R, ClientError>
     where
         Q: Clone,
-        F: Fn(Asked, Request<Q>) -> A,
+        F: Fn(ClusterStub, Request<Q>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
         self.call(Some(id), false, request, attempt).await
@@ -243,7 +243,7 @@ impl Client {
     async fn read<Q, R, F, A>(&self, stale: bool, request: Q, attempt: F) -> Result<R, ClientError>
     where
         Q: Clone,
-        F: Fn(Asked, Request<Q>) -> A,
+        F: Fn(ClusterStub, Request<Q>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
         self.call(None, stale, request, attempt).await
@@ -252,11 +252,11 @@ impl Client {
     async fn call<Q, R, F, A>(&self, id: Option<RequestId>, any: bool, request: Q, attempt: F) -> Result<R, ClientError>
     where
         Q: Clone,
-        F: Fn(Asked, Request<Q>) -> A,
+        F: Fn(ClusterStub, Request<Q>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
-        let attempt = move |channel, request| attempt(self.approach.cluster(channel), request);
-        self.call_node(id, any, ATTEMPT, request, attempt).await
+        let attempt = move |channel, request| attempt(self.dialer.cluster(channel), request);
+        self.call_node(id, any, ATTEMPT_TIMEOUT, request, attempt).await
     }
 
     /// Retries a call of any service. `attempt_timeout` bounds each attempt.
@@ -275,19 +275,19 @@ impl Client {
     {
         let deadline = Instant::now() + self.timeout;
         let mut backoff = retry::backoff();
-        let mut doubt = Doubt::None;
+        let mut side_effect = SideEffect::None;
         loop {
-            let node = if any { self.anyone(deadline).await } else { self.leading(deadline).await };
-            let node = node.map_err(|unfound| self.unreached(id, doubt, unfound))?;
+            let node = if any { self.anyone(deadline).await } else { self.leader_node(deadline).await };
+            let node = node.map_err(|failure| self.search_error(id, side_effect, failure))?;
             let span = attempt_timeout.min(deadline.saturating_duration_since(Instant::now()));
             let mut wire = Request::new(request.clone());
             wire.set_timeout(span);
             if node.relays.is_none() {
                 // One that does not lead says who does.
-                ask_the_node_itself(&mut wire);
+                disable_relay(&mut wire);
             }
             let answer = timeout(span, attempt(node.channel.clone(), wire)).await;
-            if let (Ok(answer), Some(_), Doubt::None) = (&answer, id, doubt) {
+            if let (Ok(answer), Some(_), SideEffect::None) = (&answer, id, side_effect) {
                 self.note_revision(answer.as_ref().map_or_else(Status::metadata, Response::metadata));
             }
             let status = match answer {
@@ -301,33 +301,33 @@ impl Client {
                 Ok(Err(status)) => status,
                 Err(_) => Status::deadline_exceeded("no answer in time"),
             };
-            let wait = self.learn(&node, &status, &mut doubt, &mut backoff).await;
-            let wait = wait.map_err(|refusal| self.refused(id, doubt, refusal))?;
+            let wait = self.handle_failure(&node, &status, &mut side_effect, &mut backoff).await;
+            let wait = wait.map_err(|refusal| self.refused(id, side_effect, refusal))?;
             if Instant::now() + wait >= deadline {
                 // A cluster that has no room or no time for it said so itself: that is an answer.
-                if let (Doubt::None, Verdict::Overloaded { reason, .. }) = (doubt, verdict(&status)) {
+                if let (SideEffect::None, Verdict::Overloaded { reason, .. }) = (side_effect, verdict(&status)) {
                     let message = status.message().to_owned();
                     return Err(ClientError::Refused { code: status.code(), reason, message });
                 }
-                return Err(self.gave_up(id, doubt, format!("{}: {}", node.endpoint, status.message())));
+                return Err(self.deadline_error(id, side_effect, format!("{}: {}", node.endpoint, status.message())));
             }
             tokio::time::sleep(wait).await;
         }
     }
 
-    /// What a failed attempt means: final, or how long to wait before the next.
-    async fn learn(
+    /// Classifies a failed attempt: returns the final error, or the delay before the next attempt.
+    async fn handle_failure(
         &self,
         node: &Node,
         status: &Status,
-        doubt: &mut Doubt,
+        side_effect: &mut SideEffect,
         backoff: &mut Backoff,
     ) -> Result<Duration, ClientError> {
         match verdict(status) {
             Verdict::Refused { code, reason, message } => Err(ClientError::Refused { code, reason, message }),
             Verdict::Overloaded { retry_after, .. } => Ok(backoff.next_at_least(retry_after)),
             Verdict::Unknown { retry_after } => {
-                *doubt = Doubt::MayHaveHappened;
+                *side_effect = SideEffect::MayHaveHappened;
                 self.forget(node);
                 Ok(backoff.next_at_least(retry_after))
             }
@@ -350,14 +350,14 @@ impl Client {
         if self.known().is_some_and(|known| known.endpoint == endpoint) {
             return true;
         }
-        let Ok(channel) = self.approach.connect(&endpoint, DIAL).await else { return false };
+        let Ok(channel) = self.dialer.connect(&endpoint, CONNECT_TIMEOUT).await else { return false };
         self.remember(Node::new(endpoint, channel));
         self.expire_members();
         true
     }
 
-    /// The node that leads, as far as is known; searches if nothing is known.
-    async fn leading(&self, deadline: Instant) -> Result<Node, Unfound> {
+    /// The cached leader; searches for it if none is cached.
+    async fn leader_node(&self, deadline: Instant) -> Result<Node, SearchError> {
         if let Some(node) = self.known() {
             return Ok(node);
         }
@@ -366,17 +366,17 @@ impl Client {
         } else {
             let waited = timeout_at(deadline, self.search.lock()).await.ok().filter(|_| Instant::now() < deadline);
             let found_none = || "a concurrent call of this client found no leader".to_owned();
-            waited.ok_or_else(|| Unfound::NoLeader(found_none()))?
+            waited.ok_or_else(|| SearchError::NoLeader(found_none()))?
         };
         if let Some(node) = self.known() {
             return Ok(node);
         }
-        let found = self.approach.search(self.candidate_set(), deadline, Relays::Will).await?;
-        let (Found::Leader(answered) | Found::Relay(answered)) = &found;
+        let found = self.dialer.search(self.candidate_set(), deadline, RelayPolicy::Allow).await?;
+        let (Route::Leader(answered) | Route::Relay(answered)) = &found;
         self.learn_members(&answered.members);
         let node = match found {
-            Found::Leader(leader) => Node::new(leader.endpoint, leader.channel),
-            Found::Relay(relay) => {
+            Route::Leader(leader) => Node::new(leader.endpoint, leader.channel),
+            Route::Relay(relay) => {
                 Node { endpoint: relay.endpoint, channel: relay.channel, relays: Some(Instant::now()) }
             }
         };
@@ -385,28 +385,28 @@ impl Client {
     }
 
     /// Any node that answers.
-    async fn anyone(&self, deadline: Instant) -> Result<Node, Unfound> {
+    async fn anyone(&self, deadline: Instant) -> Result<Node, SearchError> {
         if let Some(node) = self.known() {
             return Ok(node);
         }
         let mut backoff = retry::backoff();
         loop {
-            let (mut complaints, mut shut) = (Vec::new(), true);
+            let (mut errors, mut rejected) = (Vec::new(), true);
             for endpoint in &self.candidates() {
-                match self.approach.connect(endpoint, DIAL).await {
+                match self.dialer.connect(endpoint, CONNECT_TIMEOUT).await {
                     Ok(channel) => return Ok(Node::new(endpoint.clone(), channel)),
                     Err(error) => {
-                        shut &= error.shut;
-                        complaints.push(format!("{endpoint}: {error}"));
+                        rejected &= error.rejected;
+                        errors.push(format!("{endpoint}: {error}"));
                     }
                 }
             }
-            if shut {
-                return Err(Unfound::shut_out(&complaints));
+            if rejected {
+                return Err(SearchError::rejected_by_all(&errors));
             }
             let wait = backoff.next_wait();
             if Instant::now() + wait >= deadline {
-                return Err(Unfound::NoLeader(complaints.join("; ")));
+                return Err(SearchError::NoLeader(errors.join("; ")));
             }
             tokio::time::sleep(wait).await;
         }
@@ -429,27 +429,27 @@ impl Client {
         }
     }
 
-    fn gave_up(&self, id: Option<RequestId>, doubt: Doubt, last: String) -> ClientError {
-        match (id, doubt) {
-            (Some(request), Doubt::MayHaveHappened) => ClientError::OutcomeUnknown { request, last },
+    fn deadline_error(&self, id: Option<RequestId>, side_effect: SideEffect, last: String) -> ClientError {
+        match (id, side_effect) {
+            (Some(request), SideEffect::MayHaveHappened) => ClientError::OutcomeUnknown { request, last },
             _ => self.no_leader(last),
         }
     }
 
-    fn unreached(&self, id: Option<RequestId>, doubt: Doubt, unfound: Unfound) -> ClientError {
-        match unfound {
-            Unfound::NoLeader(last) => self.gave_up(id, doubt, last),
-            Unfound::Refused(refusal) => self.refused(id, doubt, refusal),
+    fn search_error(&self, id: Option<RequestId>, side_effect: SideEffect, failure: SearchError) -> ClientError {
+        match failure {
+            SearchError::NoLeader(last) => self.deadline_error(id, side_effect, last),
+            SearchError::Refused(refusal) => self.refused(id, side_effect, refusal),
         }
     }
 
     /// Whoever has no right to an answer does not learn what became of an earlier attempt.
-    fn refused(&self, id: Option<RequestId>, doubt: Doubt, refusal: ClientError) -> ClientError {
+    fn refused(&self, id: Option<RequestId>, side_effect: SideEffect, refusal: ClientError) -> ClientError {
         match &refusal {
             ClientError::Refused { code: Code::Unauthenticated | Code::PermissionDenied, message, .. }
-                if doubt == Doubt::MayHaveHappened =>
+                if side_effect == SideEffect::MayHaveHappened =>
             {
-                self.gave_up(id, doubt, message.clone())
+                self.deadline_error(id, side_effect, message.clone())
             }
             _ => refusal,
         }

@@ -9,8 +9,7 @@ use prost::Message;
 use tonic::codec::BufferSettings;
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
-/// Bytes of a buffer to begin with.
-const FIRST: usize = 512;
+const INITIAL_BUFFER_BYTES: usize = 512;
 /// Messages of a stream that are ready together are handed to the connection once they have so many bytes.
 const BATCH_BYTES: usize = 32 << 10;
 
@@ -31,10 +30,10 @@ impl<T: Message + Send + 'static, U: Message + Default + Send + 'static> tonic::
     type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> ProstEncoder<T> {
-        ProstCodec::<T, U>::raw_encoder(BufferSettings::new(FIRST, BATCH_BYTES))
+        ProstCodec::<T, U>::raw_encoder(BufferSettings::new(INITIAL_BUFFER_BYTES, BATCH_BYTES))
     }
 
     fn decoder(&mut self) -> ProstDecoder<U> {
-        ProstCodec::<T, U>::raw_decoder(BufferSettings::new(FIRST, BATCH_BYTES))
+        ProstCodec::<T, U>::raw_decoder(BufferSettings::new(INITIAL_BUFFER_BYTES, BATCH_BYTES))
     }
 }

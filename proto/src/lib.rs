@@ -17,7 +17,7 @@ pub mod values;
 mod wording;
 
 /// Messages and services of `proto/rekindle/v1`.
-#[allow(missing_docs, unreachable_pub, clippy::pedantic)]
+#[allow(unreachable_pub, clippy::pedantic)]
 pub mod v1 {
     tonic::include_proto!("rekindle.v1");
 

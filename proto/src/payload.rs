@@ -18,12 +18,12 @@ use crate::v1;
 pub struct Format {
     what: &'static str,
     version: u8,
-    place: Place,
+    medium: Medium,
 }
 
-/// Where bytes of a format are met, which decides what to do about another version.
+/// Where a format is used, which decides the remedy for a version mismatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Medium {
     /// Between two processes that run now.
     Wire,
     /// In a data folder.
@@ -32,12 +32,12 @@ pub enum Place {
     File,
 }
 
-impl Place {
-    fn way_out(self) -> &'static str {
+impl Medium {
+    fn remedy(self) -> &'static str {
         match self {
-            Place::Wire => "run the same release at both ends",
-            Place::Disk => "start this directory with the release that wrote it",
-            Place::File => "use the release that wrote it",
+            Medium::Wire => "run the same release at both ends",
+            Medium::Disk => "start this directory with the release that wrote it",
+            Medium::File => "use the release that wrote it",
         }
     }
 }
@@ -59,7 +59,7 @@ pub enum PayloadError {
         what: &'static str,
     },
     /// From another release.
-    #[error("the {} has format version {found}, this build reads version {}: {}", .format.what, .format.version, .format.place.way_out())]
+    #[error("the {} has format version {found}, this build reads version {}: {}", .format.what, .format.version, .format.medium.remedy())]
     Version {
         /// What should have been there.
         format: Format,
@@ -79,17 +79,17 @@ pub enum PayloadError {
 impl Format {
     /// A format between processes; `what` names its values in errors.
     pub const fn wire(what: &'static str, version: u8) -> Self {
-        Format { what, version, place: Place::Wire }
+        Format { what, version, medium: Medium::Wire }
     }
 
     /// A format in data folders; `what` names its values in errors.
     pub const fn disk(what: &'static str, version: u8) -> Self {
-        Format { what, version, place: Place::Disk }
+        Format { what, version, medium: Medium::Disk }
     }
 
     /// A format of files that people keep; `what` names its values in errors.
     pub const fn file(what: &'static str, version: u8) -> Self {
-        Format { what, version, place: Place::File }
+        Format { what, version, medium: Medium::File }
     }
 
     /// The version that this build writes, and the only one that it reads.

@@ -43,14 +43,14 @@ pub const VALUE_UNAVAILABLE: &str = "VALUE_UNAVAILABLE";
 /// Metadata of an answer that comes from the log: the index of its entry.
 pub const REVISION: &str = "rekindle-revision";
 
-/// Characters of what is said of a refused request.
-const LONGEST_MESSAGE: usize = 1_000;
+/// Maximum length of the message of a rejected request.
+const MAX_MESSAGE_CHARS: usize = 1_000;
 const LEADER_ID: &str = "leader_id";
 const LEADER_ENDPOINT: &str = "leader_endpoint";
 /// About one heartbeat: an election takes a few of them.
-const RETRY_NOT_LEADER: Duration = Duration::from_millis(25);
-const RETRY_FULL: Duration = Duration::from_secs(1);
-const RETRY_OVERLOADED: Duration = Duration::from_millis(100);
+const NOT_LEADER_RETRY_DELAY: Duration = Duration::from_millis(25);
+const FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
+const OVERLOADED_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Where the leader is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -178,15 +178,15 @@ impl RequestError {
     fn retry_after(&self) -> Option<Duration> {
         match self {
             RequestError::Rejected(Rejection::App(Refusal::QueueFull(_)))
-            | RequestError::Unfit { reason: HISTORY_FULL, .. } => Some(RETRY_FULL),
+            | RequestError::Unfit { reason: HISTORY_FULL, .. } => Some(FULL_RETRY_DELAY),
             RequestError::Rejected(_)
             | RequestError::Invalid { .. }
             | RequestError::Unfit { .. }
             | RequestError::Unauthenticated { .. }
             | RequestError::Forbidden { .. } => None,
-            RequestError::NotLeader { .. } | RequestError::OutcomeUnknown { .. } => Some(RETRY_NOT_LEADER),
+            RequestError::NotLeader { .. } | RequestError::OutcomeUnknown { .. } => Some(NOT_LEADER_RETRY_DELAY),
             RequestError::Overloaded { .. } | RequestError::DiskFull { .. } | RequestError::RateLimited { .. } => {
-                Some(RETRY_OVERLOADED)
+                Some(OVERLOADED_RETRY_DELAY)
             }
         }
     }
@@ -203,7 +203,7 @@ impl RequestError {
         let longest = match self {
             // Findings of the front end, which bounds them itself.
             RequestError::Invalid { reason: "PROTOCOL", .. } => usize::MAX,
-            _ => LONGEST_MESSAGE,
+            _ => MAX_MESSAGE_CHARS,
         };
         printable::lines(&self.to_string(), longest)
     }
@@ -258,10 +258,10 @@ pub fn rejection_code(rejection: &Rejection) -> (Code, &'static str) {
         Rejection::StaleGeneration { .. } => (Code::FailedPrecondition, "STALE_GENERATION"),
         Rejection::StaleOrder { .. } => (Code::FailedPrecondition, "STALE_ORDER"),
         Rejection::BeingReplaced { .. } => (Code::FailedPrecondition, "BEING_REPLACED"),
-        Rejection::SessionLives(_) => (Code::FailedPrecondition, "SESSION_LIVES"),
+        Rejection::SessionNotEnded(_) => (Code::FailedPrecondition, "SESSION_LIVES"),
         Rejection::ProtocolInUse { .. } => (Code::FailedPrecondition, "PROTOCOL_IN_USE"),
         Rejection::NotPaused(_) => (Code::FailedPrecondition, "NOT_PAUSED"),
-        Rejection::NowhereElse { .. } => (Code::FailedPrecondition, "NOWHERE_ELSE"),
+        Rejection::NoOtherAgent { .. } => (Code::FailedPrecondition, "NOWHERE_ELSE"),
         Rejection::Recovering(_) => (Code::FailedPrecondition, RECOVERING),
         Rejection::TokenExists(_) => (Code::AlreadyExists, "TOKEN_EXISTS"),
         Rejection::Early { .. } => (Code::FailedPrecondition, "EARLY"),
@@ -385,10 +385,10 @@ mod tests {
         assert_eq!(error.to_refusal().leader_endpoint, "10.0.0.2:7001");
         assert_eq!(
             verdict(&Status::from(error)),
-            Verdict::NotLeader { endpoint: Some("10.0.0.2:7001".into()), retry_after: RETRY_NOT_LEADER }
+            Verdict::NotLeader { endpoint: Some("10.0.0.2:7001".into()), retry_after: NOT_LEADER_RETRY_DELAY }
         );
         let nobody = Status::from(RequestError::NotLeader { leader: None });
-        assert_eq!(verdict(&nobody), Verdict::NotLeader { endpoint: None, retry_after: RETRY_NOT_LEADER });
+        assert_eq!(verdict(&nobody), Verdict::NotLeader { endpoint: None, retry_after: NOT_LEADER_RETRY_DELAY });
     }
 
     #[test]

@@ -13,9 +13,8 @@ use crate::payload::Format;
 use crate::v1::BatchPiece;
 
 const MESSAGE: Format = Format::wire("message about large values", 1);
-const PIECE_BYTES: usize = 256 << 10;
-/// Names in one message.
-pub const NAMES: usize = 16_384;
+const CHUNK_BYTES: usize = 256 << 10;
+pub const MAX_NAMES_PER_MESSAGE: usize = 16_384;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ToStore {
@@ -49,8 +48,8 @@ pub enum FromStore {
 pub fn pieces<T: Serialize>(mut messages: mpsc::Receiver<(T, Bytes)>) -> impl Stream<Item = BatchPiece> {
     stream::poll_fn(move |context| messages.poll_recv(context)).flat_map(|(message, body)| {
         let head = BatchPiece { data: MESSAGE.encode(&message).into(), more: !body.is_empty() };
-        let rest = (0..body.len()).step_by(PIECE_BYTES).map(move |start| {
-            let end = body.len().min(start + PIECE_BYTES);
+        let rest = (0..body.len()).step_by(CHUNK_BYTES).map(move |start| {
+            let end = body.len().min(start + CHUNK_BYTES);
             BatchPiece { data: body.slice(start..end), more: end < body.len() }
         });
         stream::iter([head].into_iter().chain(rest))

@@ -5,8 +5,6 @@
 //! included; `compile` loads, checks for fair choices and projects every role. Goals: the fixed shapes below 1 s, a
 //! sequence of 100,000 interactions below 2 s.
 
-#![allow(missing_docs, reason = "the names are what is printed")]
-
 use divan::{AllocProfiler, Bencher};
 use rekindle_protocol::{CheckOptions, Program};
 

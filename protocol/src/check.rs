@@ -33,17 +33,17 @@ use crate::local::minimise::minimise;
 use crate::local::project::{Presence, project};
 use crate::network::Network;
 use crate::program::{Dialect, Program, ProtocolId};
-use implementability::{Answer, Implementability};
+use implementability::{Decision, Implementability};
 use unused::Participation;
-use wording::Wording;
+use wording::FindingFormatter;
 
-/// How many states all machines together have for it to be worth while to make them smaller first.
-const LARGE: usize = 2_000;
+/// Total number of states, over all machines, from which minimising them first pays off.
+const MINIMISE_THRESHOLD_STATES: usize = 2_000;
 
 type Stage = fn(&Program, &Global) -> Vec<Diagnostic>;
 
-/// What a protocol needs in order to run.
-const RUNNING: CheckOptions = CheckOptions { fair: true, complete: true };
+/// The checks that a protocol must pass in order to run.
+const RUNTIME_CHECKS: CheckOptions = CheckOptions { fair: true, complete: true };
 
 /// What to check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -149,7 +149,7 @@ impl Program {
         let known = sizing.all_known(self, std::slice::from_ref(self.protocol(id))).map_err(|finding| vec![finding]);
         known
             .and_then(|()| none(Participation::of(self).check(self, id)))
-            .and_then(|()| self.checked((id, sizing), &mut CallBudget::default(), RUNNING))
+            .and_then(|()| self.checked((id, sizing), &mut CallBudget::default(), RUNTIME_CHECKS))
             .map_err(|findings| self.report(findings).errors())
     }
 
@@ -158,7 +158,7 @@ impl Program {
         let machines = match (valid.machines.take(), valid.method) {
             (Some(machines), _) => Ok(machines),
             (None, Method::Projection) if !valid.global.handles_crashes() => self.projected(&valid.global),
-            (None, _) => self.check_global(&valid.global, RUNNING).map(|(machines, _)| machines),
+            (None, _) => self.check_global(&valid.global, RUNTIME_CHECKS).map(|(machines, _)| machines),
         };
         machines.map_err(|findings| self.report(self.concise(&valid.global, findings)).errors())
     }
@@ -205,9 +205,9 @@ impl Program {
         budget: &mut CallBudget,
         options: CheckOptions,
     ) -> Result<Valid, Vec<Diagnostic>> {
-        self.if_wanted()?;
+        self.ensure_not_cancelled()?;
         let global = inline::expand(self, id, sizing, budget).map_err(|finding| vec![finding])?;
-        self.if_wanted()?;
+        self.ensure_not_cancelled()?;
         let checked = if global.is_extended() {
             let connects = global.uses(Feature::Connections) || global.uses(Feature::Wrap);
             self.composed((id, sizing), &global, budget, options)
@@ -224,7 +224,7 @@ impl Program {
     /// Without findings that follow from others, or that repeat one for another member of a family.
     pub(crate) fn concise(&self, global: &Global, mut findings: Vec<Diagnostic>) -> Vec<Diagnostic> {
         if self.dialect() == Dialect::Lenient {
-            one_for_each_cause(&mut findings);
+            drop_secondary_findings(&mut findings);
         }
         if global.uses(Feature::Family) {
             let mut known = HashSet::new();
@@ -238,20 +238,20 @@ impl Program {
         let rest: [Stage; 3] = [|_, global| connections::check(global), crashes::check, par::check];
         if let Err(findings) = untold {
             let others = rest.iter().any(|stage| !stage(self, global).is_empty());
-            return if others { Err(findings) } else { self.implemented_outright(global, findings, options) };
+            return if others { Err(findings) } else { self.implemented_without_projection(global, findings, options) };
         }
         for stage in rest {
-            self.if_wanted()?;
+            self.ensure_not_cancelled()?;
             none(stage(self, global))?;
         }
         let locals = match self.projected(global) {
             Err(findings) if findings.iter().all(|finding| finding.code == Code::Unreachable) => {
-                return self.implemented_outright(global, findings, options);
+                return self.implemented_without_projection(global, findings, options);
             }
             projected => projected?,
         };
         none(payloads::check(self, global, &locals))?;
-        self.if_wanted()?;
+        self.ensure_not_cancelled()?;
         let findings = match self.behaviour(global, &locals, options) {
             Ok(()) => return Ok((locals, Method::Projection)),
             Err(findings) => findings,
@@ -290,9 +290,9 @@ impl Program {
         let mut locals = Vec::with_capacity(global.roles.len());
         let mut too_large = Vec::new();
         for role in global.role_ids() {
-            self.if_wanted()?;
+            self.ensure_not_cancelled()?;
             let presence = Presence::of(global, role);
-            sequences.look(global, &presence);
+            sequences.inspect(global, &presence);
             match project(&presence) {
                 Ok(local) => locals.push(local),
                 Err(_) => too_large.push(Self::too_many_states(global, role)),
@@ -305,7 +305,7 @@ impl Program {
 
     /// Safety and progress of the machines together.
     fn behaviour(&self, global: &Global, locals: &[Local], options: CheckOptions) -> Result<(), Vec<Diagnostic>> {
-        none(safety::check(self, global, &alike(locals)))?;
+        none(safety::check(self, global, &minimise_if_large(locals)))?;
         none(par::unproved(global))?;
         self.order_of_senders(global, locals)?;
         self.worst_case(global, locals, options)
@@ -314,26 +314,30 @@ impl Program {
     /// A role that hears from several in one state takes what comes first, which says nothing of what others have sent before. Channels
     /// that hold one message, as those of [`safety`], do not show that: the complete check does.
     fn order_of_senders(&self, global: &Global, locals: &[Local]) -> Result<(), Vec<Diagnostic>> {
-        let hears_several = |role: &Role| {
+        let receives_from_several = |role: &Role| {
             let local = &locals[usize::from(*role)];
-            local.states.iter().any(|state| state.choices.is_empty() && state.hears_several())
+            local.states.iter().any(|state| state.choices.is_empty() && state.receives_from_several())
         };
-        let first = global.role_ids().find(hears_several);
+        let first = global.role_ids().find(receives_from_several);
         let Some(role) = first.filter(|_| self.dialect() == Dialect::Lenient && !global.uses(Feature::Par)) else {
             return Ok(());
         };
         let Some(check) = Implementability::of(self, global) else {
             // For crashes it is not defined, and whoever has crashed says nothing more.
-            return if global.uses(Feature::Crash) { Ok(()) } else { Err(vec![Self::overtaken(global, role)]) };
+            return if global.uses(Feature::Crash) {
+                Ok(())
+            } else {
+                Err(vec![Self::message_race_error(global, role)])
+            };
         };
         match check.answer() {
-            Answer::Implementable(_) => Ok(()),
-            Answer::Not => Err(vec![Self::overtaken(global, role)]),
-            Answer::Undecided(role) => Err(vec![self.undecided(global, role)]),
+            Decision::Implementable(_) => Ok(()),
+            Decision::Not => Err(vec![Self::message_race_error(global, role)]),
+            Decision::Undecided(role) => Err(vec![self.undecided(global, role)]),
         }
     }
 
-    fn overtaken(global: &Global, role: Role) -> Diagnostic {
+    fn message_race_error(global: &Global, role: Role) -> Diagnostic {
         let (text, span) = (global.role_name(role), global.roles[usize::from(role)].span);
         let message =
             format!("`{text}` may receive the end of one branch before messages that were sent to it earlier");
@@ -355,8 +359,8 @@ impl Program {
         mut findings: Vec<Diagnostic>,
         options: CheckOptions,
     ) -> Result<(Vec<Local>, Method), Vec<Diagnostic>> {
-        self.if_wanted()?;
-        if !findings.iter().any(|finding| finding.code.is_of_safety()) {
+        self.ensure_not_cancelled()?;
+        if !findings.iter().any(|finding| finding.code.is_safety_finding()) {
             return Err(findings);
         }
         let Some(check) = Implementability::of(self, global) else { return Err(findings) };
@@ -365,7 +369,7 @@ impl Program {
             return Err(findings);
         }
         match check.answer() {
-            Answer::Implementable(knowledge) => {
+            Decision::Implementable(knowledge) => {
                 let machines = implementability::machines(&knowledge);
                 none(payloads::check(self, global, &machines))?;
                 // Who is left waiting at the end is so in the projections too, and those have been looked at.
@@ -377,23 +381,23 @@ impl Program {
                 self.worst_case(global, &machines, options)?;
                 Ok((machines, Method::Implementability))
             }
-            Answer::Not => Err(findings),
-            Answer::Undecided(role) => {
+            Decision::Not => Err(findings),
+            Decision::Undecided(role) => {
                 findings.push(self.undecided(global, role));
                 Err(findings)
             }
         }
     }
 
-    /// Asks the complete check, if that is wanted, about a protocol that need not be projected for it; `findings` say what
-    /// stands in the way of projection.
-    fn implemented_outright(
+    /// Runs the complete check, if it is enabled, on a protocol that need not be projected for it. `findings` are the
+    /// errors that prevent projection.
+    fn implemented_without_projection(
         &self,
         global: &Global,
         mut findings: Vec<Diagnostic>,
         options: CheckOptions,
     ) -> Result<(Vec<Local>, Method), Vec<Diagnostic>> {
-        self.if_wanted()?;
+        self.ensure_not_cancelled()?;
         if !options.complete {
             return Err(findings);
         }
@@ -401,15 +405,15 @@ impl Program {
             return Err(findings);
         };
         match check.answer() {
-            Answer::Implementable(knowledge) => {
+            Decision::Implementable(knowledge) => {
                 let machines = implementability::machines(&knowledge);
                 none(payloads::check(self, global, &machines))?;
                 none(check.unfinished(&knowledge))?;
                 self.worst_case(global, &machines, options)?;
                 Ok((machines, Method::Implementability))
             }
-            Answer::Not => Err(findings),
-            Answer::Undecided(role) => {
+            Decision::Not => Err(findings),
+            Decision::Undecided(role) => {
                 findings.push(self.undecided(global, role));
                 Err(findings)
             }
@@ -420,7 +424,7 @@ impl Program {
     fn undecided(&self, global: &Global, role: Role) -> Diagnostic {
         let bound = implementability::MAX_STEPS;
         let role = global.role_name(role);
-        Wording { program: self, global }
+        FindingFormatter { program: self, global }
             .not_proved(&format!("more than {bound} steps to determine what `{role}` may know"))
     }
 
@@ -437,15 +441,19 @@ impl Program {
     }
 }
 
-/// Machines with what behaves alike made one state, where they are large: calls with permuted roles repeat themselves. In
-/// small ones each state keeps its own place in the text.
-fn alike(locals: &[Local]) -> Cow<'_, [Local]> {
+/// Minimises the machines if they are large, because calls with permuted roles repeat states. In small machines each
+/// state keeps its own source location.
+fn minimise_if_large(locals: &[Local]) -> Cow<'_, [Local]> {
     let states: usize = locals.iter().map(|local| local.states.len()).sum();
-    if states < LARGE { Cow::Borrowed(locals) } else { Cow::Owned(locals.iter().map(minimise).collect()) }
+    if states < MINIMISE_THRESHOLD_STATES {
+        Cow::Borrowed(locals)
+    } else {
+        Cow::Owned(locals.iter().map(minimise).collect())
+    }
 }
 
-/// Where messages go astray, or roles wait for each other, somebody waits for ever: that is no cause of its own.
-fn one_for_each_cause(findings: &mut Vec<Diagnostic>) {
+/// A misdelivered message or a deadlock also leaves some role waiting forever, which is not a separate cause.
+fn drop_secondary_findings(findings: &mut Vec<Diagnostic>) {
     let astray =
         |finding: &Diagnostic| matches!(finding.code, Code::StuckMessage | Code::OrphanMessage | Code::Deadlock);
     if findings.iter().any(astray) {

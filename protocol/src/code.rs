@@ -227,8 +227,8 @@ impl Code {
         }
     }
 
-    /// Whether the machines of the roles go wrong together, or were not looked at to the end: others may do.
-    pub(crate) fn is_of_safety(self) -> bool {
+    /// Whether the roles' machines are unsafe together, or were not fully explored. Other machines may still be safe.
+    pub(crate) fn is_safety_finding(self) -> bool {
         matches!(
             self,
             Code::StuckMessage | Code::Deadlock | Code::OrphanMessage | Code::UnfinishedRole | Code::NotProved

@@ -19,7 +19,8 @@ use crate::program::{Program, ProtocolId};
 /// How many states the interleaved lanes of one role may have in an image, estimated from their messages.
 const MAX_INTERLEAVED: usize = 20_000;
 
-const USE_AN_APP: &str = "only an app can run this protocol; `rekindle run` and `deploy` run a deployment file as one";
+const USE_AN_APP_HINT: &str =
+    "only an app can run this protocol; `rekindle run` and `deploy` run a deployment file as one";
 const NO_TABLE: &str = "a protocol with `crash` branches, `reliable` roles or on-demand roles has no recovery table";
 const APPS_REPLAY: &str = "it runs as an app, where a crash restarts only the crashed role";
 
@@ -161,7 +162,7 @@ fn only_for_apps(feature: Feature) -> Option<Refusal> {
         Feature::OnDemand => "on-demand roles",
         _ => return None,
     };
-    Some((format!("the runtime cannot execute {what}"), USE_AN_APP))
+    Some((format!("the runtime cannot execute {what}"), USE_AN_APP_HINT))
 }
 
 /// Refuses a `par` whose interleavings, which an image spells out, are too many.
@@ -181,5 +182,5 @@ fn too_many_lanes(global: &Global) -> Option<Diagnostic> {
     let ((par, role), parts) = crowded.min()?;
     let (name, count) = (global.role_name(role), parts.len());
     let message = format!("the runtime cannot execute a `par` with {count} lanes for `{name}`");
-    Some(Diagnostic::new(Code::NotRunnable, global.node(par).span, message).hint(USE_AN_APP))
+    Some(Diagnostic::new(Code::NotRunnable, global.node(par).span, message).hint(USE_AN_APP_HINT))
 }

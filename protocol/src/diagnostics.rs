@@ -16,7 +16,7 @@ use std::fmt::{self, Write as _};
 use serde::Serialize;
 
 use crate::code::Code;
-use place::Places;
+use place::SourceMap;
 
 mod place;
 
@@ -212,7 +212,7 @@ impl Report {
 
     /// The findings that are shown, with file, line and column, for JSON.
     pub fn located(&self) -> Vec<Located> {
-        let places = Places::of(&self.sources);
+        let places = SourceMap::of(&self.sources);
         self.diagnostics
             .iter()
             .take(MAX_SHOWN)
@@ -235,7 +235,7 @@ impl Report {
     /// The findings that are shown as text for people, one after another with an empty line between; then how many more
     /// there are.
     pub fn render(&self, colour: Colour) -> String {
-        let places = Places::of(&self.sources);
+        let places = SourceMap::of(&self.sources);
         let mut out = String::new();
         for (index, finding) in self.diagnostics.iter().take(MAX_SHOWN).enumerate() {
             if index > 0 {
@@ -252,8 +252,8 @@ impl Report {
 }
 
 impl Diagnostic {
-    fn render(&self, out: &mut String, places: &Places<'_>, colour: Colour) {
-        let paint = Paint { on: colour == Colour::On };
+    fn render(&self, out: &mut String, places: &SourceMap<'_>, colour: Colour) {
+        let styler = Styler { on: colour == Colour::On };
         let place = places.place(self.span);
         let number = place.line.to_string();
         let margin = " ".repeat(number.len() + 2);
@@ -262,7 +262,7 @@ impl Diagnostic {
             Severity::Warning => "1;33",
             Severity::Note => "1;36",
         };
-        let (own, blue, bold, reset) = (paint.code(own), paint.code("1;34"), paint.code("1"), paint.code("0"));
+        let (own, blue, bold, reset) = (styler.code(own), styler.code("1;34"), styler.code("1"), styler.code("0"));
         let (severity, code) = (self.severity.as_str(), self.code.as_str());
         let _ = writeln!(out, "{own}{severity}[{code}]{reset}{bold}: {}{reset}", self.message);
         let arrow = " ".repeat(number.len() + 1);
@@ -287,11 +287,11 @@ impl fmt::Display for Report {
 
 impl std::error::Error for Report {}
 
-struct Paint {
+struct Styler {
     on: bool,
 }
 
-impl Paint {
+impl Styler {
     fn code(&self, code: &str) -> String {
         if self.on { format!("\u{1b}[{code}m") } else { String::new() }
     }

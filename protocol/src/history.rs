@@ -92,7 +92,7 @@ impl History {
     pub fn at(&self, machine: &Machine, position: u64) -> Result<Base, u64> {
         let mut place = self.base.clone();
         let known = usize::try_from(position.saturating_sub(place.position)).unwrap_or(usize::MAX);
-        place.go_on(machine, &self.steps[..known.min(self.steps.len())], &self.raised)?;
+        place.append_steps(machine, &self.steps[..known.min(self.steps.len())], &self.raised)?;
         Ok(place)
     }
 
@@ -116,9 +116,9 @@ impl Base {
             && counts.iter().all(|counts| counts.is_sound() && counts.iter().all(|(_, count)| count <= MAX_POSITION))
     }
 
-    /// Adds events that come after it, with the border numbers that were taken over among them. The error is the position of
-    /// the first step that is no edge of the machine.
-    pub fn go_on(&mut self, machine: &Machine, steps: &[u16], raised: &[(u64, u64)]) -> Result<(), u64> {
+    /// Appends later events, with the border numbers adopted among them. The error is the position of the first step
+    /// that is not an edge of the machine.
+    pub fn append_steps(&mut self, machine: &Machine, steps: &[u16], raised: &[(u64, u64)]) -> Result<(), u64> {
         let mut raised = raised[raised.partition_point(|(before, _)| *before < self.position)..].iter().peekable();
         for step in steps {
             let state = machine.state(self.state.unwrap_or(machine.initial));

@@ -147,16 +147,16 @@ impl Machine {
 
     /// Whether it can go round.
     pub fn has_loop(&self) -> bool {
-        self.goes_round(|_| false)
+        self.has_cycle(|_| false)
     }
 
     /// Whether it can go round without ever passing a border.
     pub fn has_loop_without_border(&self) -> bool {
-        self.goes_round(|state| state.border)
+        self.has_cycle(|state| state.border)
     }
 
-    /// Whether not every state is taken away if one does so, again and again, with those that lead nowhere, or lead `out`.
-    fn goes_round(&self, out: impl Fn(&State) -> bool) -> bool {
+    /// Whether any state remains after repeatedly removing those that lead nowhere, or only to states that are `out`.
+    fn has_cycle(&self, out: impl Fn(&State) -> bool) -> bool {
         let edges = |state: &State| if out(state) { 0 } else { state.edges.len() };
         let mut waiting: Vec<usize> = self.states.iter().map(edges).collect();
         let mut before = vec![Vec::new(); self.states.len()];

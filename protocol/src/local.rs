@@ -53,8 +53,8 @@ impl<A> Default for LocalState<A> {
 }
 
 impl LocalState {
-    /// Whether it may hear from more than one role.
-    pub(crate) fn hears_several(&self) -> bool {
+    /// Whether it may receive from more than one role.
+    pub(crate) fn receives_from_several(&self) -> bool {
         let mut senders = self.moves.iter().filter(|step| step.act.kind == ActKind::Receive).map(|step| step.act.peer);
         let first = senders.next();
         senders.any(|sender| Some(sender) != first)

@@ -51,15 +51,15 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// Those that the simulation in `apps/tests` has to find.
-    pub const OF_APPLICATIONS: [Mutant; 3] =
+    /// The mutants that the simulation in `apps/tests` must detect.
+    pub const APPLICATION_MUTANTS: [Mutant; 3] =
         [Mutant::AbortedInstanceHeard, Mutant::TimerFiresTwice, Mutant::IdRunsTwice];
 
-    /// Those that it has to find with standbys and voting.
-    pub const OF_REPLICATION: [Mutant; 2] = [Mutant::StandbyActsEarly, Mutant::MinorityDelivered];
+    /// The mutants that it must detect with standbys and voting.
+    pub const REPLICATION_MUTANTS: [Mutant; 2] = [Mutant::StandbyActsEarly, Mutant::MinorityDelivered];
 
-    /// Those that its comparison of checkpoints with brute force has to find.
-    pub const OF_CHECKPOINTS: [Mutant; 3] =
+    /// The mutants that its comparison of checkpoints with brute force must detect.
+    pub const CHECKPOINT_MUTANTS: [Mutant; 3] =
         [Mutant::InTransitNotStored, Mutant::StoredDeletedEarly, Mutant::StoredNeverDeleted];
 
     /// All others.
@@ -79,36 +79,36 @@ impl Mutant {
         Mutant::NoCheckpointBeforeLimit,
     ];
 
-    /// Whether this fault is in.
+    /// Whether this fault is injected.
     #[cfg(not(feature = "mutants"))]
-    pub const fn is_in(self) -> bool {
+    pub const fn is_injected(self) -> bool {
         false
     }
 
     /// Whether this thread has this fault in.
     #[cfg(feature = "mutants")]
-    pub fn is_in(self) -> bool {
-        CHOSEN.get() == Some(self)
+    pub fn is_injected(self) -> bool {
+        ACTIVE_MUTANT.get() == Some(self)
     }
 
-    /// Puts this fault in on this thread, for good. `false` if this build can have none.
-    pub fn put_in(self) -> bool {
+    /// Injects this fault on the current thread, permanently. Returns `false` if this build does not support mutants.
+    pub fn inject(self) -> bool {
         #[cfg(feature = "mutants")]
-        CHOSEN.set(Some(self));
+        ACTIVE_MUTANT.set(Some(self));
         cfg!(feature = "mutants")
     }
 }
 
 #[cfg(feature = "mutants")]
 thread_local! {
-    static CHOSEN: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+    static ACTIVE_MUTANT: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
 /// Runs something on this thread with a fault in.
 #[cfg(feature = "mutants")]
 pub fn with<T>(mutant: Mutant, run: impl FnOnce() -> T) -> T {
-    CHOSEN.set(Some(mutant));
+    ACTIVE_MUTANT.set(Some(mutant));
     let outcome = run();
-    CHOSEN.set(None);
+    ACTIVE_MUTANT.set(None);
     outcome
 }

@@ -25,18 +25,18 @@ pub struct Program {
     dialect: Dialect,
     /// Warnings and notes about names.
     warnings: Vec<Diagnostic>,
-    demand: Demand,
+    should_continue: ContinueCheck,
     /// By the name of a family or of a size parameter.
     pub(crate) sizes: BTreeMap<String, u16>,
     /// The roles and families that are known to have code.
     pub(crate) roles_with_code: Vec<String>,
 }
 
-/// Whether somebody still waits for what is being found out.
+/// Returns whether the caller still needs the result of the running check.
 #[derive(Clone)]
-struct Demand(Arc<dyn Fn() -> bool + Send + Sync>);
+struct ContinueCheck(Arc<dyn Fn() -> bool + Send + Sync>);
 
-impl fmt::Debug for Demand {
+impl fmt::Debug for ContinueCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Demand")
     }
@@ -119,7 +119,7 @@ pub fn load_as(
         sources,
         dialect,
         warnings: Vec::new(),
-        demand: Demand(Arc::new(|| true)),
+        should_continue: ContinueCheck(Arc::new(|| true)),
         sizes: BTreeMap::new(),
         roles_with_code: Vec::new(),
     };
@@ -183,16 +183,16 @@ impl Program {
         self.report(self.warnings.clone())
     }
 
-    /// Asks `lasts` between the steps of every check from now on. Once it has said no, nothing more is looked at, and what
-    /// comes out means nothing.
+    /// Calls `lasts` between the steps of every later check. Once it returns `false`, checking stops and the result is
+    /// meaningless.
     #[must_use]
-    pub fn while_wanted(self, lasts: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Program { demand: Demand(Arc::new(lasts)), ..self }
+    pub fn with_continue_check(self, lasts: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Program { should_continue: ContinueCheck(Arc::new(lasts)), ..self }
     }
 
-    /// Goes on if somebody waits for it.
-    pub(crate) fn if_wanted(&self) -> Result<(), Vec<Diagnostic>> {
-        if (self.demand.0)() { Ok(()) } else { Err(Vec::new()) }
+    /// Fails if the caller no longer needs the result.
+    pub(crate) fn ensure_not_cancelled(&self) -> Result<(), Vec<Diagnostic>> {
+        if (self.should_continue.0)() { Ok(()) } else { Err(Vec::new()) }
     }
 
     pub(crate) fn dialect(&self) -> Dialect {

@@ -15,18 +15,18 @@ pub enum Source {
     File(PathBuf),
 }
 
-/// Why something is not saved.
+/// Why a checkpoint was not saved to the blob store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotSaved {
+pub enum SaveError {
     /// What the worker gave cannot be taken.
     Refused(String),
     /// The store cannot take it now.
     Failed(String),
 }
 
-/// What the blobs of a role are, when an order has said it.
+/// Which of a role's blobs are still needed, according to an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tidy {
+pub struct BlobCleanup {
     /// The process that the role is.
     pub incarnation: Incarnation,
     /// Its place on the stable line.

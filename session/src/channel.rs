@@ -1,7 +1,7 @@
 //! Messages between roles.
 //!
 //! A channel is an ordered pair of roles. Its sender's supervisor keeps an [`outbox::Outbox`], its receiver's supervisor
-//! an [`inbox::Inbox`]; messages are numbered from 1. Between supervisors they travel as [`message::Parcel`]s; between two
+//! an [`inbox::Inbox`]; messages are numbered from 1. Between supervisors they travel as [`message::RoutedMessage`]s; between two
 //! roles of one agent they are handed over directly.
 
 pub(crate) mod digest;

@@ -23,11 +23,11 @@ mod session;
 pub mod store;
 pub mod worker_api;
 
-pub use blobs::{NotSaved, Source, Tidy};
-pub use channel::message::{Acknowledgement, Message, Parcel};
+pub use blobs::{BlobCleanup, SaveError, Source};
+pub use channel::message::{Acknowledgement, Message, RoutedMessage};
 pub use channel::outbox::{LOCAL, Route};
 pub use faults::CrashAt;
 pub use limits::Limits;
 pub use role::recent::RoleEvent;
 pub use role::{Exit, Published};
-pub use session::{Effect, Lacking, Launch, Report, RoleNow, Session, Setup, Wanted, Wire};
+pub use session::{ArrivingRole, Effect, Launch, ReplyHandling, Report, RoleStatus, Session, Setup, Wire};

@@ -27,7 +27,7 @@ use rekindle_statemachine::command::{FailureCause, Hold};
 use rekindle_statemachine::ids::Incarnation;
 use serde_json::value::RawValue;
 
-use crate::blobs::Tidy;
+use crate::blobs::BlobCleanup;
 use crate::channel::digest::Digests;
 use crate::channel::inbox::Inbox;
 use crate::channel::message::Message;
@@ -40,10 +40,10 @@ use outputs::Outputs;
 use replay::Replay;
 use steps::Steps;
 
-/// A program that loads before it says its first word may take so many times as long as for any other.
-const LOADING: u32 = 10;
-/// How long a process may take to end after its last event, before somebody is told.
-const LINGERS: Duration = Duration::from_secs(10);
+/// Multiplies the stall timeout until a process writes its first line, because it may still be loading.
+const STARTUP_TIMEOUT_FACTOR: u32 = 10;
+/// How long a process may run after its last event before a warning is logged.
+const EXIT_WARNING_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) struct Role {
@@ -57,7 +57,7 @@ pub(crate) struct Role {
     pub(crate) reached: bool,
     /// Lines that are read and not done, each with its length.
     pub(crate) lines: VecDeque<(WorkerLine, usize)>,
-    pub(crate) said: Said,
+    pub(crate) stdout: StdoutState,
     /// What its front line waits for.
     pub(crate) wait: Option<Wait>,
     pub(crate) departure: Departure,
@@ -76,25 +76,25 @@ pub(crate) struct Role {
     pub(crate) checkpoints: Checkpoints,
     /// Blobs that its process has saved.
     pub(crate) blobs: u64,
-    /// What was last said of its blobs.
-    pub(crate) tidied: Option<Tidy>,
+    /// The last blob cleanup that was requested for the role.
+    pub(crate) last_cleanup: Option<BlobCleanup>,
     /// Of which limits it was warned.
     pub(crate) warned: Warned,
     pub(crate) borders: Borders,
     pub(crate) steps: Steps,
     pub(crate) outputs: Outputs,
     /// The end of what its process wrote to its standard error, once it has ended.
-    pub(crate) last_words: String,
+    pub(crate) stderr_tail: String,
     /// What it has said of itself last, or a process before it.
     pub(crate) published: Option<Published>,
     /// What the cluster was told that it waits for, if that is not its own business.
     pub(crate) hold: Option<Hold>,
     /// Since when its front line waits.
     pub(crate) waits_since: Instant,
-    /// How long it may wait for others before the cluster is told.
-    pub(crate) patience: Duration,
-    /// Of whose messages the cluster was told then that there is no room for more.
-    pub(crate) told_full: Vec<RoleId>,
+    /// How long the role may wait for other roles before that is reported to the cluster.
+    pub(crate) report_delay: Duration,
+    /// The senders whose channels were reported to the cluster as full at that time.
+    pub(crate) reported_full: Vec<RoleId>,
     /// It has waited at a border for so long that it is to save its state meanwhile.
     pub(crate) rested: bool,
     /// When a role without state last looked for progress to report.
@@ -129,15 +129,15 @@ pub(crate) struct Pressure {
     pub(crate) refuses: bool,
 }
 
-/// What a process has written.
+/// What a process has written to its standard output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Said {
-    /// It may still load.
-    Nothing,
-    /// It has begun.
-    Something,
-    /// There will be no more lines.
-    All,
+pub(crate) enum StdoutState {
+    /// Nothing yet: the process may still be loading.
+    Empty,
+    /// At least one line.
+    Open,
+    /// The output is closed: no more lines follow.
+    Closed,
 }
 
 /// What a worker says of itself.
@@ -197,7 +197,7 @@ pub(crate) enum Wait {
     /// A `receive` for a message.
     Message,
     /// A `send` for room in its channel.
-    Room,
+    Capacity,
     /// A `send` for earlier messages of the session to be on disk.
     Disk,
     /// A `checkpoint` for earlier ones to be stored.
@@ -207,7 +207,7 @@ pub(crate) enum Wait {
     /// An event for the stable line: too much is known since.
     Stable,
     /// A `send` for the same: too many of its messages are kept.
-    Kept,
+    StoredSession,
     /// A `checkpoint` for the same: a failure would take too many saved states.
     Others,
     /// A `step` for the same: too much is remembered of what was done outside.
@@ -260,7 +260,7 @@ impl Role {
         let is_between = self.borders.saves_between(self.monitor.border()) && self.monitor.is_at_border();
         let counts = !is_between && position > self.monitor.history().base.position;
         let covers_outputs = data.is_some() && self.outputs.come_after(position);
-        let (sent, border, outputs) = (self.sent(), self.monitor.border(), self.outputs.given());
+        let (sent, border, outputs) = (self.sent(), self.monitor.border(), self.outputs.emitted());
         self.checkpoints.push(Checkpoint { position, sent, data, border, outputs, covers_outputs }, counts);
     }
 
@@ -278,7 +278,7 @@ impl Role {
     }
 
     /// When it has waited at a border for `rest`, if there is something that it has not saved.
-    pub(crate) fn rests_at(&self, rest: Duration, most_ahead: usize) -> Option<Instant> {
+    pub(crate) fn idle_checkpoint_at(&self, rest: Duration, most_ahead: usize) -> Option<Instant> {
         let waits = self.wait == Some(Wait::Message) && self.replay.is_none() && self.may_act() && !self.rested;
         (waits && self.could_save() && self.checkpoints.ahead() < most_ahead).then(|| self.waits_since + rest)
     }
@@ -361,31 +361,31 @@ impl Role {
         });
     }
 
-    /// How long its process may be silent.
-    pub(crate) fn patience(&self, timeout: Duration) -> Duration {
-        if self.said == Said::Nothing { timeout.saturating_mul(LOADING) } else { timeout }
+    /// How long its process may be silent. The timeout is longer while the process is loading.
+    pub(crate) fn silence_timeout(&self, timeout: Duration) -> Duration {
+        if self.stdout == StdoutState::Empty { timeout.saturating_mul(STARTUP_TIMEOUT_FACTOR) } else { timeout }
     }
 
-    /// Whether its process has nothing more to do than to end.
-    pub(crate) fn is_through(&self) -> bool {
+    /// Whether its process has completed its last event and only has to exit.
+    pub(crate) fn has_finished_events(&self) -> bool {
         self.replay.is_none() && self.monitor.is_final()
     }
 
-    /// When it is to be told that its process goes on though it is through.
-    pub(crate) fn lingers_at(&self) -> Option<Instant> {
-        let lingers = self.stage == Stage::Alive && !self.held && self.is_through() && !self.warned.lingers;
-        lingers.then(|| self.idle_since + LINGERS)
+    /// When to warn that its process is still running after its last event.
+    pub(crate) fn exit_warning_at(&self) -> Option<Instant> {
+        let lingers = self.stage == Stage::Alive && !self.held && self.has_finished_events() && !self.warned.lingers;
+        lingers.then(|| self.idle_since + EXIT_WARNING_DELAY)
     }
 
     /// When it is stuck, if it does no event until then.
     pub(crate) fn stalls_at(&self, timeout: Option<Duration>) -> Option<Instant> {
         let could_act = self.stage == Stage::Alive && self.may_act() && matches!(self.wait, None | Some(Wait::Reader));
-        timeout.filter(|_| could_act).map(|timeout| self.idle_since + self.patience(timeout))
+        timeout.filter(|_| could_act).map(|timeout| self.idle_since + self.silence_timeout(timeout))
     }
 
     /// Whether it can go on only once others have done something.
     pub(crate) fn waits_for_others(&self) -> bool {
-        let waits = matches!(self.wait, Some(Wait::Message | Wait::Room));
+        let waits = matches!(self.wait, Some(Wait::Message | Wait::Capacity));
         waits && self.may_act() && !self.held && self.replay.is_none()
     }
 
@@ -424,7 +424,8 @@ impl Role {
 
     /// Whether every message that it has sent is held by its receiver's supervisor.
     pub(crate) fn all_held(&self) -> bool {
-        Mutant::AcknowledgedBeforeHeld.is_in() || self.outboxes.values().all(|outbox| outbox.acked() >= outbox.sent())
+        Mutant::AcknowledgedBeforeHeld.is_injected()
+            || self.outboxes.values().all(|outbox| outbox.acked() >= outbox.sent())
     }
 
     /// The inbox from a peer.

@@ -36,25 +36,25 @@ use rekindle_statemachine::spec::SessionSpec;
 
 use self::config::Config;
 pub use self::config::Setup;
-pub use self::describe::RoleNow;
+pub use self::describe::RoleStatus;
 use self::disk::Disk;
 use self::effects::Effects;
-pub use self::effects::{Effect, Launch, Report, Wanted};
-pub use self::migrations::Lacking;
+pub use self::effects::{Effect, Launch, ReplyHandling, Report};
+pub use self::migrations::ArrivingRole;
 use self::migrations::Migrations;
 use self::processes::Processes;
 pub use self::router::Wire;
 use self::router::{Links, Router};
 use self::rules::{Roles, Scope};
-use crate::channel::message::{Acknowledgement, Parcel};
+use crate::channel::message::{Acknowledgement, RoutedMessage};
 use crate::faults::Faults;
 use crate::limits::Limits;
 use crate::role::recent::RoleEvent;
 use crate::role::{Published, Wait};
-use crate::store::Kept;
+use crate::store::StoredSession;
 
 /// The most events that [`Session::newest_events`] returns for all roles together.
-const NEWEST_EVENTS: usize = 4_096;
+const MAX_NEWEST_EVENTS: usize = 4_096;
 
 #[derive(Debug)]
 pub struct Session {
@@ -127,7 +127,7 @@ impl Session {
     }
 
     /// The state of each role that runs here.
-    pub fn describe(&self, now: Instant) -> Vec<RoleNow> {
+    pub fn describe(&self, now: Instant) -> Vec<RoleStatus> {
         let interruption = |id| match self.processes.finishing(id) {
             _ if self.suspended => Some("is frozen until its agent renews its lease"),
             finishing => finishing.and(Some("finishes a step before it rolls back")),
@@ -138,7 +138,7 @@ impl Session {
     /// The newest events of a role that no recovery has undone, oldest first.
     pub fn newest_events(&self, id: RoleId, most: usize) -> Vec<RoleEvent> {
         let role = self.roles.get(&id);
-        role.map_or_else(Vec::new, |role| role.monitor.newest_events(most.min(NEWEST_EVENTS / self.roles.len())))
+        role.map_or_else(Vec::new, |role| role.monitor.newest_events(most.min(MAX_NEWEST_EVENTS / self.roles.len())))
     }
 
     pub fn published(&self, id: RoleId) -> Option<&Published> {
@@ -150,13 +150,13 @@ impl Session {
         self.effects.take(&mut self.disk.ledger)
     }
 
-    /// Whether it needs [`Self::recall`] before its first order.
+    /// Whether it needs [`Self::load_stored`] before its first order.
     pub fn is_durable(&self) -> bool {
         self.config.durable
     }
 
-    /// Takes what an earlier process of this agent has left on disk.
-    pub fn recall(&mut self, kept: Kept) {
+    /// Takes the data that an earlier process of this agent stored on disk.
+    pub fn load_stored(&mut self, kept: StoredSession) {
         self.disk.kept = kept;
     }
 
@@ -180,7 +180,7 @@ impl Session {
 
     /// Transmits whatever can be transmitted now.
     pub fn pump(&mut self, wire: &mut impl Wire, now: Instant) {
-        while let Some((from, to)) = self.links.next_stirred() {
+        while let Some((from, to)) = self.links.next_dirty() {
             if self.router().pump(from, to, wire, now) {
                 self.settle(now);
             }
@@ -189,7 +189,7 @@ impl Session {
 
     /// Takes messages from another agent, and returns one acknowledgement per channel. It may be sent once the changes that were
     /// requested so far are on disk.
-    pub fn incoming(&mut self, parcels: Vec<Parcel>, now: Instant) -> Vec<Acknowledgement> {
+    pub fn incoming(&mut self, parcels: Vec<RoutedMessage>, now: Instant) -> Vec<Acknowledgement> {
         let channels = self.router().incoming(parcels);
         self.settle(now);
         let answer = |((from, to), (again, unknown))| {

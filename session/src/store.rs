@@ -1,15 +1,15 @@
 //! What is kept on disk of sessions with retention `durable`: the events and the messages of an agent's roles, from the
 //! stable line on.
 //!
-//! * [`Change`] is what a session asks to be kept, [`Kept`] what comes back after the agent was killed. What a change means
-//!   is said by [`Kept::apply`], which every disk is held against.
+//! * [`Change`] is what a session asks to be kept, [`StoredSession`] what comes back after the agent was killed. What a change means
+//!   is said by [`StoredSession::apply`], which every disk is held against.
 //! * `ledger` counts what is asked and what is on disk. Nothing that depends on a change leaves the agent before the change
 //!   is synced: no message, no acknowledgement, no report to the cluster. So whatever others know of a role, its disk knows.
 
 pub(crate) mod ledger;
 mod model;
 
-pub use ledger::Withheld;
+pub use ledger::PendingSync;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,16 +82,16 @@ pub enum Change {
 /// An event as [`History`] has it: the edge, and the border number that was taken over from its message.
 pub type Event = (u16, Option<u64>);
 
-/// What is kept of a session.
+/// The stored data of a session.
 #[derive(Clone, Debug, Default)]
-pub struct Kept {
+pub struct StoredSession {
     /// By role.
-    pub roles: BTreeMap<RoleId, KeptRole>,
+    pub roles: BTreeMap<RoleId, StoredRole>,
 }
 
-/// What is kept of a role.
+/// The stored data of a role.
 #[derive(Clone, Debug, Default)]
-pub struct KeptRole {
+pub struct StoredRole {
     /// Its process.
     pub incarnation: Incarnation,
     /// Where its known events begin.
@@ -105,7 +105,7 @@ pub struct KeptRole {
 /// Messages of one channel, by index.
 pub type Messages = BTreeMap<u64, Arc<Message>>;
 
-impl KeptRole {
+impl StoredRole {
     /// What the role has done, as far as this proves it.
     pub fn history(&self) -> History {
         let mut history = History { base: self.base.clone(), ..History::default() };

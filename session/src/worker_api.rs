@@ -11,16 +11,17 @@ use serde_json::value::RawValue;
 
 use rekindle_statemachine::printable;
 
-pub use self::cutter::LineCutter;
+pub use self::cutter::LineSplitter;
 
-/// Length of a word that is quoted; no word of the worker API is longer.
-const WORD: usize = 40;
+/// Maximum length of a word that an error quotes. No keyword of the worker API is longer.
+const MAX_QUOTED_CHARS: usize = 40;
 /// From this length on a line is not copied to get at what it holds.
 const LARGE_LINE_BYTES: usize = 64 << 10;
-/// With one of these a value in JSON may begin, which is not quoted. A text that holds one is quoted up to there.
-pub const STARTS_VALUE: [char; 3] = ['{', '[', '"'];
-/// What libraries write for numbers that JSON does not have.
-const NO_NUMBERS: [&str; 3] = ["NaN", "Infinity", "-Infinity"];
+/// The characters that may start a JSON value. Errors never quote such values, so quoted text ends before the first of
+/// these.
+pub const JSON_VALUE_STARTS: [char; 3] = ['{', '[', '"'];
+/// What libraries write for numbers that JSON cannot represent.
+const NON_JSON_NUMBERS: [&str; 3] = ["NaN", "Infinity", "-Infinity"];
 
 /// A line from a worker.
 #[derive(Clone, Debug)]
@@ -42,7 +43,7 @@ pub enum WorkerLine {
     /// The worker's state at this place.
     Checkpoint {
         /// The state, or where it is.
-        state: Offered,
+        state: OfferedState,
     },
     /// Asks whether to save its state at this border.
     Border,
@@ -85,7 +86,7 @@ pub enum WorkerLine {
     /// The worker gets on, though it has nothing to say.
     Alive,
     /// Not a line of the worker API.
-    Garbage(Garbage),
+    InvalidLine(InvalidLine),
     /// Longer than a line may be: nothing after it is understood.
     TooLong {
         /// How long one may be, in bytes.
@@ -93,24 +94,25 @@ pub enum WorkerLine {
     },
 }
 
-/// What is not understood.
+/// A line that is not valid in the worker API.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Garbage {
+pub struct InvalidLine {
     /// Why, in words. The cluster remembers it: nothing that the worker knows is in it, which may be a secret.
     pub what: String,
-    /// The text that something printed beside the protocol: for the log and the last words, where the role's secrets are hidden.
-    pub said: String,
+    /// Text that the process printed outside the protocol. It goes to the log and the stderr tail, where the role's
+    /// secrets are redacted.
+    pub stray_text: String,
 }
 
-impl<T: Into<String>> From<T> for Garbage {
+impl<T: Into<String>> From<T> for InvalidLine {
     fn from(what: T) -> Self {
-        Garbage { what: what.into(), said: String::new() }
+        InvalidLine { what: what.into(), stray_text: String::new() }
     }
 }
 
-/// How a worker gives its state.
+/// How a worker passes its checkpoint.
 #[derive(Clone, Debug)]
-pub enum Offered {
+pub enum OfferedState {
     /// In the line.
     Data(Box<RawValue>),
     /// As the path of a file that it has written.
@@ -144,15 +146,15 @@ struct Fields<'a> {
 }
 
 impl WorkerLine {
-    /// Reads one line, without its line break. Never fails: what is not understood becomes [`WorkerLine::Garbage`].
+    /// Reads one line, without its line break. Never fails: what is not understood becomes [`WorkerLine::InvalidLine`].
     pub fn parse(line: &[u8]) -> Self {
-        Self::understand(line, value).unwrap_or_else(WorkerLine::Garbage)
+        Self::parse_with(line, value).unwrap_or_else(WorkerLine::InvalidLine)
     }
 
-    /// The same for a line that nobody else needs: the value that it holds keeps the line's memory.
-    fn take_over(mut line: Vec<u8>) -> Self {
+    /// Like [`Self::parse`], but the value in the line reuses the line's allocation.
+    fn parse_owned(mut line: Vec<u8>) -> Self {
         let mut place = None;
-        let understood = Self::understand(&line, |value| {
+        let understood = Self::parse_with(&line, |value| {
             place = value.map(|value| {
                 let start = value.get().as_ptr().addr() - line.as_ptr().addr();
                 start..start + value.get().len()
@@ -162,9 +164,9 @@ impl WorkerLine {
         let mut parsed = match (understood, &place) {
             (Ok(parsed), Some(_)) => parsed,
             (Ok(parsed), None) => return parsed,
-            (Err(garbage), _) => return WorkerLine::Garbage(garbage),
+            (Err(garbage), _) => return WorkerLine::InvalidLine(garbage),
         };
-        let (WorkerLine::Send { payload: held, .. } | WorkerLine::Checkpoint { state: Offered::Data(held) }) =
+        let (WorkerLine::Send { payload: held, .. } | WorkerLine::Checkpoint { state: OfferedState::Data(held) }) =
             &mut parsed
         else {
             return parsed;
@@ -178,16 +180,16 @@ impl WorkerLine {
             .and_then(|text| RawValue::from_string(text).map_err(|error| error.to_string()))
         {
             Ok(value) => *held = value,
-            Err(what) => return WorkerLine::Garbage(what.into()),
+            Err(what) => return WorkerLine::InvalidLine(what.into()),
         }
         parsed
     }
 
     /// `own` takes the one value that a line may hold.
-    fn understand(line: &[u8], own: impl FnOnce(Option<&RawValue>) -> Box<RawValue>) -> Result<Self, Garbage> {
+    fn parse_with(line: &[u8], own: impl FnOnce(Option<&RawValue>) -> Box<RawValue>) -> Result<Self, InvalidLine> {
         if line.iter().find(|byte| !byte.is_ascii_whitespace()) != Some(&b'{') {
             let what = "a line on standard output that is not a JSON object (print to standard error)".to_owned();
-            return Err(Garbage { what, said: stray(line) });
+            return Err(InvalidLine { what, stray_text: stray(line) });
         }
         let fields: Fields<'_> = serde_json::from_slice(line).map_err(|error| {
             let length = line.len();
@@ -205,8 +207,10 @@ impl WorkerLine {
             }
             "checkpoint" => match (fields.data, fields.path) {
                 (Some(_), Some(_)) => Err("a checkpoint with `data` and with `path`".into()),
-                (_, Some(path)) => Ok(WorkerLine::Checkpoint { state: Offered::File(string("path", Some(path))?) }),
-                (data, None) => Ok(WorkerLine::Checkpoint { state: Offered::Data(own(data)) }),
+                (_, Some(path)) => {
+                    Ok(WorkerLine::Checkpoint { state: OfferedState::File(string("path", Some(path))?) })
+                }
+                (data, None) => Ok(WorkerLine::Checkpoint { state: OfferedState::Data(own(data)) }),
             },
             "border" => Ok(WorkerLine::Border),
             "step" => {
@@ -221,7 +225,7 @@ impl WorkerLine {
             "publish" => Ok(WorkerLine::Publish { data: value(fields.data) }),
             "log" => Ok(WorkerLine::Log { text: words(fields.text)? }),
             "alive" => Ok(WorkerLine::Alive),
-            other => Err(format!("a line of unknown type `{}`", printable::excerpt(other, WORD)).into()),
+            other => Err(format!("a line of unknown type `{}`", printable::excerpt(other, MAX_QUOTED_CHARS)).into()),
         }
     }
 }
@@ -244,7 +248,7 @@ fn value(field: Option<&RawValue>) -> Box<RawValue> {
 /// The text that something printed beside the protocol; nothing of what may be a value in JSON.
 fn stray(line: &[u8]) -> String {
     let text = String::from_utf8_lossy(line);
-    let text = text.split(STARTS_VALUE).next().unwrap_or_default().trim();
+    let text = text.split(JSON_VALUE_STARTS).next().unwrap_or_default().trim();
     let is_number = text.starts_with(|char: char| char == '-' || char.is_ascii_digit());
     if is_number { String::new() } else { text.to_owned() }
 }
@@ -254,7 +258,7 @@ fn no_number(line: &[u8], column: usize) -> String {
     // The error may stand at the first letter, or at the one after it where two are alike to begin with.
     let starts = column.saturating_sub(2)..column.saturating_add(1).min(line.len());
     let found =
-        starts.filter_map(|start| NO_NUMBERS.into_iter().find(|word| line[start..].starts_with(word.as_bytes())));
+        starts.filter_map(|start| NON_JSON_NUMBERS.into_iter().find(|word| line[start..].starts_with(word.as_bytes())));
     found.into_iter().next().map_or_else(String::new, |word| format!("`{word}` is not in JSON; "))
 }
 
@@ -264,7 +268,7 @@ pub const END_OF_INPUT: Vec<u8> = Vec::new();
 /// A line to a worker.
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
-pub enum SupervisorLine<'a> {
+pub enum AgentLine<'a> {
     /// The first line that a worker reads.
     Start(&'a Start),
     /// The answer to `receive`.
@@ -391,7 +395,7 @@ pub fn is_answer(line: &[u8]) -> bool {
     answers.iter().any(|answer| line.starts_with(answer))
 }
 
-impl SupervisorLine<'_> {
+impl AgentLine<'_> {
     /// The line with its line break.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut line = serde_json::to_vec(self).unwrap_or_default();
@@ -408,9 +412,9 @@ mod tests {
         misunderstood(line).what
     }
 
-    fn misunderstood(line: &str) -> Garbage {
+    fn misunderstood(line: &str) -> InvalidLine {
         match WorkerLine::parse(line.as_bytes()) {
-            WorkerLine::Garbage(garbage) => garbage,
+            WorkerLine::InvalidLine(garbage) => garbage,
             other => panic!("understood: {other:?}"),
         }
     }
@@ -431,10 +435,10 @@ mod tests {
         let from = WorkerLine::parse(br#"{"type":"receive","from":"A","data":7}"#);
         assert!(matches!(from, WorkerLine::Receive { from: Some(from) } if from == "A"));
         assert!(
-            matches!(WorkerLine::parse(br#"{"type":"checkpoint","data":[1]}"#), WorkerLine::Checkpoint { state: Offered::Data(data) } if data.get() == "[1]")
+            matches!(WorkerLine::parse(br#"{"type":"checkpoint","data":[1]}"#), WorkerLine::Checkpoint { state: OfferedState::Data(data) } if data.get() == "[1]")
         );
         assert!(
-            matches!(WorkerLine::parse(br#"{"type":"checkpoint","path":"a/b"}"#), WorkerLine::Checkpoint { state: Offered::File(path) } if path == "a/b")
+            matches!(WorkerLine::parse(br#"{"type":"checkpoint","path":"a/b"}"#), WorkerLine::Checkpoint { state: OfferedState::File(path) } if path == "a/b")
         );
         let step = WorkerLine::parse(br#"{"type":"step","key":"charge-17"}"#);
         assert!(matches!(step, WorkerLine::Step { key, idempotent: false, thread: None } if key == "charge-17"));
@@ -452,8 +456,8 @@ mod tests {
     #[test]
     fn everything_else_says_what_is_wrong() {
         let what = "a line on standard output that is not a JSON object (print to standard error)".to_owned();
-        assert_eq!(misunderstood("hello"), Garbage { what, said: "hello".to_owned() });
-        for number in NO_NUMBERS {
+        assert_eq!(misunderstood("hello"), InvalidLine { what, stray_text: "hello".to_owned() });
+        for number in NON_JSON_NUMBERS {
             let said = garbage(&format!(r#"{{"type":"send","to":"A","label":"x","payload":[1,{number}]}}"#));
             assert!(said.contains(&format!("(`{number}` is not in JSON; ")), "{said}");
         }
@@ -484,14 +488,14 @@ mod tests {
             assert!(!format!("{:?}", misunderstood(line)).contains("hunter"), "{:?}", misunderstood(line));
         }
         let mut cut = Vec::new();
-        LineCutter::new(10).push(br#"{"type":"send","to":"A","label":"x","payload":"hunter2"}"#, &mut cut);
+        LineSplitter::new(10).push(br#"{"type":"send","to":"A","label":"x","payload":"hunter2"}"#, &mut cut);
         assert!(matches!(cut.as_slice(), [(WorkerLine::TooLong { longest: 10 }, _)]), "{cut:?}");
     }
 
     #[test]
     fn lines_to_workers_are_as_documented() {
         let payload = RawValue::from_string("{\"item\":7}".to_owned()).expect("JSON");
-        let message = SupervisorLine::Message { from: "A", label: "order", payload: &payload };
+        let message = AgentLine::Message { from: "A", label: "order", payload: &payload };
         assert_eq!(
             String::from_utf8_lossy(&message.to_bytes()),
             "{\"type\":\"message\",\"from\":\"A\",\"label\":\"order\",\"payload\":{\"item\":7}}\n"
@@ -514,7 +518,7 @@ mod tests {
             accepts: &[],
         };
         assert_eq!(
-            String::from_utf8_lossy(&SupervisorLine::Start(&start).to_bytes()),
+            String::from_utf8_lossy(&AgentLine::Start(&start).to_bytes()),
             concat!(
                 r#"{"type":"start","session":"s-4f1c","role":"B","incarnation":2,"position":4,"base":4,"sent":2,"state":"3|5","#,
                 r#""next":["A!price","A!refuse"],"roles":["A","B"],"mode":"stateless","#,
@@ -522,13 +526,13 @@ mod tests {
                 "\n"
             )
         );
-        let done = SupervisorLine::Step { key: "charge-17", state: StepState::Done, result: Some(&payload) }.to_bytes();
+        let done = AgentLine::Step { key: "charge-17", state: StepState::Done, result: Some(&payload) }.to_bytes();
         let expected = "{\"type\":\"step\",\"key\":\"charge-17\",\"state\":\"done\",\"result\":{\"item\":7}}\n";
         assert_eq!(String::from_utf8_lossy(&done), expected);
         assert!(is_answer(&done) && is_answer(&message.to_bytes()));
-        let remembered = SupervisorLine::Remembered { key: "charge-17" }.to_bytes();
+        let remembered = AgentLine::Remembered { key: "charge-17" }.to_bytes();
         assert_eq!(String::from_utf8_lossy(&remembered), "{\"type\":\"remembered\",\"key\":\"charge-17\"}\n");
-        let stored = SupervisorLine::Stored { position: 4 };
+        let stored = AgentLine::Stored { position: 4 };
         assert!(is_answer(&remembered) && !is_answer(&stored.to_bytes()));
         assert_eq!(String::from_utf8_lossy(&stored.to_bytes()), "{\"type\":\"stored\",\"position\":4}\n");
     }

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Each of these includes those before it.
+/// A client's permission level. Each level includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Right {
+pub enum Permission {
     /// To see sessions, protocols, nodes and local supervisors, and what workers say.
     Read,
     /// To register protocols, and to do with sessions whatever can be done, so to have programs run.
@@ -17,7 +17,7 @@ pub enum Right {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     /// What.
-    pub right: Right,
+    pub permission: Permission,
     /// How the names of those sessions begin. Empty for all of them.
     pub sessions: String,
 }

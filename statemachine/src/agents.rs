@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::TokenDigest;
 use crate::command::Rejection;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, RecoveryNumber, SessionId, StoreId};
-use crate::traits::{NAMESPACE, Traits};
+use crate::traits::{AgentProfile, NAMESPACE_PREFIX};
 use crate::{labels, limits};
 
 /// An agent that holds a lease.
@@ -31,24 +31,24 @@ pub struct Agent {
     /// What it has on disk.
     pub store: StoreId,
     /// What it is good for.
-    pub traits: Traits,
+    pub traits: AgentProfile,
 }
 
-/// By what a run of an agent is known that attaches again.
+/// The token digest that authenticates an agent instance when it reattaches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Shown {
+pub(crate) struct AgentCredential {
     pub(crate) instance: AgentInstance,
     pub(crate) token: TokenDigest,
 }
 
-fn check_traits(traits: &Traits) -> Result<(), Rejection> {
+fn check_traits(traits: &AgentProfile) -> Result<(), Rejection> {
     if traits.labels.len() > limits::LABELS {
         return Err(Rejection::limit("labels of an agent", limits::LABELS));
     }
     traits
         .labels
         .iter()
-        .try_for_each(|label| label.strip_prefix(NAMESPACE).map_or_else(|| check_label(label), check_namespace))
+        .try_for_each(|label| label.strip_prefix(NAMESPACE_PREFIX).map_or_else(|| check_label(label), check_namespace))
 }
 
 fn check_namespace(namespace: &str) -> Result<(), Rejection> {
@@ -73,21 +73,21 @@ impl Agent {
     }
 }
 
-/// What a disk has of roles, by session.
-pub type OnDisk = BTreeMap<(SessionId, Generation, RoleId), Reached>;
+/// The progress of each role that is stored on an agent's disk.
+pub type DiskProgress = BTreeMap<(SessionId, Generation, RoleId), RoleProgress>;
 
-/// How far a role got. Whoever got further is greater.
+/// A role's progress. Further progress compares as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reached {
+pub struct RoleProgress {
     /// Its last process.
     pub incarnation: Incarnation,
     /// The events that it had done then.
     pub position: u64,
 }
 
-/// What an open recovery waits for. A leader that has waited too long expires the agent.
+/// A response that an open recovery awaits from an agent. The leader expires the agent if it takes too long.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Awaited {
+pub struct AwaitedAck {
     /// Who owes it.
     pub agent: AgentId,
     /// Which run of it.
@@ -103,26 +103,26 @@ pub struct Awaited {
     /// Of which roles.
     pub roles: Vec<RoleId>,
     /// What.
-    pub what: Owed,
+    pub what: AckKind,
     /// Entry time at which it was first asked for.
     pub since: EntryTime,
     /// How long the session waits for an agent that is silent, in milliseconds.
     pub lost_after_ms: u64,
 }
 
-/// What agents owe.
+/// The kind of response that a recovery awaits from an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Owed {
+pub enum AckKind {
     /// Where frozen roles stand.
     Positions,
     /// That an order to restore is carried out.
     Acknowledgements,
-    /// Its word that no process of a role that has left it is there any more.
-    LettingGo,
+    /// Confirmation that the agent has no process left of a role that has moved away.
+    Release,
 }
 
 /// Whether an agent's name, address and labels are well-formed.
-pub fn check_agent(agent: &AgentId, address: &str, traits: &Traits) -> Result<(), Rejection> {
+pub fn check_agent(agent: &AgentId, address: &str, traits: &AgentProfile) -> Result<(), Rejection> {
     check_name(agent)?;
     check_traits(traits)?;
     check_address(address)

@@ -142,7 +142,7 @@ impl Apps {
 
     /// Verifies a state that was read from a snapshot.
     pub(crate) fn check(&self) -> Result<(), String> {
-        let is_sound = |(Reverse(generation), session): (&Reverse<Generation>, &Shared<AppSession>)| {
+        let invariants_hold = |(Reverse(generation), session): (&Reverse<Generation>, &Shared<AppSession>)| {
             let revision = self.revision(session.revision);
             *generation == session.generation
                 && self.ids.get(&session.id) == Some(generation)
@@ -151,7 +151,7 @@ impl Apps {
         };
         let has_app = |revision: &Revision| self.apps.contains_key(&revision.spec.app);
         if self.ids.len() == self.sessions.len()
-            && self.sessions.iter().all(is_sound)
+            && self.sessions.iter().all(invariants_hold)
             && self.revisions.values().all(has_app)
         {
             Ok(())

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use crate::features::Level;
 
-const PIECE: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// Why bytes could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -49,24 +49,24 @@ pub(crate) fn versioned<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 /// BLAKE3 of what [`versioned`] gives.
 pub(crate) fn digest<T: Serialize>(version: u8, value: &T) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
-    in_pieces(version, value, |piece| _ = hasher.update(piece));
+    in_chunks(version, value, |piece| _ = hasher.update(piece));
     *hasher.finalize().as_bytes()
 }
 
-/// Shows what [`versioned`] gives, one piece after the other, none longer than [`PIECE`].
-pub(crate) fn in_pieces<T: Serialize>(version: u8, value: &T, mut take: impl FnMut(&[u8])) {
-    let mut pieces = BufWriter::with_capacity(PIECE, Taker(&mut take));
+/// Passes the bytes of [`versioned`] to `take`, in chunks of at most [`CHUNK_BYTES`].
+pub(crate) fn in_chunks<T: Serialize>(version: u8, value: &T, mut take: impl FnMut(&[u8])) {
+    let mut pieces = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(&mut take));
     // Invariant: a taker takes everything, and postcard writes every type of this crate.
     pieces.write_all(&[version]).expect("everything is taken");
     postcard::to_io(value, &mut pieces).expect("a value of the state has bytes");
     pieces.flush().expect("everything is taken");
 }
 
-struct Taker<'a>(&'a mut dyn FnMut(&[u8]));
+struct ChunkWriter<'a>(&'a mut dyn FnMut(&[u8]));
 
-impl Write for Taker<'_> {
+impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        bytes.chunks(PIECE).for_each(&mut *self.0);
+        bytes.chunks(CHUNK_BYTES).for_each(&mut *self.0);
         Ok(bytes.len())
     }
 

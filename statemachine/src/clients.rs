@@ -11,8 +11,8 @@ use crate::ids::{EntryTime, RequestId};
 use crate::limits;
 use crate::shared::SharedMap;
 
-/// Answers that one entry forgets at most. Each entry adds no more than one, so that what is too old does not pile up.
-const FORGOTTEN_AT_ONCE: usize = 8;
+/// Maximum number of replies that one entry expires. Each entry adds at most one, so expired replies do not accumulate.
+const MAX_EXPIRED_PER_ENTRY: usize = 8;
 
 /// The client table.
 ///
@@ -43,14 +43,14 @@ struct Stored {
 impl Clients {
     /// The first answer to this request, if it is not too old.
     pub(crate) fn answer(&self, request: RequestId, now: EntryTime) -> Option<Reply> {
-        let answer = self.answers.get(&request).filter(|_| !Mutant::AnswersForgotten.is_in())?;
+        let answer = self.answers.get(&request).filter(|_| !Mutant::AnswersForgotten.is_injected())?;
         let (time, _) = self.order.get(&answer.place)?;
         is_fresh(*time, now).then(|| answer.reply.clone())
     }
 
     /// Forgets some of the answers that are too old.
     pub(crate) fn expire(&mut self, now: EntryTime) {
-        for _ in 0..FORGOTTEN_AT_ONCE {
+        for _ in 0..MAX_EXPIRED_PER_ENTRY {
             if self.oldest().is_none_or(|(time, _)| is_fresh(time, now)) {
                 return;
             }

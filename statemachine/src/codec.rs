@@ -47,13 +47,13 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
         (v2::VERSION, body) => bytes::decode::<v2::Entry>(body).map(Entry::from),
         (v3::VERSION, body) => bytes::decode::<v3::Entry>(body).map(Entry::from),
         (v4::VERSION, body) => v4::decode_entry(body),
-        (ENTRY_VERSION, body) => bytes::decode(body).and_then(spoken),
+        (ENTRY_VERSION, body) => bytes::decode(body).and_then(check_entry_level),
         (found, _) => Err(DecodeError::Version { found, known: ENTRY_VERSION }),
     }
 }
 
-/// What raises the feature level above what this build speaks is the last that it can read.
-fn spoken(entry: Entry) -> Result<Entry, DecodeError> {
+/// Rejects an entry that raises the feature level above what this build supports.
+fn check_entry_level(entry: Entry) -> Result<Entry, DecodeError> {
     match entry.command {
         Command::RaiseLevel { to } => check_level(to).map(|()| entry),
         _ => Ok(entry),
@@ -64,29 +64,30 @@ fn check_level(found: Level) -> Result<(), DecodeError> {
     if found > Level::HIGHEST { Err(DecodeError::Level { found, highest: Level::HIGHEST }) } else { Ok(()) }
 }
 
-/// All of a state.
-struct Whole<'a>(&'a State);
+/// Serializes the whole state in the snapshot format of its feature level.
+struct FullState<'a>(&'a State);
 
-impl Serialize for Whole<'_> {
+impl Serialize for FullState<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Whole(state) = self;
+        let FullState(state) = self;
         if self.version() == EXTENDED_SNAPSHOT_VERSION {
-            return (state.level, state, &state.shown, extensions::of_roles(state), &state.apps).serialize(serializer);
+            return (state.level, state, &state.credentials, extensions::of_roles(state), &state.apps)
+                .serialize(serializer);
         }
         if state.level.has(Feature::Levels) {
-            return (state.level, state, &state.shown).serialize(serializer);
+            return (state.level, state, &state.credentials).serialize(serializer);
         }
-        let has_end = state.shown.len() > 0;
+        let has_end = state.credentials.len() > 0;
         let mut parts = serializer.serialize_tuple(1 + usize::from(has_end))?;
         parts.serialize_element(state)?;
         if has_end {
-            parts.serialize_element(&state.shown)?;
+            parts.serialize_element(&state.credentials)?;
         }
         parts.end()
     }
 }
 
-impl Whole<'_> {
+impl FullState<'_> {
     fn version(&self) -> u8 {
         if self.0.level.has(Feature::Questions) {
             EXTENDED_SNAPSHOT_VERSION
@@ -109,45 +110,45 @@ impl Whole<'_> {
 fn levelled(body: &[u8]) -> Result<State, DecodeError> {
     let (level, body) = bytes::decode_first::<Level>(body)?;
     check_level(level)?;
-    let (state, shown): (State, _) = bytes::decode(body)?;
-    Ok(State { shown, level, ..state })
+    let (state, credentials): (State, _) = bytes::decode(body)?;
+    Ok(State { credentials, level, ..state })
 }
 
 fn extended(body: &[u8]) -> Result<State, DecodeError> {
     let (level, body) = bytes::decode_first::<Level>(body)?;
     check_level(level)?;
-    let (state, shown, roles, apps): (State, _, _, _) = bytes::decode(body)?;
-    extensions::attach(State { shown, level, apps, ..state }, roles)
+    let (state, credentials, roles, apps): (State, _, _, _) = bytes::decode(body)?;
+    extensions::attach(State { credentials, level, apps, ..state }, roles)
 }
 
 fn whole(body: &[u8]) -> Result<State, DecodeError> {
     let (state, end) = bytes::decode_first::<State>(body)?;
-    let shown = if end.is_empty() { SharedMap::default() } else { bytes::decode(end)? };
-    Ok(State { shown, ..state })
+    let credentials = if end.is_empty() { SharedMap::default() } else { bytes::decode(end)? };
+    Ok(State { credentials, ..state })
 }
 
 impl View {
     /// The whole state as bytes: the same on every node that has applied the same entries.
     pub fn snapshot(&self) -> Vec<u8> {
-        Whole(&self.state).bytes()
+        FullState(&self.state).bytes()
     }
 
-    /// Shows the same bytes in pieces of at most 64 KiB, which need no room all at once.
-    pub fn snapshot_in_pieces(&self, take: &mut dyn FnMut(&[u8])) {
-        let whole = Whole(&self.state);
-        bytes::in_pieces(whole.version(), &whole, take);
+    /// Passes the same bytes to `take` in chunks of at most 64 KiB, without holding them all in memory.
+    pub fn snapshot_in_chunks(&self, take: &mut dyn FnMut(&[u8])) {
+        let whole = FullState(&self.state);
+        bytes::in_chunks(whole.version(), &whole, take);
     }
 
     /// BLAKE3 of the snapshot's bytes, which need no room for that.
     pub fn digest(&self) -> [u8; 32] {
-        Whole(&self.state).digest()
+        FullState(&self.state).digest()
     }
 }
 
 impl StateMachine {
     /// See [`View::snapshot`].
     pub fn snapshot(&self) -> Vec<u8> {
-        Whole(&self.state).bytes()
+        FullState(&self.state).bytes()
     }
 
     /// The state that [`snapshot`](StateMachine::snapshot) was taken of.
@@ -174,6 +175,6 @@ impl StateMachine {
 
     /// BLAKE3 of the snapshot's bytes.
     pub fn digest(&self) -> [u8; 32] {
-        Whole(&self.state).digest()
+        FullState(&self.state).digest()
     }
 }

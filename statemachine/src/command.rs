@@ -20,14 +20,14 @@ use crate::ids::{
 };
 use crate::saved::{SavedRole, SavedStep};
 use crate::spec::SessionSpec;
-use crate::traits::Traits;
+use crate::traits::AgentProfile;
 
 pub use self::{
     agent::AgentReport,
-    arguments::{Duty, ResumeFrom, Saying, Version},
+    arguments::{Duty, ExternalMessage, ResumeFrom, Version},
     rejection::{Outcome, Rejection},
     reply::{Reply, Step},
-    report::{FailureCause, Hold, Warning, cut_front, signal_name},
+    report::{FailureCause, Hold, Warning, signal_name, truncate_front},
 };
 
 /// One entry of the replicated log.
@@ -62,7 +62,7 @@ tagged::tagged! {
             /// The recovery table for the spec's modes and retention.
             table: RecoveryTable,
             /// `None`: the index of this entry, which nobody knows who proposes it. Logs of format 1 say
-            /// [`Generation::BEFORE`].
+            /// [`Generation::LEGACY`].
             generation: Option<Generation>,
             /// What its agents will know each other by. `None` only in logs from before sessions had secrets.
             secret: Option<SessionSecret>,
@@ -104,13 +104,13 @@ tagged::tagged! {
             /// Only this one, and those that it talks to, directly or through others; all if it is `None`.
             role: Option<RoleId>,
         } = 21,
-        /// Somebody outside says what a role is to say next.
-        Say {
+        /// A client sends the next message of an external role.
+        SendSignal {
             session: SessionId,
             generation: Generation,
             /// Who is to say it.
             role: RoleId,
-            saying: Saying,
+            signal: ExternalMessage,
         } = 22,
         /// An operator has a role go to another agent, once it stands where nothing of its work is done twice.
         MoveRole {
@@ -129,13 +129,13 @@ tagged::tagged! {
         } = 26,
         /// Makes a token worthless.
         RevokeToken { token: TokenName } = 27,
-        /// The same as `Say`, but only as the answer to what is known: as the next message of the role after so many.
+        /// The same as `SendSignal`, but only as the answer to what is known: as the next message of the role after so many.
         Answer {
             session: SessionId,
             generation: Generation,
             /// Who is to say it.
             role: RoleId,
-            saying: Saying,
+            signal: ExternalMessage,
             /// How many messages it has sent before.
             after: u64,
         } = 34,
@@ -167,7 +167,7 @@ tagged::tagged! {
             /// What it has on disk. Another store than before: the disk of its host is lost.
             store: StoreId,
             /// What it is good for.
-            traits: Traits,
+            traits: AgentProfile,
         } = 3,
         /// The lease of an agent ran out, or it did not answer in time: it is gone and its roles failed.
         ExpireAgent {
@@ -192,8 +192,9 @@ tagged::tagged! {
             /// Under which order.
             revision: u64,
         } = 25,
-        /// What a run of an agent has shown: whoever leads next knows it by that, and nobody else passes for it.
-        KnowAgent {
+        /// Records the token of an agent instance, so that later leaders can authenticate it and no other process can
+        /// impersonate it.
+        RecordAgentToken {
             agent: AgentId,
             /// Which run.
             instance: AgentInstance,
@@ -238,22 +239,24 @@ impl Command {
             | Command::CordonAgent { .. }
             | Command::SetLease { .. }
             | Command::SaveSession { .. }
-            | Command::Say { .. }
+            | Command::SendSignal { .. }
             | Command::MoveRole { .. }
             | Command::RelieveAgent { .. }
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }
-            | Command::KnowAgent { .. }
+            | Command::RecordAgentToken { .. }
             | Command::Answer { .. }
             | Command::RaiseLevel { .. } => None,
         }
     }
 
-    /// Whether it gives the same answer when it comes again, by itself: that need not be remembered.
-    pub(crate) fn repeats_itself(&self) -> bool {
+    /// Whether repeating the command gives the same reply, so that the reply need not be stored.
+    pub(crate) fn is_idempotent(&self) -> bool {
         matches!(
             self,
-            Command::Report(AgentReport::BeginStep { .. } | AgentReport::EndStep { .. } | AgentReport::GiveOut { .. })
+            Command::Report(
+                AgentReport::BeginStep { .. } | AgentReport::EndStep { .. } | AgentReport::EmitOutput { .. }
+            )
         )
     }
 }

@@ -5,18 +5,18 @@
 
 #[cfg(test)]
 thread_local! {
-    static LOOKS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+    static ACCESSES: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
-/// Something was looked at.
+/// Counts one access.
 #[inline]
-pub(crate) fn look() {
+pub(crate) fn count_access() {
     #[cfg(test)]
-    LOOKS.set(LOOKS.get() + 1);
+    ACCESSES.set(ACCESSES.get() + 1);
 }
 
-/// How much this thread has looked at since it was asked last.
+/// The number of accesses on this thread since the last call.
 #[cfg(test)]
-pub(crate) fn looks() -> u64 {
-    LOOKS.replace(0)
+pub(crate) fn accesses() -> u64 {
+    ACCESSES.replace(0)
 }

@@ -17,7 +17,7 @@ use crate::agents::Agent;
 use crate::command::{Duty, Version};
 use crate::features::Level;
 use crate::ids::{AgentId, AgentInstance, Epoch, Generation, Incarnation, RecoveryNumber, SessionId, SessionSecret};
-pub use crate::outputs::Given;
+pub use crate::outputs::RestartOutputs;
 use crate::saved::{BlobName, SavedState};
 use crate::spec::SessionSpec;
 
@@ -138,8 +138,9 @@ pub struct RoleOrder {
     pub restart: Option<RestartOrder>,
     /// Floors of its incarnations, for its receivers (see [`Floor`]).
     pub floors: Vec<Floor>,
-    /// Whether the receiver is to say once it has no process of the role any more: nobody else is given it before.
-    pub let_go: bool,
+    /// Whether the receiver must confirm when it has no process of the role any more. The role is not placed elsewhere
+    /// until then.
+    pub confirm_release: bool,
     /// Of its messages to roles of the receiver, up to which one they were on a disk of its own that is lost: it cannot send them again.
     /// Travels beside the order, where releases that know nothing of it do not look.
     #[serde(skip)]
@@ -166,11 +167,11 @@ pub struct RestartOrder {
     /// Who has its messages and gives them to whoever runs it now; nobody has to if the agent is empty.
     pub former: Place,
     /// The first incarnation on the agent that runs it now: who has had it or a later one has the messages already.
-    pub arrived_as: Incarnation,
+    pub arrival_incarnation: Incarnation,
     /// Of the code that did the events that stand, as far as it is known.
     pub version: Option<Version>,
     /// What it has given out.
-    pub outputs: Given,
+    pub outputs: RestartOutputs,
     /// Where it has saved its state past the stable line, up to `base`.
     pub saved: Vec<u64>,
 }

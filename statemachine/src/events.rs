@@ -8,9 +8,9 @@ use crate::command::{FailureCause, Hold, Outcome, ResumeFrom, Warning};
 use crate::ids::{EntryTime, Generation, Incarnation, RecoveryNumber, SessionId};
 use crate::shared::Shared;
 
-/// An event with what it takes to tell it, also when its session is forgotten.
+/// A session event with the context needed to display it, even after its session is deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Happened {
+pub struct EmittedEvent {
     /// Where.
     pub session: SessionId,
     /// Which one of that name.
@@ -22,7 +22,7 @@ pub struct Happened {
     pub event: SessionEvent,
 }
 
-impl Happened {
+impl EmittedEvent {
     /// The protocol of its session.
     pub fn image(&self) -> &Image {
         &self.image
@@ -94,13 +94,13 @@ pub enum SessionEventKind {
         /// Why.
         hold: Hold,
     },
-    /// The stable line stands still though the roles go on and save their states.
-    StandsStill {
+    /// The stable line does not advance, although the roles make progress and checkpoint.
+    StableLineStalled {
         /// Roles that can only begin anew. None: the others save where they cannot go on together.
         because: Vec<RoleId>,
     },
-    /// What a process that failed wrote to its standard error last.
-    LastWords {
+    /// The stderr tail of a failed process.
+    StderrTail {
         /// Who.
         role: RoleId,
         /// Which process.
@@ -108,8 +108,8 @@ pub enum SessionEventKind {
         /// The end of it. Only the last ones of a session are remembered; of others it is empty.
         words: String,
     },
-    /// A worker had done its last event, and then ended other than with status 0.
-    EndedBadly {
+    /// A worker completed its last event, but did not exit with status 0.
+    UncleanExit {
         /// Who.
         role: RoleId,
         /// How.

@@ -93,8 +93,8 @@ impl Level {
         feature.since().0 <= self.0
     }
 
-    /// Whether this build speaks it.
-    pub fn is_spoken(self) -> bool {
+    /// Whether this build supports the level.
+    pub fn is_supported(self) -> bool {
         (Level::LOWEST..=Level::HIGHEST).contains(&self)
     }
 }

@@ -29,7 +29,7 @@ macro_rules! name {
 
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> Ordering {
-                cost::look();
+                cost::count_access();
                 self.0.cmp(&other.0)
             }
         }
@@ -161,7 +161,7 @@ impl Generation {
     /// whoever asks does not know it.
     pub const UNNAMED: Generation = Generation(0);
     /// Of sessions in snapshots from before sessions had generations. No entry of a client has this index.
-    pub const BEFORE: Generation = Generation(1);
+    pub const LEGACY: Generation = Generation(1);
 }
 
 /// Names a recovery table by what it says: the first half of its BLAKE3.

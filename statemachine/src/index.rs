@@ -14,36 +14,36 @@ use crate::ids::{AgentId, ProtocolId, SessionId, StoreId, TableId};
 use crate::session::{Phase, Role, Session};
 use crate::shared::SharedMap;
 use crate::spec::{RoleSpec, SessionSpec};
-use crate::traits::Traits;
+use crate::traits::AgentProfile;
 
 /// Sessions that a view can take along.
 pub(crate) type SharedSet = SharedMap<SessionId, ()>;
 
-/// Whom a role without an agent may go to.
+/// Selects the agents on which an unplaced role may run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Wish {
+pub(crate) struct AgentSelector {
     /// The one that it is pinned to, or that has its messages on disk. Without one, any.
     pub(crate) agent: Option<AgentId>,
     /// Which of them.
-    pub(crate) group: Group,
+    pub(crate) group: AgentGroup,
 }
 
-impl Wish {
+impl AgentSelector {
     /// Of a role whose messages are on no disk yet.
     pub(crate) fn of(namespace: Option<&str>, session: &SessionSpec, id: RoleId, role: &RoleSpec) -> Self {
         let label = session.placement.required(id).filter(|_| role.agent.is_none()).cloned();
-        Wish { agent: role.agent.clone(), group: Group::of(namespace, session, label) }
+        AgentSelector { agent: role.agent.clone(), group: AgentGroup::of(namespace, session, label) }
     }
 
-    /// The same for each of the [lists](Group::lists) of its group.
-    fn by_list(self) -> impl Iterator<Item = Wish> {
-        self.group.lists().map(move |group| Wish { agent: self.agent.clone(), group })
+    /// One selector for each of the [lists](AgentGroup::lists) of its group.
+    fn by_list(self) -> impl Iterator<Item = AgentSelector> {
+        self.group.lists().map(move |group| AgentSelector { agent: self.agent.clone(), group })
     }
 }
 
-/// Agents that are alike.
+/// The agents that match a namespace, a label and a disk requirement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Group {
+pub(crate) struct AgentGroup {
     /// They run the sessions of this namespace; every session if `None`.
     pub(crate) namespace: Option<String>,
     /// They have this label; all if `None`.
@@ -52,50 +52,50 @@ pub(crate) struct Group {
     pub(crate) disk: bool,
 }
 
-impl Group {
+impl AgentGroup {
     /// Those with a label that can run roles of a session.
     pub(crate) fn of(namespace: Option<&str>, session: &SessionSpec, label: Option<String>) -> Self {
-        Group { namespace: namespace.map(str::to_owned), label, disk: session.retention == Retention::Durable }
+        AgentGroup { namespace: namespace.map(str::to_owned), label, disk: session.retention == Retention::Durable }
     }
 
     /// Under which they are listed: those that are kept for the namespace, and then those that run every session.
-    fn lists(&self) -> impl Iterator<Item = Group> + use<> {
-        let open = self.namespace.is_some().then(|| Group { namespace: None, ..self.clone() });
+    fn lists(&self) -> impl Iterator<Item = AgentGroup> + use<> {
+        let open = self.namespace.is_some().then(|| AgentGroup { namespace: None, ..self.clone() });
         once(self.clone()).chain(open)
     }
 }
 
-/// An agent that holds a lease and takes roles.
+/// An agent that holds a lease and accepts roles.
 #[derive(Debug, PartialEq, Eq)]
-struct Offer {
-    traits: Traits,
+struct AvailableAgent {
+    traits: AgentProfile,
     disk: bool,
 }
 
-impl Offer {
+impl AvailableAgent {
     /// The lists that it is in whatever its labels are.
-    fn unlabelled(&self) -> impl Iterator<Item = Group> {
+    fn unlabelled(&self) -> impl Iterator<Item = AgentGroup> {
         let open = (!self.traits.is_reserved()).then_some(None);
         let disks = if self.disk { &[false, true][..] } else { &[false][..] };
         self.traits.namespaces().map(Some).chain(open).flat_map(move |namespace| {
-            disks.iter().map(move |&disk| Group { namespace: namespace.map(str::to_owned), label: None, disk })
+            disks.iter().map(move |&disk| AgentGroup { namespace: namespace.map(str::to_owned), label: None, disk })
         })
     }
 
     /// All lists that it is in.
-    fn groups(&self) -> impl Iterator<Item = Group> {
+    fn groups(&self) -> impl Iterator<Item = AgentGroup> {
         self.unlabelled().flat_map(|group| {
             let labels = once(None).chain(self.traits.labels.iter().cloned().map(Some));
-            labels.map(move |label| Group { label, ..group.clone() })
+            labels.map(move |label| AgentGroup { label, ..group.clone() })
         })
     }
 
     /// The wishes for this very agent that it grants.
-    fn by_name(&self, agent: &AgentId) -> impl Iterator<Item = Wish> {
-        self.unlabelled().map(|group| Wish { agent: Some(agent.clone()), group })
+    fn by_name(&self, agent: &AgentId) -> impl Iterator<Item = AgentSelector> {
+        self.unlabelled().map(|group| AgentSelector { agent: Some(agent.clone()), group })
     }
 
-    fn has_room(&self, load: u64) -> bool {
+    fn has_capacity(&self, load: u64) -> bool {
         self.traits.capacity.is_none_or(|capacity| load < u64::from(capacity))
     }
 }
@@ -111,23 +111,23 @@ pub(crate) struct Index {
     by_table: BTreeMap<TableId, u64>,
     /// Roles that each agent runs, if any.
     pub(crate) loads: SharedMap<AgentId, u64>,
-    offers: BTreeMap<AgentId, Offer>,
+    offers: BTreeMap<AgentId, AvailableAgent>,
     /// Those of them that have room, by how many roles they run.
-    by_load: BTreeMap<Group, BTreeSet<(u64, AgentId)>>,
+    by_load: BTreeMap<AgentGroup, BTreeSet<(u64, AgentId)>>,
     /// Sessions with a role whose messages are on the disk of the agent.
     pub(crate) homes: BTreeMap<AgentId, BTreeSet<SessionId>>,
     /// How many of these have no order for the agent.
-    untold: BTreeMap<AgentId, u64>,
+    awaiting_disk: BTreeMap<AgentId, u64>,
     /// Agents whose lease is over, though not all of their sessions have been told.
     pub(crate) leaving: BTreeSet<AgentId>,
     /// Sessions with an open recovery or launch.
-    pub(crate) unsettled: BTreeSet<SessionId>,
+    pub(crate) recovering: BTreeSet<SessionId>,
     /// Sessions with a role that waits for an agent.
     pub(crate) waiting: BTreeSet<SessionId>,
-    /// The same by whom they wait for, as long as no such agent holds a lease …
-    hopeless: BTreeMap<Wish, BTreeSet<SessionId>>,
-    /// … and from when one does until the role is placed.
-    hopeful: BTreeMap<Wish, BTreeSet<SessionId>>,
+    /// The waiting sessions by selector, while no matching agent is available.
+    unsatisfiable: BTreeMap<AgentSelector, BTreeSet<SessionId>>,
+    /// The waiting sessions by selector, from when a matching agent is available until the role is placed.
+    satisfiable: BTreeMap<AgentSelector, BTreeSet<SessionId>>,
     /// Bytes of all stored checkpoints.
     pub(crate) checkpoint_bytes: u64,
 }
@@ -141,7 +141,7 @@ impl Index {
         let mut index = Index::default();
         for agent in agents {
             if agent.holds_lease() {
-                index.agent_came(agent, duty(&agent.id));
+                index.lease_started(agent, duty(&agent.id));
             } else {
                 index.leaving.insert(agent.id.clone());
             }
@@ -162,19 +162,19 @@ impl Index {
         for home in session.roles.iter().filter_map(|role| role.home.as_ref()) {
             self.homes.entry(home.agent.clone()).or_default().insert(id());
         }
-        for agent in untold(session) {
-            *self.untold.entry(agent.clone()).or_default() += 1;
+        for agent in awaiting_disk(session) {
+            *self.awaiting_disk.entry(agent.clone()).or_default() += 1;
         }
         for (agent, roles) in roles_of_agents(session) {
             self.change_load(agent, |load| load + roles);
         }
         if matches!(session.phase, Phase::Gathering(_) | Phase::Restoring(_)) {
-            self.unsettled.insert(id());
+            self.recovering.insert(id());
         }
-        for wish in wishes(session) {
+        for selector in selectors(session) {
             self.waiting.insert(id());
-            let like_it = if self.is_listed(&wish) { &mut self.hopeful } else { &mut self.hopeless };
-            like_it.entry(wish).or_default().insert(id());
+            let like_it = if self.is_listed(&selector) { &mut self.satisfiable } else { &mut self.unsatisfiable };
+            like_it.entry(selector).or_default().insert(id());
         }
         self.checkpoint_bytes += session.checkpoint_bytes();
     }
@@ -200,28 +200,28 @@ impl Index {
         for home in session.roles.iter().filter_map(|role| role.home.as_ref()) {
             take(&mut self.homes, &home.agent, &session.id);
         }
-        for agent in untold(session) {
-            if let Some(sessions) = self.untold.get_mut(agent) {
+        for agent in awaiting_disk(session) {
+            if let Some(sessions) = self.awaiting_disk.get_mut(agent) {
                 *sessions -= 1;
                 if *sessions == 0 {
-                    self.untold.remove(agent);
+                    self.awaiting_disk.remove(agent);
                 }
             }
         }
         for (agent, roles) in roles_of_agents(session) {
             self.change_load(agent, |load| load - roles);
         }
-        self.unsettled.remove(&session.id);
+        self.recovering.remove(&session.id);
         self.waiting.remove(&session.id);
-        for wish in wishes(session) {
-            take(&mut self.hopeful, &wish, &session.id);
-            take(&mut self.hopeless, &wish, &session.id);
+        for selector in selectors(session) {
+            take(&mut self.satisfiable, &selector, &session.id);
+            take(&mut self.unsatisfiable, &selector, &session.id);
         }
         self.checkpoint_bytes -= session.checkpoint_bytes();
     }
 
-    /// A lease began, of an agent that held none.
-    pub(crate) fn agent_came(&mut self, agent: &Agent, duty: Duty) {
+    /// Adds an agent that has acquired a lease and held none before.
+    pub(crate) fn lease_started(&mut self, agent: &Agent, duty: Duty) {
         self.leaving.remove(&agent.id);
         if duty == Duty::Open {
             self.offer(agent);
@@ -230,9 +230,9 @@ impl Index {
 
     /// An agent that holds a lease takes roles from now on.
     pub(crate) fn offer(&mut self, agent: &Agent) {
-        let offer = Offer { traits: agent.traits.clone(), disk: agent.store != StoreId::NONE };
-        for wish in offer.by_name(&agent.id) {
-            self.hope(wish, true);
+        let offer = AvailableAgent { traits: agent.traits.clone(), disk: agent.store != StoreId::NONE };
+        for selector in offer.by_name(&agent.id) {
+            self.set_satisfiable(selector, true);
         }
         let load = self.load(&agent.id);
         self.offers.insert(agent.id.clone(), offer);
@@ -241,40 +241,43 @@ impl Index {
 
     /// An agent with so many roles is in the lists of those that take some, if it has room.
     fn list(&mut self, agent: &AgentId, load: u64) {
-        let Some(offer) = self.offers.get(agent).filter(|offer| offer.has_room(load)) else { return };
+        let Some(offer) = self.offers.get(agent).filter(|offer| offer.has_capacity(load)) else { return };
         for group in offer.groups().collect::<Vec<_>>() {
             let listed = self.by_load.entry(group.clone()).or_default();
             listed.insert((load, agent.clone()));
             if listed.len() == 1 {
-                self.hope(Wish { agent: None, group }, true);
+                self.set_satisfiable(AgentSelector { agent: None, group }, true);
             }
         }
     }
 
     fn unlist(&mut self, agent: &AgentId, load: u64) {
-        let Some(offer) = self.offers.get(agent).filter(|offer| offer.has_room(load)) else { return };
+        let Some(offer) = self.offers.get(agent).filter(|offer| offer.has_capacity(load)) else { return };
         for group in offer.groups().collect::<Vec<_>>() {
             let Some(listed) = self.by_load.get_mut(&group) else { continue };
             listed.remove(&(load, agent.clone()));
             if listed.is_empty() {
                 self.by_load.remove(&group);
-                self.hope(Wish { agent: None, group }, false);
+                self.set_satisfiable(AgentSelector { agent: None, group }, false);
             }
         }
     }
 
-    /// Sessions that wait for this may have it from now on, or not any more.
-    fn hope(&mut self, wish: Wish, hope: bool) {
-        let (from, to) =
-            if hope { (&mut self.hopeless, &mut self.hopeful) } else { (&mut self.hopeful, &mut self.hopeless) };
-        if let Some(mut sessions) = from.remove(&wish) {
+    /// Moves the sessions that wait on this selector to `satisfiable`, or back to `unsatisfiable`.
+    fn set_satisfiable(&mut self, selector: AgentSelector, set_satisfiable: bool) {
+        let (from, to) = if set_satisfiable {
+            (&mut self.unsatisfiable, &mut self.satisfiable)
+        } else {
+            (&mut self.satisfiable, &mut self.unsatisfiable)
+        };
+        if let Some(mut sessions) = from.remove(&selector) {
             // All of them at once: nobody is there yet who wants the same.
-            to.entry(wish).or_default().append(&mut sessions);
+            to.entry(selector).or_default().append(&mut sessions);
         }
     }
 
-    /// A lease is over.
-    pub(crate) fn agent_leaves(&mut self, agent: &AgentId) {
+    /// Marks an agent whose lease has ended.
+    pub(crate) fn lease_ended(&mut self, agent: &AgentId) {
         self.leaving.insert(agent.clone());
         self.withdraw(agent);
     }
@@ -282,8 +285,8 @@ impl Index {
     /// An agent takes no roles any more.
     pub(crate) fn withdraw(&mut self, agent: &AgentId) {
         self.unlist(agent, self.load(agent));
-        for wish in self.offers.remove(agent).iter().flat_map(|offer| offer.by_name(agent)) {
-            self.hope(wish, false);
+        for selector in self.offers.remove(agent).iter().flat_map(|offer| offer.by_name(agent)) {
+            self.set_satisfiable(selector, false);
         }
     }
 
@@ -305,8 +308,8 @@ impl Index {
     /// A session that waits for an agent that is there: the first by name, if only one agent came.
     pub(crate) fn next_to_place(&self) -> Option<&SessionId> {
         // Those that go to any agent come first.
-        let any = self.hopeful.iter().take_while(|(wish, _)| wish.agent.is_none());
-        let pinned = self.hopeful.iter().find(|(wish, _)| wish.agent.is_some());
+        let any = self.satisfiable.iter().take_while(|(selector, _)| selector.agent.is_none());
+        let pinned = self.satisfiable.iter().find(|(selector, _)| selector.agent.is_some());
         any.chain(pinned).filter_map(|(_, sessions)| sessions.first()).min()
     }
 
@@ -317,32 +320,31 @@ impl Index {
 
     /// Whether a session without an order for this agent has a role whose messages are on its disk.
     pub(crate) fn awaits_disk_of(&self, agent: &AgentId) -> bool {
-        self.untold.contains_key(agent)
+        self.awaiting_disk.contains_key(agent)
     }
 
     /// The agents for which [`Self::awaits_disk_of`] holds.
     pub(crate) fn awaited_disks(&self) -> impl Iterator<Item = &AgentId> {
-        self.untold.keys()
+        self.awaiting_disk.keys()
     }
 
-    /// Whether an agent is there to which a role with this wish may go. One that can go nowhere else may also go to one that is
-    /// full.
-    pub(crate) fn is_granted(&self, wish: &Wish) -> bool {
-        wish.clone().by_list().any(|wish| self.is_listed(&wish))
+    /// Whether an available agent matches the selector. A role that can run nowhere else may also go to a full agent.
+    pub(crate) fn can_satisfy(&self, selector: &AgentSelector) -> bool {
+        selector.clone().by_list().any(|selector| self.is_listed(&selector))
     }
 
     /// The same for one list.
-    fn is_listed(&self, wish: &Wish) -> bool {
-        match &wish.agent {
-            None => self.by_load.contains_key(&wish.group),
+    fn is_listed(&self, selector: &AgentSelector) -> bool {
+        match &selector.agent {
+            None => self.by_load.contains_key(&selector.group),
             Some(agent) => {
-                self.offers.get(agent).is_some_and(|offer| offer.unlabelled().any(|group| group == wish.group))
+                self.offers.get(agent).is_some_and(|offer| offer.unlabelled().any(|group| group == selector.group))
             }
         }
     }
 
     /// Whether an agent takes roles and is one of these, if it is full or not.
-    pub(crate) fn is_one_of(&self, group: &Group, agent: &AgentId) -> bool {
+    pub(crate) fn is_one_of(&self, group: &AgentGroup, agent: &AgentId) -> bool {
         self.offers.get(agent).is_some_and(|offer| {
             let labelled = group.label.as_ref().is_none_or(|label| offer.traits.labels.contains(label));
             labelled && group.disk <= offer.disk && offer.traits.serves(group.namespace.as_deref())
@@ -350,21 +352,21 @@ impl Index {
     }
 
     /// Whether an agent takes `more` roles than those that are counted here.
-    pub(crate) fn has_room(&self, agent: &AgentId, more: u64) -> bool {
-        self.offers.get(agent).is_some_and(|offer| offer.has_room(self.load(agent) + more))
+    pub(crate) fn has_capacity(&self, agent: &AgentId, more: u64) -> bool {
+        self.offers.get(agent).is_some_and(|offer| offer.has_capacity(self.load(agent) + more))
     }
 
     /// Agents of a group that take roles: those that are kept for its namespace first, then those that run least, then by name.
-    pub(crate) fn least_loaded(&self, group: &Group) -> impl Iterator<Item = &AgentId> {
+    pub(crate) fn least_loaded(&self, group: &AgentGroup) -> impl Iterator<Item = &AgentId> {
         group.lists().filter_map(|list| self.by_load.get(&list)).flatten().map(|(_, agent)| agent)
     }
 
     /// Labels such as `zone=a`, for the name `zone`, that agents have which take roles.
-    pub(crate) fn values(&self, name: &str, among: &Group) -> impl Iterator<Item = &Group> {
-        among.lists().flat_map(move |Group { namespace, disk, .. }| {
+    pub(crate) fn values(&self, name: &str, among: &AgentGroup) -> impl Iterator<Item = &AgentGroup> {
+        among.lists().flat_map(move |AgentGroup { namespace, disk, .. }| {
             let prefix = format!("{name}=");
-            let first = Group { namespace: namespace.clone(), label: Some(prefix.clone()), disk: false };
-            let labelled = move |group: &&Group| {
+            let first = AgentGroup { namespace: namespace.clone(), label: Some(prefix.clone()), disk: false };
+            let labelled = move |group: &&AgentGroup| {
                 group.namespace == namespace && group.label.as_ref().is_some_and(|label| label.starts_with(&prefix))
             };
             let groups = self.by_load.range(first..).map(|(group, _)| group);
@@ -401,7 +403,7 @@ fn take<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, session: &
 }
 
 /// Agents with messages of a session on their disks, and without an order of it.
-fn untold(session: &Session) -> BTreeSet<&AgentId> {
+fn awaiting_disk(session: &Session) -> BTreeSet<&AgentId> {
     let homes = session.roles.iter().filter_map(|role| role.home.as_ref()).map(|home| &home.agent);
     homes.filter(|agent| !session.orders.contains_key(*agent)).collect()
 }
@@ -416,27 +418,34 @@ fn roles_of_agents(session: &Session) -> BTreeMap<&AgentId, u64> {
     counts
 }
 
-/// Whom the roles of a session wait for.
-fn wishes(session: &Session) -> BTreeSet<Wish> {
+/// The selectors for the agents that a session's roles wait for.
+fn selectors(session: &Session) -> BTreeSet<AgentSelector> {
     let (placement, namespace) = (&session.spec.placement, session.id.namespace());
     if session.phase == Phase::Running {
-        let astray = session.numbered_roles().filter(|(_, role)| role.astray && !role.done && !role.is_to_move());
-        let wish =
-            |label: &String| Wish { agent: None, group: Group::of(namespace, &session.spec, Some(label.clone())) };
-        return astray.filter_map(|(id, _)| placement.preferred(id)).map(wish).flat_map(Wish::by_list).collect();
+        let misplaced =
+            session.numbered_roles().filter(|(_, role)| role.misplaced && !role.done && !role.has_pending_move());
+        let selector = |label: &String| AgentSelector {
+            agent: None,
+            group: AgentGroup::of(namespace, &session.spec, Some(label.clone())),
+        };
+        return misplaced
+            .filter_map(|(id, _)| placement.preferred(id))
+            .map(selector)
+            .flat_map(AgentSelector::by_list)
+            .collect();
     }
-    let places = session.waits_for_an_agent();
+    let places = session.has_placeable_role();
     // A transfer never waits for a destination.
     let waits = |role: &Role| role.can_be_placed() && !role.is_in_transfer();
     let roles = session.numbered_roles().zip(&session.spec.roles).filter(|((_, role), _)| waits(role));
-    let wish = |((id, role), spec): ((RoleId, &Role), &RoleSpec)| match &role.home {
+    let selector = |((id, role), spec): ((RoleId, &Role), &RoleSpec)| match &role.home {
         // If it comes without that disk, the disk is lost.
-        Some(home) => Some(Wish {
+        Some(home) => Some(AgentSelector {
             agent: Some(home.agent.clone()),
-            group: Group { disk: false, ..Group::of(namespace, &session.spec, None) },
+            group: AgentGroup { disk: false, ..AgentGroup::of(namespace, &session.spec, None) },
         }),
-        None if places => Some(Wish::of(namespace, &session.spec, id, spec)),
+        None if places => Some(AgentSelector::of(namespace, &session.spec, id, spec)),
         None => None,
     };
-    roles.filter_map(wish).flat_map(Wish::by_list).collect()
+    roles.filter_map(selector).flat_map(AgentSelector::by_list).collect()
 }

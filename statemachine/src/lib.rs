@@ -51,5 +51,5 @@ pub mod waiting;
 
 pub use machine::{Applied, StateMachine};
 pub use rules::start::check_spec;
-pub use silent_agents::Silence;
+pub use silent_agents::SilentAgents;
 pub use view::{Outstanding, Refusal, View};

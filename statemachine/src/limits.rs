@@ -22,7 +22,7 @@ pub const TABLE_ENTRIES: usize = 1 << 18;
 /// Agents that hold a lease.
 pub const AGENTS: usize = 4_096;
 /// Agents that are cordoned or drained.
-pub const DUTIES: usize = 4_096;
+pub const CORDONED_AGENTS: usize = 4_096;
 /// Bytes of an agent's name.
 pub const AGENT_BYTES: usize = 64;
 /// Labels of an agent.
@@ -49,8 +49,8 @@ pub const ENDED_SESSIONS: usize = 256;
 pub const KEEP_MS: u64 = 7 * 24 * 60 * 60_000;
 /// Bytes of a session's name.
 pub const SESSION_BYTES: usize = 64;
-/// Bytes of a session's folder.
-pub const FOLDER_BYTES: usize = 4_096;
+/// Bytes of the path of a session's directory.
+pub const DIRECTORY_BYTES: usize = 4_096;
 /// Bytes of the commands and environments of all roles of a session.
 pub const COMMAND_BYTES: usize = 256 * 1_024;
 /// `max_restarts` of a budget.
@@ -60,14 +60,14 @@ pub const RESTARTS: u32 = 1_000;
 pub const HISTORY: usize = 1 << 20;
 /// Events of all roles of a session since the stable line: of those each role has a share, see [`history_of`].
 pub const SESSION_HISTORY: usize = 1 << 24;
-/// However small its share is, a role may do so many.
-pub const LEAST_HISTORY: usize = 4_096;
-/// Agents that are remembered because a role could not be run there; the oldest is forgotten first.
-pub const UNFIT_AGENTS: usize = 16;
-/// For how long such an agent is not tried again if there is another one, in milliseconds of entry time.
-pub const UNFIT_MS: u64 = 30 * 1_000;
+/// The minimum share of [`SESSION_HISTORY`] for one role.
+pub const MIN_HISTORY: usize = 4_096;
+/// Agents that a role avoids because they could not run it. The oldest entry is evicted first.
+pub const AVOIDED_AGENTS: usize = 16;
+/// How long such an agent is avoided if there is another one, in milliseconds of entry time.
+pub const AVOID_AGENT_MS: u64 = 30 * 1_000;
 /// The same for an agent that was out of descriptors, processes or memory, when the role's present agent is too and is no busier.
-pub const EXHAUSTED_MS: u64 = 5 * 60 * 1_000;
+pub const AVOID_EXHAUSTED_AGENT_MS: u64 = 5 * 60 * 1_000;
 /// Bytes of text that a failure or a violation carries; a longer one is cut.
 pub const MESSAGE_BYTES: usize = 4_096;
 /// Events that a violation lists as expected; the rest is cut.
@@ -82,12 +82,12 @@ pub const CHECKPOINTS: usize = 64;
 /// Bytes of all checkpoints of all sessions, with what somebody outside has roles say.
 pub const CHECKPOINT_TOTAL_BYTES: u64 = 512 * 1_024 * 1_024;
 
-/// What somebody outside has a role say, and it has not said before the stable line.
-pub const SAYINGS: usize = 4_096;
-/// Bytes of one of them.
-pub const SAYING_BYTES: usize = 64 * 1_024;
-/// Bytes of all of them.
-pub const SAYINGS_BYTES: usize = 1 << 20;
+/// Signals of an external role since the stable line.
+pub const SIGNALS: usize = 4_096;
+/// Bytes of one signal.
+pub const SIGNAL_BYTES: usize = 64 * 1_024;
+/// Bytes of all of a role's signals since the stable line.
+pub const SIGNALS_BYTES: usize = 1 << 20;
 
 /// Steps of a role that are remembered: those since the stable line, and those that have no result or that a failure undid.
 pub const STEPS: usize = 16_384;
@@ -117,8 +117,8 @@ pub const QUESTIONS: usize = 8_192;
 pub const RECOVERIES: usize = 64;
 /// Events of a session that are remembered for watchers.
 pub const EVENTS: usize = 512;
-/// Processes of a session whose last words are remembered.
-pub const LAST_WORDS: usize = 16;
+/// Stderr tails that are kept per session.
+pub const STDERR_TAILS: usize = 16;
 
 /// Tokens of clients.
 pub const TOKENS: usize = 1_024;
@@ -135,7 +135,7 @@ pub const REQUEST_TTL_MS: u64 = 10 * 60 * 1_000;
 pub fn history_of(image: &Image, role: RoleId) -> usize {
     let size = |machine: &Machine| machine.states.iter().map(|state| state.edges.len()).sum::<usize>();
     let (own, all) = (image.machine(role).map_or(0, size), image.machines.iter().map(size).sum::<usize>());
-    (SESSION_HISTORY / all.max(1)).saturating_mul(own).clamp(LEAST_HISTORY, HISTORY)
+    (SESSION_HISTORY / all.max(1)).saturating_mul(own).clamp(MIN_HISTORY, HISTORY)
 }
 
 #[cfg(test)]

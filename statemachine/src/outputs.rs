@@ -14,7 +14,6 @@ use crate::features::{Feature, Level};
 use crate::limits;
 use crate::shared::Shared;
 
-/// See the head of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outputs {
     /// In their order.
@@ -26,7 +25,7 @@ pub(crate) struct Outputs {
     released_bytes: usize,
     /// How many there were, forgotten ones too, when the role was restarted last: what its process gives out since then, maybe while
     /// it repeats what was done, changes nothing in the order that started it.
-    standing: u64,
+    surviving: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,13 +36,13 @@ struct Output {
     data: Vec<u8>,
 }
 
-/// What the next process of a role has to know of what the role has given out.
+/// What a role's next process must know about the outputs that the role has already emitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Given {
+pub struct RestartOutputs {
     /// How many outputs came before the place where the process begins.
     pub before: u64,
-    /// How many stand: the process may come to some of them again.
-    pub standing: u64,
+    /// The number of outputs that survive the rollback. The process may repeat some of them.
+    pub surviving: u64,
     /// How many of them are not released, and their size.
     pub waiting: (u64, u64),
 }
@@ -69,13 +68,13 @@ impl Outputs {
 
     /// The role goes back to this position.
     pub(crate) fn undo(&mut self, position: u64) {
-        self.kept.truncate(self.standing_at(position).max(self.released));
-        self.standing = self.forgotten + self.kept.len() as u64;
+        self.kept.truncate(self.surviving_at(position).max(self.released));
+        self.surviving = self.forgotten + self.kept.len() as u64;
     }
 
     /// Releases the outputs up to the stable line.
     pub(crate) fn release_until(&mut self, stable: u64, level: Level) {
-        let count = self.standing_at(stable).saturating_sub(self.released);
+        let count = self.surviving_at(stable).saturating_sub(self.released);
         if !level.has(Feature::OutputRetention) {
             self.release(count);
             self.trim(limits::OUTPUTS_BYTES);
@@ -100,8 +99,8 @@ impl Outputs {
     /// The checkpoint at `position` includes the outputs up to number `last`: a process that starts there does not repeat them.
     pub(crate) fn cover(&mut self, last: u64, position: u64) {
         let covered = usize::try_from(last.saturating_sub(self.forgotten)).unwrap_or(usize::MAX);
-        let standing = self.standing_at(position);
-        for output in self.kept.iter_mut().take(covered).skip(standing) {
+        let surviving = self.surviving_at(position);
+        for output in self.kept.iter_mut().take(covered).skip(surviving) {
             output.to_mut().stands_from = position;
         }
     }
@@ -134,18 +133,18 @@ impl Outputs {
     }
 
     /// Of those that are kept, how many a process that goes on at this position does not give out again.
-    fn standing_at(&self, position: u64) -> usize {
+    fn surviving_at(&self, position: u64) -> usize {
         self.kept.partition_point(|output| output.stands_from <= position)
     }
 
-    /// For a process that begins at `base`, and whose role stands at its last event.
-    pub(crate) fn given(&self, base: u64) -> Given {
-        let known = usize::try_from(self.standing.saturating_sub(self.forgotten)).unwrap_or(usize::MAX);
+    /// The output state for a process that starts at `base`, with the role at its last event.
+    pub(crate) fn for_restart(&self, base: u64) -> RestartOutputs {
+        let known = usize::try_from(self.surviving.saturating_sub(self.forgotten)).unwrap_or(usize::MAX);
         let known = known.min(self.kept.len()).max(self.released);
         let waiting = self.kept.range(self.released..known).map(|output| output.data.len() as u64);
-        Given {
-            before: self.forgotten + self.standing_at(base).min(known) as u64,
-            standing: self.standing,
+        RestartOutputs {
+            before: self.forgotten + self.surviving_at(base).min(known) as u64,
+            surviving: self.surviving,
             waiting: (waiting.len() as u64, waiting.sum()),
         }
     }
@@ -158,7 +157,7 @@ impl Outputs {
     }
 
     /// Whether the invariants hold.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn invariants_hold(&self) -> bool {
         self.released <= self.kept.len()
             && self.released_bytes == self.kept.range(..self.released).map(|output| output.data.len()).sum::<usize>()
             && self.kept.iter().is_sorted_by_key(|output| output.stands_from)
@@ -185,7 +184,7 @@ mod tests {
         assert_eq!(outputs.released(0).count() as u64, batch);
         outputs.end(true, Level::HIGHEST);
         assert_eq!(outputs.released(0).count() as u64, 2 * batch);
-        assert!(outputs.is_sound());
+        assert!(outputs.invariants_hold());
     }
 
     #[test]
@@ -196,7 +195,7 @@ mod tests {
         }
         outputs.cover(2, 4);
         outputs.undo(4);
-        assert_eq!(outputs.given(4), Given { before: 2, standing: 2, waiting: (2, 2) });
+        assert_eq!(outputs.for_restart(4), RestartOutputs { before: 2, surviving: 2, waiting: (2, 2) });
     }
 
     #[test]
@@ -211,13 +210,13 @@ mod tests {
         outputs.release_until(1, Level(4));
         assert_eq!(read(&outputs, 0), [(1, "1".to_owned())]);
         outputs.undo(2);
-        assert_eq!(outputs.given(1), Given { before: 1, standing: 3, waiting: (2, 2) });
+        assert_eq!(outputs.for_restart(1), RestartOutputs { before: 1, surviving: 3, waiting: (2, 2) });
         assert_eq!(outputs.push(4, 3, b"another"), Ok(()));
-        assert_eq!(outputs.given(1).standing, 3, "an order that is given stays as it is");
+        assert_eq!(outputs.for_restart(1).surviving, 3, "an order that is given stays as it is");
         outputs.release_until(3, Level(4));
         assert_eq!(read(&outputs, 3), [(4, "another".to_owned())]);
         assert_eq!(read(&outputs, 9), []);
-        assert!(outputs.is_sound());
+        assert!(outputs.invariants_hold());
     }
 
     #[test]
@@ -226,7 +225,7 @@ mod tests {
         for (number, stands_from) in [(1, 1), (2, 3), (3, 1)] {
             assert_eq!(outputs.push(number, stands_from, b"x"), Ok(()));
         }
-        assert!(outputs.is_sound());
+        assert!(outputs.invariants_hold());
         outputs.release_until(2, Level(4));
         assert_eq!(read(&outputs, 0).len(), 1);
     }
@@ -251,12 +250,12 @@ mod tests {
         assert_eq!(read(&outputs, 0).first(), Some(&(10, "x".to_owned())));
         assert_eq!(read(&outputs, count - 2), [(count - 1, "x".to_owned())]);
         outputs.undo(count);
-        assert_eq!(outputs.given(count), Given { before: count, standing: count, waiting: (1, 1) });
+        assert_eq!(outputs.for_restart(count), RestartOutputs { before: count, surviving: count, waiting: (1, 1) });
         let large = vec![b'x'; limits::OUTPUT_BYTES];
         let last = count + (limits::OUTPUTS_LEFT_BYTES / limits::OUTPUT_BYTES) as u64 + 2;
         (count + 1..=last).for_each(|number| assert_eq!(outputs.push(number, number, &large), Ok(())));
         outputs.end(true, Level(4));
         assert_eq!(read(&outputs, 0).len(), limits::OUTPUTS_LEFT_BYTES / limits::OUTPUT_BYTES);
-        assert!(outputs.is_sound());
+        assert!(outputs.invariants_hold());
     }
 }

@@ -14,7 +14,7 @@ use crate::limits;
 /// The id of a protocol: its name and a digest of its image.
 pub fn protocol_id(image: &Image) -> ProtocolId {
     let mut hasher = blake3::Hasher::new();
-    hasher.update(&bytes::encode(&Unmarked(image)));
+    hasher.update(&bytes::encode(&WithoutBorders(image)));
     // Images from before format 3 have no borders, and keep their ids.
     let borders = borders(image);
     if borders.iter().any(|states| !states.is_empty()) {
@@ -33,9 +33,9 @@ fn borders(image: &Image) -> Vec<Vec<usize>> {
 }
 
 /// An image without its borders.
-struct Unmarked<'a>(&'a Image);
+struct WithoutBorders<'a>(&'a Image);
 
-impl Serialize for Unmarked<'_> {
+impl Serialize for WithoutBorders<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let state = |state: &'_ State| (state.name.clone(), state.edges.clone());
         let machines = self.0.machines.iter();

@@ -54,12 +54,12 @@ pub struct Decision {
     /// The leader that proposed the last position.
     pub by: NodeId,
     /// What it takes from each role.
-    pub undone: Vec<Undone>,
+    pub undone: Vec<RollbackLoss>,
 }
 
-/// How much a decision takes from a role.
+/// The work that a recovery decision discards for one role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Undone {
+pub struct RollbackLoss {
     /// Events that it has to do again.
     pub events: u64,
     /// States past its place on the line that it had saved.

@@ -113,15 +113,15 @@ impl SavedRole {
 }
 
 impl BlobName {
-    /// That of the state with which a role begins, at this position. No process has saved it: whoever starts the session puts it into
-    /// the store, once the session has its generation.
-    pub fn of_beginning(position: u64) -> Self {
+    /// The name of the checkpoint from which a role starts, at this position. No process saved it: the client that
+    /// starts the session stores it once the session has a generation.
+    pub fn initial(position: u64) -> Self {
         BlobName { incarnation: Incarnation(0), number: 1, position }
     }
 
-    /// Whether it is such a one.
-    pub fn is_of_beginning(&self) -> bool {
-        *self == Self::of_beginning(self.position)
+    /// Whether this names the checkpoint from which a role starts.
+    pub fn is_initial(&self) -> bool {
+        *self == Self::initial(self.position)
     }
 
     /// Whether nothing can refer to the blob of this name any more, now that the role's process is `incarnation`, its stable

@@ -1,6 +1,6 @@
 //! The data of sessions and their roles.
 //!
-//! Invariants, which `Session::is_sound` checks
+//! Invariants, which `Session::invariants_hold` checks
 //! * `roles` is parallel to the protocol's roles and to the spec's;
 //! * incarnations, the epoch and the revision only grow, across snapshots too;
 //! * every agent in `orders` holds a lease, and every agent that runs a role of a live session is in `orders`;
@@ -21,7 +21,7 @@ use rekindle_protocol::recovery::line::Lost;
 use rekindle_protocol::recovery::policy::{FailureKind, Retention};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{FailureCause, Hold, Outcome, Saying, Version};
+use crate::command::{ExternalMessage, FailureCause, Hold, Outcome, Version};
 use crate::effect::Floor;
 use crate::events::{SessionEvent, SessionEventKind};
 use crate::ids::{
@@ -37,49 +37,52 @@ use crate::shared::Shared;
 use crate::spec::SessionSpec;
 use crate::steps::Steps;
 
-pub(crate) use waits::Waits;
+pub(crate) use waits::BlockedState;
 
 /// One running, or ended, instance of a protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
-    /// Its name.
+    /// The session's name.
     pub id: SessionId,
-    /// Which session of that name.
+    /// Distinguishes sessions that reuse the name.
     pub generation: Generation,
-    /// What its agents know each other by; `None` if it was started before there were secrets.
+    /// Authenticates the session's agents to each other. `None` if the session predates secrets.
     pub(crate) secret: Option<SessionSecret>,
-    /// Which protocol.
+    /// The protocol that the session follows.
     pub protocol: ProtocolId,
-    /// How it is run.
+    /// The deployment settings.
     pub spec: SessionSpec,
-    /// When it was started.
+    /// The start time.
     pub started: EntryTime,
-    /// What it is doing.
+    /// Whether the session is recovering, running or ended.
     pub phase: Phase,
-    /// 1 for the launch, one more with each recovery.
+    /// 1 at launch, incremented by each recovery.
     pub epoch: Epoch,
-    /// Revision of the last order; 0 before the first.
+    /// The revision of the latest order; 0 before the first.
     pub revision: u64,
-    /// One per role of the protocol, in its order.
+    /// One entry per role, in the protocol's order.
     pub roles: Vec<Role>,
-    /// What happened, oldest first. Bounded.
+    /// The most recent events, oldest first. At most [`limits::EVENTS`] are kept.
     pub events: VecDeque<SessionEvent>,
-    /// When failures counted against the restart budget; only those within its window.
+    /// The times of the failures that count against the restart budget, within its window.
     pub failures: Vec<EntryTime>,
-    /// The last recoveries that are over, the launch (number 0) included, oldest first. Bounded.
+    /// The most recent closed recoveries, including the launch (number 0), oldest first. Bounded by
+    /// [`limits::RECOVERIES`].
     pub(crate) past: VecDeque<Recovery>,
-    /// The recovery table; `None` once the session has ended.
+    /// The id of the recovery table; `None` once the session has ended.
     pub(crate) table: Option<TableId>,
-    /// The current order of each agent that takes part.
-    pub(crate) orders: BTreeMap<AgentId, Standing>,
-    /// Events that were recorded since the stable line was last looked for.
-    pub(crate) unsettled: u64,
-    /// Whether it was told that the stable line stands still; under the rules before format 5, since it rose last.
-    pub(crate) told_of_standstill: bool,
-    /// Set while it waits for an operator: what its recovery restarts is not started.
+    /// The current order of each participating agent.
+    pub(crate) orders: BTreeMap<AgentId, IssuedOrder>,
+    /// The number of events recorded since the stable line was last computed.
+    pub(crate) events_since_scan: u64,
+    /// Whether a stalled stable line has been reported. Under the rules before format 5, it is reset whenever the line
+    /// advances.
+    pub(crate) stall_reported: bool,
+    /// Set while the session waits for an operator. Roles that its recovery restarts are not started until then.
     pub paused: Option<Pause>,
-    /// Whether the stable line is looked for at each report, because somebody waits for it to rise.
-    pub(crate) hurried: bool,
+    /// Whether a client has requested a common checkpoint and waits for the stable line to advance. The line is then
+    /// recomputed more eagerly.
+    pub(crate) checkpoint_requested: bool,
 }
 
 /// Why a session waits for an operator.
@@ -114,67 +117,69 @@ pub enum Phase {
 /// One role of a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
-    /// Who runs it; `None` while no agent can.
+    /// The agent that runs the role; `None` while no agent can.
     pub agent: Option<AgentId>,
-    /// Its current process.
+    /// The incarnation of the role's current process.
     pub incarnation: Incarnation,
-    /// Whether its worker has exited in a final state. A recovery may take that back.
+    /// Whether the worker has exited in a final state. A recovery may reset this.
     pub done: bool,
-    /// Whether a recovery restarts it, or the launch starts it, and the session has not resumed since.
+    /// Whether a recovery or the launch is starting the role, and the session has not resumed since.
     pub restarting: bool,
-    /// Of the known events, how many no failure can take away: all their sends are held by their receivers' supervisors.
+    /// The number of recorded events that no failure can lose, because the receivers' agents hold all messages sent in
+    /// them.
     pub proven: u64,
     /// Stored checkpoints, by position.
     pub(crate) checkpoints: BTreeMap<u64, Shared<SavedState>>,
-    /// Its events that the log knows: from the stable line to its last restart, checkpoint, or end. It may have done more.
-    /// Empty once the session has ended.
+    /// The events recorded in the log, from the stable line to the role's last restart, checkpoint or end. The worker
+    /// may be further ahead. Empty once the session has ended.
     pub(crate) recorded: History,
-    /// The place that they reach. Once the session has ended, only its position.
+    /// The role's state after the recorded events. Only its position is kept once the session has ended.
     pub(crate) reached: Base,
-    /// Floors of its incarnations; no later one replaces an earlier one of the list.
+    /// The floors of the role's incarnations. No floor in the list is superseded by a later one.
     pub(crate) floors: Vec<Floor>,
-    /// What earlier failures took from its supervisor's store.
+    /// The messages that earlier failures have removed from its agent's store.
     pub(crate) lost: Lost,
-    /// What it waits for, if that is not its own business.
+    /// Why the role is blocked, if the cause is outside its control.
     pub hold: Option<Hold>,
-    /// The disk that its events and messages are on, under retention `durable`. Only an agent that has it runs the role,
-    /// until the disk is lost or a transfer is committed.
+    /// The disk that holds the role's events and messages, under retention `durable`. Only the agent with that disk
+    /// runs the role, until the disk is lost or a transfer is committed.
     pub(crate) home: Option<Home>,
-    /// Where it stood when it came to its agent.
-    pub(crate) arrived: u64,
-    /// Its first incarnation there, if it left another one that has its messages.
-    pub(crate) arrived_as: Incarnation,
-    /// The agent that it left, and that has its messages until its next agent has them.
+    /// The role's position when it was placed on its current agent.
+    pub(crate) arrival_position: u64,
+    /// The role's first incarnation on its current agent, if it came from another agent that has its messages.
+    pub(crate) arrival_incarnation: Incarnation,
+    /// The agent that the role has left. It keeps the role's messages until the next agent has fetched them.
     pub(crate) former: Option<AgentId>,
-    /// Whether it runs where it would rather not, and goes where it would as soon as there is room.
-    pub(crate) astray: bool,
-    /// Whether it is to leave its agent where it stands well for that.
-    pub(crate) moving: Option<Moving>,
-    /// Agents that may have a process of it still, each with the last order under which that is so. Nobody else is given the role
-    /// before they have said that they have none, or their lease is over.
-    pub(crate) clinging: BTreeMap<AgentId, u64>,
-    /// How long its next process waits before it starts, in milliseconds.
+    /// Whether the role runs on an agent without its preferred label. It moves as soon as a preferred agent has
+    /// capacity.
+    pub(crate) misplaced: bool,
+    /// A requested move or restart, which happens at the next position where no work is repeated.
+    pub(crate) moving: Option<PendingMove>,
+    /// Agents that may still have a process of the role, each with the revision of the last order under which it could.
+    /// The role is not placed again until each has confirmed that it has none, or has lost its lease.
+    pub(crate) pending_releases: BTreeMap<AgentId, u64>,
+    /// The backoff before the role's next process starts, in milliseconds.
     pub(crate) delay_ms: u64,
-    /// Its last failures, as long as it has got no further since.
-    pub trouble: Option<Trouble>,
-    /// Agents that could not run it.
-    pub unfit: BTreeMap<AgentId, Unfit>,
-    /// What somebody outside has it say, since the stable line: the first one is what it sends first after that.
-    pub(crate) sayings: VecDeque<Shared<Saying>>,
-    /// Of the code that did its events, in mode `replay`, where its files are known: as it was when the role was restarted last, so
-    /// that its order stays what it is.
+    /// The role's latest consecutive failures without progress.
+    pub crash_loop: Option<CrashLoop>,
+    /// Agents that could not run the role.
+    pub unsuitable: BTreeMap<AgentId, UnsuitableAgent>,
+    /// An external role's signals since the stable line. The first one is the role's first send after the line.
+    pub(crate) signals: VecDeque<Shared<ExternalMessage>>,
+    /// The version of the code that produced the role's events, in mode `replay` and if its files are known. It changes
+    /// only at a restart, so that the restart order stays the same.
     pub(crate) version: Option<Version>,
-    /// Of the code that its process runs.
+    /// The version of the code that the current process runs.
     pub(crate) running: Option<Version>,
-    /// The last border at which somebody wanted it to save its state.
+    /// The latest border at which a checkpoint of the role was requested.
     pub(crate) save_at: u64,
-    /// Where it stands while it waits for others, since the session runs.
-    pub(crate) waits: Option<Waits>,
-    /// What its processes have done outside.
+    /// The role's report that it is blocked on other roles, for deadlock detection. A recovery clears it.
+    pub(crate) waits: Option<BlockedState>,
+    /// The records of the role's steps (side effects).
     pub(crate) steps: Steps,
-    /// What they give out.
+    /// The outputs that the role has emitted.
     pub(crate) outputs: Outputs,
-    /// Stored after the sessions in a snapshot: see [`codec`](crate::codec).
+    /// Fields that a snapshot stores after the sessions: see [`codec`](crate::codec).
     #[serde(skip)]
     pub(crate) extension: RoleExtension,
 }
@@ -188,19 +193,19 @@ pub(crate) struct RoleExtension {
     pub(crate) save_every: Option<NonZeroU64>,
 }
 
-/// Where a role is to go.
+/// A requested move or planned restart of a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Moving {
+pub(crate) struct PendingMove {
     /// Any other agent if `None`.
     pub(crate) to: Option<AgentId>,
     /// Only to one that it prefers. To a certain one: it is only started anew there, where it is.
     pub(crate) only_better: bool,
 }
 
-impl Moving {
+impl PendingMove {
     /// It stays on its agent, and is started anew there.
     pub(crate) fn nowhere(here: AgentId) -> Self {
-        Moving { to: Some(here), only_better: true }
+        PendingMove { to: Some(here), only_better: true }
     }
 
     pub(crate) fn is_restart(&self) -> bool {
@@ -208,9 +213,9 @@ impl Moving {
     }
 }
 
-/// Failures of a role in a row.
+/// Consecutive failures of a role without progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct CrashLoop {
     /// How many.
     pub failures: u32,
     /// Where the first of them happened, or the last one that left the protocol; none of those since was past that.
@@ -223,7 +228,7 @@ pub struct Trouble {
 
 /// Why an agent could not run a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Unfit {
+pub struct UnsuitableAgent {
     /// Reads after the name of the role.
     pub why: String,
     /// When it was seen last.
@@ -237,9 +242,10 @@ pub(crate) struct Home {
     pub(crate) store: StoreId,
 }
 
-/// The order that an agent stands under; with the session's phase it gives the [`Order`](crate::effect::Order) again.
+/// An agent's current order. Together with the session's phase, it is enough to rebuild the
+/// [`Order`](crate::effect::Order).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub(crate) struct IssuedOrder {
     pub(crate) revision: u64,
     pub(crate) epoch: Epoch,
     /// The roles that the open recovery asks it for, if it was told of that recovery; otherwise it runs on meanwhile.
@@ -247,17 +253,17 @@ pub(crate) struct Standing {
 }
 
 impl Session {
-    /// Whether it is over for good.
+    /// Whether the session has ended permanently.
     pub fn has_ended(&self) -> bool {
         matches!(self.phase, Phase::Ended { .. })
     }
 
-    /// Whether it is to go on with a role that no agent runs yet.
-    pub(crate) fn waits_for_an_agent(&self) -> bool {
+    /// Whether the session is restoring and has a role that is ready to be placed on an agent.
+    pub(crate) fn has_placeable_role(&self) -> bool {
         matches!(self.phase, Phase::Restoring(_)) && self.roles.iter().any(Role::can_be_placed)
     }
 
-    /// The recovery, or launch, that is under way.
+    /// The recovery or launch in progress, if any.
     pub fn open_recovery(&self) -> Option<Record<'_>> {
         match &self.phase {
             Phase::Gathering(open) => Some(Record::gathering(open, self.spec.strategy)),
@@ -266,33 +272,33 @@ impl Session {
         }
     }
 
-    /// The last recoveries, the launch (number 0) and the open one included, oldest first.
+    /// The most recent recoveries, including the launch (number 0) and the open one, oldest first.
     pub fn recoveries(&self) -> impl DoubleEndedIterator<Item = Record<'_>> {
         self.past.iter().map(|over| Record::past(over, self.spec.strategy)).chain(self.open_recovery())
     }
 
-    /// A recovery that is still remembered.
+    /// The recovery with this number, if its record is still kept.
     pub fn recovery(&self, number: RecoveryNumber) -> Option<Record<'_>> {
         self.recoveries().find(|recovery| recovery.opening.number == number)
     }
 
-    /// The agent that a role waits for, because what it did is on that one's disk.
-    pub fn missed_agent(&self, role: RoleId) -> Option<&AgentId> {
-        let homeless = self.role(role).filter(|role| role.waits_for_its_disk())?;
-        homeless.home.as_ref().map(|home| &home.agent)
+    /// The agent that a role waits for, because the role's events and messages are on that agent's disk.
+    pub fn awaited_agent(&self, role: RoleId) -> Option<&AgentId> {
+        let unplaced = self.role(role).filter(|role| role.waits_for_disk())?;
+        unplaced.home.as_ref().map(|home| &home.agent)
     }
 
-    /// One role.
+    /// The role with this id, if the protocol has one.
     pub fn role(&self, role: RoleId) -> Option<&Role> {
         self.roles.get(role.index())
     }
 
-    /// Every role with its number.
+    /// All roles with their ids.
     pub fn numbered_roles(&self) -> impl Iterator<Item = (RoleId, &Role)> {
         (0u16..).map(RoleId).zip(&self.roles)
     }
 
-    /// Its roles on the stable line, with what they saved there.
+    /// Each role's position on the stable line, with its checkpoint there.
     pub fn saved_roles(&self) -> impl Iterator<Item = SavedRole> + '_ {
         self.roles.iter().map(|role| {
             let base = role.recorded.base.clone();
@@ -301,22 +307,22 @@ impl Session {
         })
     }
 
-    /// Whether it needs a blob store to go on.
+    /// Whether any checkpoint is in a blob store.
     pub fn has_blobs(&self) -> bool {
         self.roles.iter().flat_map(|role| role.checkpoints.values()).any(|state| state.blob().is_some())
     }
 
-    /// Bytes that its stored checkpoints take of the log, and what its roles are to say.
+    /// The total size of the session's inline checkpoints and signal payloads.
     pub(crate) fn checkpoint_bytes(&self) -> u64 {
         let sizes = self.roles.iter().flat_map(|role| role.checkpoints.values());
-        let said: usize = self.roles.iter().map(Role::saying_bytes).sum();
-        sizes.map(|data| data.inline_bytes() as u64).sum::<u64>() + said as u64
+        let signal_bytes: usize = self.roles.iter().map(Role::signal_bytes).sum();
+        sizes.map(|data| data.inline_bytes() as u64).sum::<u64>() + signal_bytes as u64
     }
 
-    /// What a process of a role wrote to its standard error last, if it failed and that is remembered.
-    pub fn last_words(&self, role: RoleId, incarnation: Incarnation) -> Option<&str> {
+    /// The stderr tail of a role's process, if that process failed and the tail is still kept.
+    pub fn stderr_tail(&self, role: RoleId, incarnation: Incarnation) -> Option<&str> {
         self.events.iter().rev().find_map(|event| match &event.kind {
-            SessionEventKind::LastWords { role: who, incarnation: which, words }
+            SessionEventKind::StderrTail { role: who, incarnation: which, words }
                 if (*who, *which) == (role, incarnation) =>
             {
                 Some(words.as_str()).filter(|words| !words.is_empty())
@@ -325,27 +331,34 @@ impl Session {
         })
     }
 
-    /// Appends the last words of a process to the story, and forgets the oldest ones past the limit.
-    pub(crate) fn tell_last_words(&mut self, time: EntryTime, role: RoleId, incarnation: Incarnation, words: String) {
+    /// Records a process's stderr tail as an event, and clears the oldest tails beyond the limit.
+    pub(crate) fn record_stderr_tail(
+        &mut self,
+        time: EntryTime,
+        role: RoleId,
+        incarnation: Incarnation,
+        words: String,
+    ) {
         if words.is_empty() {
             return;
         }
-        self.tell(time, SessionEventKind::LastWords { role, incarnation, words });
+        self.record_event(time, SessionEventKind::StderrTail { role, incarnation, words });
         let words = self.events.iter_mut().rev().filter_map(|event| match &mut event.kind {
-            SessionEventKind::LastWords { words, .. } if !words.is_empty() => Some(words),
+            SessionEventKind::StderrTail { words, .. } if !words.is_empty() => Some(words),
             _ => None,
         });
-        words.skip(limits::LAST_WORDS).for_each(String::clear);
+        words.skip(limits::STDERR_TAILS).for_each(String::clear);
     }
 
-    /// Appends to the story. What is past the limit is forgotten when the rule is through.
-    pub(crate) fn tell(&mut self, time: EntryTime, kind: SessionEventKind) {
+    /// Appends an event. Events beyond the limit are dropped after the rule has finished.
+    pub(crate) fn record_event(&mut self, time: EntryTime, kind: SessionEventKind) {
         let sequence = self.events.back().map_or(1, |last| last.sequence + 1);
         self.events.push_back(SessionEvent { sequence, time, kind });
     }
 
-    /// Keeps the record of a recovery that is over and forgets the oldest past the limit, which the open one counts for.
-    pub(crate) fn close(&mut self, opening: Opening, ending: Ending) {
+    /// Stores the record of a closed recovery, and drops the oldest records beyond the limit. An open recovery counts
+    /// towards that limit.
+    pub(crate) fn close_recovery(&mut self, opening: Opening, ending: Ending) {
         self.past.push_back(Recovery { opening, ending });
         let open = usize::from(self.open_recovery().is_some());
         while self.past.len() + open > limits::RECOVERIES {
@@ -353,33 +366,35 @@ impl Session {
         }
     }
 
-    /// Whether the invariants hold that nothing else implies.
-    pub(crate) fn is_sound(&self, image: &Image, leased: impl Fn(&AgentId) -> bool) -> bool {
+    /// Whether the session's invariants hold. It checks only those that nothing else implies.
+    pub(crate) fn invariants_hold(&self, image: &Image, leased: impl Fn(&AgentId) -> bool) -> bool {
         let count = image.roles.len();
         let fits = |(role, machine)| {
             let Role { recorded, agent, .. }: &Role = role;
             (self.has_ended() || recorded.at(machine, u64::MAX).as_ref() == Ok(&role.reached))
-                && (self.has_ended() || (role.is_sound() && agent.as_ref().is_none_or(&leased)))
+                && (self.has_ended() || (role.invariants_hold() && agent.as_ref().is_none_or(&leased)))
         };
         self.roles.len() == count
             && self.spec.roles.len() == count
             && self.has_ended() == self.table.is_none()
             && self.orders.keys().all(&leased)
             && self.roles.iter().zip(&image.machines).all(fits)
-            && self.asks_only_while_it_gathers()
+            && self.asks_only_while_gathering()
             && (self.paused.is_none() || self.open_recovery().is_some())
-            && self.is_sound_phase(count)
+            && self.phase_invariants_hold(count)
     }
 
-    fn asks_only_while_it_gathers(&self) -> bool {
-        matches!(self.phase, Phase::Gathering(_)) || self.orders.values().all(|standing| standing.asked.is_none())
+    /// Whether orders request positions only in the gathering phase.
+    fn asks_only_while_gathering(&self) -> bool {
+        matches!(self.phase, Phase::Gathering(_)) || self.orders.values().all(|issued| issued.asked.is_none())
     }
 
-    fn is_sound_phase(&self, count: usize) -> bool {
-        let placed = |homeless: &dyn Fn(RoleId) -> bool| {
+    /// Whether the invariants of the current phase hold, for a protocol with `count` roles.
+    fn phase_invariants_hold(&self, count: usize) -> bool {
+        let placed = |unplaced: &dyn Fn(RoleId) -> bool| {
             self.numbered_roles().all(|(id, role)| match &role.agent {
                 Some(agent) => self.orders.contains_key(agent),
-                None => role.done || homeless(id),
+                None => role.done || unplaced(id),
             })
         };
         let known = |role: &RoleId| role.index() < count;
@@ -402,7 +417,7 @@ impl Session {
 }
 
 impl Role {
-    /// A role that has done nothing and has no process yet.
+    /// A role without events or a process.
     pub(crate) fn new() -> Self {
         Role {
             agent: None,
@@ -417,18 +432,18 @@ impl Role {
             lost: Lost::default(),
             hold: None,
             home: None,
-            arrived: 0,
-            arrived_as: Incarnation(0),
+            arrival_position: 0,
+            arrival_incarnation: Incarnation(0),
             former: None,
             moving: None,
-            clinging: BTreeMap::new(),
-            astray: false,
+            pending_releases: BTreeMap::new(),
+            misplaced: false,
             delay_ms: 0,
-            trouble: None,
-            unfit: BTreeMap::new(),
+            crash_loop: None,
+            unsuitable: BTreeMap::new(),
             version: None,
             running: None,
-            sayings: VecDeque::new(),
+            signals: VecDeque::new(),
             save_at: 0,
             waits: None,
             steps: Steps::default(),
@@ -437,171 +452,175 @@ impl Role {
         }
     }
 
-    /// Bytes of all that somebody outside has it say.
-    pub(crate) fn saying_bytes(&self) -> usize {
-        self.sayings.iter().map(|saying| saying.payload.len()).sum()
+    /// The total payload size of the role's signals.
+    pub(crate) fn signal_bytes(&self) -> usize {
+        self.signals.iter().map(|signal| signal.payload.len()).sum()
     }
 
-    /// What somebody outside has it say after its first `after` messages.
-    pub fn sayings(&self, after: u64) -> impl Iterator<Item = &Saying> {
-        let said = usize::try_from(after.saturating_sub(self.recorded.base.sent.sum())).unwrap_or(usize::MAX);
-        self.sayings.iter().skip(said).map(|saying| &**saying)
+    /// The signals that follow the role's first `after` sends.
+    pub fn signals(&self, after: u64) -> impl Iterator<Item = &ExternalMessage> {
+        let skipped = usize::try_from(after.saturating_sub(self.recorded.base.sent.sum())).unwrap_or(usize::MAX);
+        self.signals.iter().skip(skipped).map(|signal| &**signal)
     }
 
-    /// What it has given out after its first `after` outputs, each with its number: as far as no failure can undo it, and it is not
-    /// forgotten.
+    /// The released outputs after the first `after`, each with its number. Outputs that were already deleted are
+    /// skipped.
     pub fn outputs(&self, after: u64) -> impl Iterator<Item = (u64, &[u8])> {
         self.outputs.released(after)
     }
 
-    /// The steps that a session must know if it starts from this role's checkpoint on the stable line.
+    /// The steps that a new session must inherit if it starts from this role's checkpoint on the stable line.
     pub fn saved_steps(&self) -> impl Iterator<Item = SavedStep> + '_ {
         self.steps.saved()
     }
 
-    /// Whether it has something to do and no agent for it.
-    pub fn wants_an_agent(&self) -> bool {
+    /// Whether the role is unfinished and has no agent.
+    pub fn needs_agent(&self) -> bool {
         self.agent.is_none() && !self.done
     }
 
-    /// Whether it can be given to an agent: no other one may have a process of it.
+    /// Whether the role needs an agent, and no other agent may still have a process of it.
     pub(crate) fn can_be_placed(&self) -> bool {
-        self.wants_an_agent() && self.clinging.is_empty()
+        self.needs_agent() && self.pending_releases.is_empty()
     }
 
-    /// Whether it is to leave its agent where it stands well for that.
-    pub fn is_to_move(&self) -> bool {
+    /// Whether a move or planned restart is pending.
+    pub fn has_pending_move(&self) -> bool {
         self.moving.is_some()
     }
 
-    /// Whether it has left the agent whose disk is still its home.
+    /// Whether the role has left an agent whose disk is still its home.
     pub(crate) fn is_in_transfer(&self) -> bool {
         self.home.is_some() && self.former.is_some()
     }
 
-    /// Whether it can be given to the agent that has its disk, and to no other.
-    pub(crate) fn waits_for_its_disk(&self) -> bool {
+    /// Whether the role is ready to be placed, but only on the agent that has its disk.
+    pub(crate) fn waits_for_disk(&self) -> bool {
         self.can_be_placed() && self.home.is_some() && !self.is_in_transfer()
     }
 
-    /// The agent that it is being transferred to.
+    /// The agent to which the role is being transferred.
     pub(crate) fn destination(&self) -> Option<&AgentId> {
         self.agent.as_ref().filter(|_| self.is_in_transfer())
     }
 
-    /// Whether it is only to be started anew there.
-    pub fn is_to_restart(&self) -> bool {
-        self.moving.as_ref().is_some_and(Moving::is_restart)
+    /// Whether the pending move is only a restart on the same agent.
+    pub fn has_pending_restart(&self) -> bool {
+        self.moving.as_ref().is_some_and(PendingMove::is_restart)
     }
 
-    /// The agents that may have a process of it still, and have to let go of it first.
-    pub fn clings_to(&self) -> impl Iterator<Item = &AgentId> {
-        self.clinging.keys()
+    /// The agents that may still have a process of the role, and must release it before it is placed again.
+    pub fn agents_pending_release(&self) -> impl Iterator<Item = &AgentId> {
+        self.pending_releases.keys()
     }
 
-    /// Whether it is done, and outlives the agent that it was done on.
-    pub(crate) fn is_on_its_own(&self) -> bool {
+    /// Whether the role is done and has outlived the agent on which it finished.
+    pub(crate) fn is_done_without_agent(&self) -> bool {
         self.agent.is_none() && self.done
     }
 
-    /// Whether it is done, and its receivers hold all that it has sent.
-    pub(crate) fn is_done_for_good(&self) -> bool {
+    /// Whether the role is done and its receivers hold every message that it sent.
+    pub(crate) fn is_done_and_proven(&self) -> bool {
         self.done && self.proven == self.known()
     }
 
-    /// The agent that it was done on is gone, with what it kept there: should it come back with its disk, it has no order of the
-    /// session, and forgets it.
-    pub(crate) fn outlive_its_agent(&mut self, retention: Retention) {
+    /// Detaches a finished role from its lost agent, and counts that agent's stored messages as lost. If the agent
+    /// returns with its disk, it has no order for the session and deletes its data.
+    pub(crate) fn detach_from_agent(&mut self, retention: Retention) {
         let at = (&self.reached.sent, &self.reached.received);
         self.lost = self.lost.after(retention, Some(FailureKind::Host), at).since(&self.recorded.base);
         (self.agent, self.former, self.home) = (None, None, None);
     }
 
-    /// Whether an agent could not run it lately.
-    pub(crate) fn is_unfit(&self, agent: &AgentId, now: EntryTime) -> bool {
-        self.unfit.get(agent).is_some_and(|unfit| now.0.saturating_sub(unfit.since.0) < limits::UNFIT_MS)
+    /// Whether this agent recently failed to run the role.
+    pub(crate) fn avoids(&self, agent: &AgentId, now: EntryTime) -> bool {
+        self.unsuitable
+            .get(agent)
+            .is_some_and(|unsuitable| now.0.saturating_sub(unsuitable.since.0) < limits::AVOID_AGENT_MS)
     }
 
-    /// How many of its events the log knows.
+    /// The number of the role's events that the log has recorded.
     pub fn known(&self) -> u64 {
         self.reached.position
     }
 
-    /// How many messages somebody outside has given it to say.
-    pub fn given(&self) -> u64 {
-        self.recorded.base.sent.sum() + self.sayings.len() as u64
+    /// The total number of signals that an external role has been given, including those before the stable line.
+    pub fn signal_count(&self) -> u64 {
+        self.recorded.base.sent.sum() + self.signals.len() as u64
     }
 
-    /// How far the numbers of an external role's questions are ahead of its sends: one for each unanswered question that a
-    /// recovery replaced. An answer names that number, so it cannot apply to a question that the person has not seen.
+    /// How far an external role's question numbers are ahead of its sends: one for each unanswered question that a
+    /// recovery replaced. An answer names the question's number, so it cannot apply to a question that the person has
+    /// not seen.
     pub fn skipped_questions(&self) -> u64 {
         self.extension.questions.skipped
     }
 
-    /// Where it stands on the stable line: all that it did before is forgotten.
+    /// The role's position on the stable line. Earlier events have been garbage-collected.
     pub fn stable(&self) -> u64 {
         self.recorded.base.position
     }
 
-    /// The history of the role when it stands on the stable line: its start, as far as that is known.
+    /// The role's history at the stable line, which is the earliest point that it can roll back to.
     pub(crate) fn start(&self) -> History {
         History { base: self.recorded.base.clone(), ..History::default() }
     }
 
-    /// Makes these the known events; they are a path of the role's machine.
+    /// Replaces the recorded events. They must be a path through the role's machine.
     pub(crate) fn record(&mut self, machine: &Machine, history: History) {
         debug_assert!(history.state(machine).is_ok());
         self.reached = history.at(machine, u64::MAX).unwrap_or_default();
         self.recorded = history;
     }
 
-    /// The events that survive the loss of the role's supervisor.
+    /// The events that survive the loss of the role's agent.
     pub(crate) fn proven_history(&self) -> History {
         let mut history = self.recorded.clone();
         history.truncate(self.proven);
         history
     }
 
-    /// Positions of its stored checkpoints, and their sizes in bytes.
+    /// The position and size in bytes of each stored checkpoint.
     pub fn checkpoints(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.checkpoints.iter().map(|(&position, data)| (position, data.bytes()))
     }
 
-    /// The blobs of its checkpoints, by position.
+    /// The blobs of the role's checkpoints, ordered by position.
     pub fn checkpoint_blobs(&self) -> impl Iterator<Item = &Blob> {
         self.checkpoints.values().filter_map(|state| state.blob())
     }
 
-    /// By position, the number of the last border before each checkpoint.
+    /// Maps each checkpoint's position to the number of the last border before it.
     pub(crate) fn border_numbers(&self, machine: &Machine) -> BTreeMap<u64, u64> {
         let mut numbers = BTreeMap::new();
         self.visit_checkpoints(machine, |place| _ = numbers.insert(place.position, place.border));
         numbers
     }
 
-    /// Shows where it stood at each of its stored checkpoints, oldest first.
+    /// Calls `visit` with the role's place in the protocol at each stored checkpoint, oldest first.
     pub fn visit_checkpoints(&self, machine: &Machine, mut visit: impl FnMut(&Base)) {
         let History { base, steps, raised } = &self.recorded;
         let mut place = base.clone();
         for &position in self.checkpoints.keys() {
             let at = |position: u64| usize::try_from(position - base.position).unwrap_or(usize::MAX);
             // The known events are a path of the machine.
-            if place.go_on(machine, &steps[at(place.position)..at(position)], raised).is_ok() {
+            if place.append_steps(machine, &steps[at(place.position)..at(position)], raised).is_ok() {
                 visit(&place);
             }
         }
     }
 
-    /// Names of the blobs that hold checkpoints of it.
+    /// The names of the blobs that hold the role's checkpoints.
     pub(crate) fn blobs(&self) -> Vec<BlobName> {
         self.checkpoints.values().filter_map(|data| data.blob()).map(|blob| blob.name).collect()
     }
 
-    fn is_sound(&self) -> bool {
+    /// Whether the role's invariants hold.
+    fn invariants_hold(&self) -> bool {
         let known = self.stable()..=self.known();
         known.contains(&self.proven)
             && self.checkpoints.keys().all(|position| known.contains(position))
-            && self.steps.is_sound()
-            && self.outputs.is_sound()
+            && self.steps.invariants_hold()
+            && self.outputs.invariants_hold()
     }
 }

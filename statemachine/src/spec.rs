@@ -40,8 +40,8 @@ pub struct SessionSpec {
 pub(crate) const STAYS_ON_DISK: &str = "stays where its messages are on disk: its session has the retention `durable`";
 
 impl SessionSpec {
-    /// Why a role cannot go on at another agent, as a sentence without its subject; `None` if it can.
-    pub fn why_it_stays(&self, role: RoleId) -> Option<String> {
+    /// Why a role cannot move to another agent, as a sentence without its subject; `None` if it can.
+    pub fn why_immovable(&self, role: RoleId) -> Option<String> {
         let spec = self.roles.get(role.index())?;
         if self.retention == Retention::Durable && self.rules != Rules::Current {
             Some(STAYS_ON_DISK.to_owned())
@@ -74,12 +74,12 @@ pub struct Placement {
     /// The label over whose values they are spread, such as `zone`; over hosts if `None`.
     pub spread: Option<String>,
     /// What the host of a role has.
-    pub labels: BTreeMap<RoleId, Wanted>,
+    pub labels: BTreeMap<RoleId, LabelConstraint>,
 }
 
-/// A label that the host of a role has.
+/// A label that a role requires or prefers on its agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct LabelConstraint {
     /// `gpu`, `zone=a`.
     pub label: String,
     /// Whether it waits for one that has it. If not, it runs elsewhere meanwhile, and goes there when there is one.
@@ -89,12 +89,12 @@ pub struct Wanted {
 impl Placement {
     /// The label without which a host cannot have a role.
     pub(crate) fn required(&self, role: RoleId) -> Option<&String> {
-        self.labels.get(&role).filter(|wanted| wanted.required).map(|wanted| &wanted.label)
+        self.labels.get(&role).filter(|constraint| constraint.required).map(|constraint| &constraint.label)
     }
 
     /// The label with which a host is better for a role than without.
     pub(crate) fn preferred(&self, role: RoleId) -> Option<&String> {
-        self.labels.get(&role).filter(|wanted| !wanted.required).map(|wanted| &wanted.label)
+        self.labels.get(&role).filter(|constraint| !constraint.required).map(|constraint| &constraint.label)
     }
 }
 
@@ -159,11 +159,11 @@ pub struct RoleSpec {
     pub process: ProcessSpec,
 }
 
-/// How the command of a role begins that somebody outside plays.
-pub const OUTSIDE: [&str; 2] = ["rekindle", "outside"];
+/// The prefix of an external role's command.
+pub const EXTERNAL_COMMAND: [&str; 2] = ["rekindle", "outside"];
 
-/// The variable of a worker's environment that says by when its work is wanted, in milliseconds of Unix time.
-pub const WANTED_BY: &str = "REKINDLE_WANTED_BY";
+/// The environment variable that holds a worker's deadline, in milliseconds of Unix time.
+pub const DEADLINE_VARIABLE: &str = "REKINDLE_WANTED_BY";
 
 /// The variable of a worker's environment that holds the number of its role's standbys. Agents of earlier releases ignore it.
 pub const STANDBY: &str = "REKINDLE_STANDBY";
@@ -176,14 +176,14 @@ impl RoleSpec {
         self.environment.get(STANDBY).and_then(|count| count.parse().ok()).unwrap_or(0).min(MAX_STANDBY)
     }
 
-    /// See [`WANTED_BY`]; `None` if nobody said so.
+    /// See [`DEADLINE_VARIABLE`]; `None` if nobody said so.
     pub fn wanted_by_ms(&self) -> Option<u64> {
-        self.environment.get(WANTED_BY)?.parse().ok()
+        self.environment.get(DEADLINE_VARIABLE)?.parse().ok()
     }
 
-    /// Whether it says what somebody outside has it say.
-    pub fn is_outside(&self) -> bool {
-        self.command.iter().take(OUTSIDE.len()).eq(&OUTSIDE)
+    /// Whether clients send this role's messages as signals.
+    pub fn is_external(&self) -> bool {
+        self.command.iter().take(EXTERNAL_COMMAND.len()).eq(&EXTERNAL_COMMAND)
     }
 }
 
@@ -241,14 +241,14 @@ pub struct RestartBudget {
     pub backoff: Option<Backoff>,
 }
 
-/// Pauses before the restarts of a role that gets no further: none before the first, then `first_ms`, then twice as long
+/// Pauses before the restarts of a role that gets no further: none before the first, then `initial_ms`, then twice as long
 /// each time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
-    /// Before the second restart, in milliseconds.
-    pub first_ms: u64,
-    /// Never longer than this, in milliseconds.
-    pub most_ms: u64,
+    /// The delay before the second restart, in milliseconds.
+    pub initial_ms: u64,
+    /// The maximum delay, in milliseconds.
+    pub max_ms: u64,
 }
 
 impl Backoff {
@@ -256,7 +256,7 @@ impl Backoff {
     pub(crate) fn pause_ms(self, failures: u32) -> u64 {
         match failures.checked_sub(2) {
             None => 0,
-            Some(doublings) => self.first_ms.saturating_mul(1 << doublings.min(32)).min(self.most_ms),
+            Some(doublings) => self.initial_ms.saturating_mul(1 << doublings.min(32)).min(self.max_ms),
         }
     }
 }

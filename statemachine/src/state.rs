@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use rekindle_protocol::image::Image;
 use serde::{Deserialize, Serialize};
 
-use crate::agents::{Agent, Shown};
+use crate::agents::{Agent, AgentCredential};
 use crate::apps::Apps;
 use crate::clients::Clients;
 use crate::command::Duty;
@@ -39,9 +39,9 @@ pub(crate) struct State {
     /// The greatest number that a node of the cluster ever had.
     pub(crate) last_node: NodeId,
     pub(crate) tokens: Tokens,
-    /// What agents have shown that are in `agents`. Written after everything else: see [`codec`](crate::codec).
+    /// The credentials of the agents in `agents`. Serialized after the fields above: see [`codec`](crate::codec).
     #[serde(skip)]
-    pub(crate) shown: SharedMap<AgentId, Shown>,
+    pub(crate) credentials: SharedMap<AgentId, AgentCredential>,
     /// That in force. Written before everything else.
     #[serde(skip)]
     pub(crate) level: Level,
@@ -67,11 +67,11 @@ impl State {
         if self.agents.iter().any(|(id, agent)| agent.id != *id) {
             return Err("an agent under another name".to_owned());
         }
-        if self.shown.keys().any(|id| !self.agents.contains_key(id)) {
+        if self.credentials.keys().any(|id| !self.agents.contains_key(id)) {
             return Err("a token of an agent that is not there".to_owned());
         }
         for (id, session) in self.sessions.iter() {
-            if session.id != *id || !self.is_sound(session) {
+            if session.id != *id || !self.invariants_hold(session) {
                 return Err(format!("session `{id}` does not hold together"));
             }
         }
@@ -88,8 +88,8 @@ impl State {
     }
 
     /// Whether a session's invariants hold.
-    pub(crate) fn is_sound(&self, session: &Session) -> bool {
+    pub(crate) fn invariants_hold(&self, session: &Session) -> bool {
         let image = self.protocols.get(&session.protocol);
-        image.is_some_and(|image| session.is_sound(image, |agent| self.agents.contains_key(agent)))
+        image.is_some_and(|image| session.invariants_hold(image, |agent| self.agents.contains_key(agent)))
     }
 }

@@ -17,26 +17,25 @@ use crate::limits;
 use crate::saved::SavedStep;
 use crate::shared::{Shared, SharedMap};
 
-/// See the head of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Steps {
-    known: SharedMap<String, Shared<Known>>,
+    known: SharedMap<String, Shared<StepRecord>>,
     /// Of all results.
     bytes: usize,
 }
 
-/// One of the questions of a role's processes. The later one is greater.
+/// Identifies a request to begin a step. Later requests compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct StepRequest {
     pub(crate) incarnation: Incarnation,
     /// From 1 for each process.
     pub(crate) number: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Known {
+struct StepRecord {
     /// The last question about it before it had a result.
-    asked: Question,
+    asked: StepRequest,
     /// Whether that was not the first one.
     begun_before: bool,
     /// JSON text.
@@ -48,7 +47,7 @@ struct Known {
 impl Steps {
     /// Answers a process that is about to do a step, at this position of its role. A question that comes again gets the same
     /// answer.
-    pub(crate) fn begin(&mut self, key: &str, asked: Question, position: u64) -> Result<Step, Rejection> {
+    pub(crate) fn begin(&mut self, key: &str, asked: StepRequest, position: u64) -> Result<Step, Rejection> {
         let key = key.to_owned();
         if let Some(known) = self.known.get_mut(&key) {
             let known = known.to_mut();
@@ -63,8 +62,8 @@ impl Steps {
         if key.len() > limits::STEP_KEY_BYTES {
             return Err(Rejection::limit("bytes of the key of a step", limits::STEP_KEY_BYTES));
         }
-        self.make_room(asked.incarnation)?;
-        self.known.insert(key, Shared::new(Known { asked, begun_before: false, result: None, settled: None }));
+        self.evict_if_full(asked.incarnation)?;
+        self.known.insert(key, Shared::new(StepRecord { asked, begun_before: false, result: None, settled: None }));
         Ok(Step::New)
     }
 
@@ -105,13 +104,13 @@ impl Steps {
 
     /// The role is never sent back to before this position.
     pub(crate) fn forget_before(&mut self, stable: u64) {
-        let stable = stable + u64::from(Mutant::StepForgottenEarly.is_in());
-        let passed = |known: &Known| known.settled.is_some_and(|settled| settled < stable);
+        let stable = stable + u64::from(Mutant::StepForgottenEarly.is_injected());
+        let passed = |known: &StepRecord| known.settled.is_some_and(|settled| settled < stable);
         for key in self.keys(|known| passed(known) && known.result.is_some()) {
             self.forget(&key);
         }
         let open = self.known.iter().filter(|(_, known)| passed(known));
-        let mut open: Vec<(Question, &String)> = open.map(|(key, known)| (known.asked, key)).collect();
+        let mut open: Vec<(StepRequest, &String)> = open.map(|(key, known)| (known.asked, key)).collect();
         if let Some(excess @ 1..) = open.len().checked_sub(limits::OPEN_STEPS) {
             open.sort_unstable();
             let expired: Vec<String> = open[..excess].iter().map(|&(_, key)| key.clone()).collect();
@@ -150,15 +149,15 @@ impl Steps {
             if steps.known.contains_key(key) {
                 return Err(Rejection::invalid("the snapshot lists a step twice"));
             }
-            let asked = Question { incarnation: Incarnation(0), number };
-            let known = Known { asked, begun_before: true, result: result.clone(), settled: None };
+            let asked = StepRequest { incarnation: Incarnation(0), number };
+            let known = StepRecord { asked, begun_before: true, result: result.clone(), settled: None };
             steps.known.insert(key.clone(), Shared::new(known));
             steps.bytes += bytes;
         }
         Ok(steps)
     }
 
-    fn keys(&self, which: impl Fn(&Known) -> bool) -> Vec<String> {
+    fn keys(&self, which: impl Fn(&StepRecord) -> bool) -> Vec<String> {
         self.known.iter().filter(|(_, known)| which(known)).map(|(key, _)| key.clone()).collect()
     }
 
@@ -167,14 +166,14 @@ impl Steps {
         self.bytes -= known.and_then(|known| known.result.as_ref().map(Vec::len)).unwrap_or_default();
     }
 
-    /// Makes room for another one, if there is none. It costs as much as there is, and makes room for many.
-    fn make_room(&mut self, current: Incarnation) -> Result<(), Rejection> {
+    /// Frees capacity for another step if there is none. It takes linear time, and frees capacity for many.
+    fn evict_if_full(&mut self, current: Incarnation) -> Result<(), Rejection> {
         if self.known.len() < limits::STEPS && self.bytes < limits::STEPS_BYTES {
             return Ok(());
         }
-        let is_left = |known: &Known| known.settled.is_none() && known.asked.incarnation < current;
+        let is_left = |known: &StepRecord| known.settled.is_none() && known.asked.incarnation < current;
         let left = self.known.iter().filter(|(_, known)| is_left(known));
-        let mut left: Vec<(Question, String)> = left.map(|(key, known)| (known.asked, key.clone())).collect();
+        let mut left: Vec<(StepRequest, String)> = left.map(|(key, known)| (known.asked, key.clone())).collect();
         if left.is_empty() {
             return Err(Rejection::limit("steps of a role since the stable line", limits::STEPS));
         }
@@ -186,7 +185,7 @@ impl Steps {
     }
 
     /// Whether the sum is right.
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn invariants_hold(&self) -> bool {
         self.bytes == self.known.values().filter_map(|known| known.result.as_ref()).map(Vec::len).sum::<usize>()
     }
 }
@@ -195,8 +194,8 @@ impl Steps {
 mod tests {
     use super::*;
 
-    const fn ask(incarnation: u64, number: u64) -> Question {
-        Question { incarnation: Incarnation(incarnation), number }
+    const fn ask(incarnation: u64, number: u64) -> StepRequest {
+        StepRequest { incarnation: Incarnation(incarnation), number }
     }
 
     #[test]
@@ -222,7 +221,7 @@ mod tests {
         assert_eq!(steps.end("charged", Incarnation(1), b"7", Some(3)), Ok(()));
         let mut steps = Steps::inherit(&steps.saved().collect::<Vec<_>>()).expect("valid steps");
         steps.forget_before(100);
-        assert!(steps.is_sound());
+        assert!(steps.invariants_hold());
         assert_eq!(steps.begin("charged", ask(1, 1), 100), Ok(Step::Done(b"7".to_vec())));
         assert_eq!(steps.begin("in doubt", ask(1, 2), 100), Ok(Step::Unknown));
     }
@@ -262,7 +261,7 @@ mod tests {
         assert_eq!(steps.begin("3", ask(2, 1), 150), Ok(Step::Done(b"1".to_vec())));
         steps.forget_before(151);
         assert_eq!(steps.keys(|_| true), ["4", "open"]);
-        assert!(steps.is_sound());
+        assert!(steps.invariants_hold());
     }
 
     #[test]
@@ -281,6 +280,6 @@ mod tests {
         assert_eq!(steps.begin("one more", ask(2, 1), 0), Ok(Step::New));
         let left = steps.keys(|known| known.settled.is_none() && known.result.is_some());
         assert_eq!(left, [(last - 1).to_string(), last.to_string()]);
-        assert!(steps.is_sound());
+        assert!(steps.invariants_hold());
     }
 }

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Access, Right, TokenDigest};
+use crate::access::{Access, Permission, TokenDigest};
 use crate::command::Rejection;
 use crate::ids::{EntryTime, TokenName};
 use crate::limits;
@@ -36,7 +36,7 @@ pub(crate) fn create(tokens: &mut Tokens, name: &TokenName, token: Token) -> Res
     if sessions.len() > limits::SESSION_BYTES || !sessions.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Rejection::invalid("no session's name begins like that"));
     }
-    if token.access.right == Right::Admin && !sessions.is_empty() {
+    if token.access.permission == Permission::Admin && !sessions.is_empty() {
         return Err(Rejection::invalid(
             "whoever may command nodes can do everything with every session: such a token is for all of them",
         ));

@@ -6,26 +6,26 @@ use serde::{Deserialize, Serialize};
 
 /// How a namespace is written among the labels. No label that a role can ask for has a colon, and builds that know no namespaces
 /// refuse an agent with one instead of giving it everybody's roles.
-pub(crate) const NAMESPACE: &str = "namespace:";
+pub(crate) const NAMESPACE_PREFIX: &str = "namespace:";
 
 /// The label of an agent that is kept for a namespace.
 pub fn namespace_label(namespace: &str) -> String {
-    format!("{NAMESPACE}{namespace}")
+    format!("{NAMESPACE_PREFIX}{namespace}")
 }
 
-/// By which roles find the hosts that they run on.
+/// An agent's labels and capacity, which decide the roles that it can be given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Traits {
+pub struct AgentProfile {
     /// `gpu`, `zone=a`, and a [`namespace_label`] for each namespace that it is kept for.
     pub labels: BTreeSet<String>,
     /// How many roles it is given at most, but for those that can run nowhere else.
     pub capacity: Option<u32>,
 }
 
-impl Traits {
+impl AgentProfile {
     /// Those that it is kept for; none if it runs every session.
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = &str> {
-        self.labels.iter().filter_map(|label| label.strip_prefix(NAMESPACE))
+        self.labels.iter().filter_map(|label| label.strip_prefix(NAMESPACE_PREFIX))
     }
 
     /// Whether it runs the sessions of some namespaces only.

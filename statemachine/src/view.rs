@@ -9,15 +9,15 @@ use crate::apps::Apps;
 use crate::command::{Duty, Rejection};
 use crate::effect::Order;
 use crate::ids::{AgentId, ProtocolId, SessionId, StoreId, TokenName};
-use crate::index::{Group, SharedSet, Wish};
+use crate::index::{AgentGroup, AgentSelector, SharedSet};
 use crate::rules::directives;
 use crate::session::Session;
 use crate::shared::SharedMap;
 use crate::state::State;
 use crate::tokens::Token;
 
-/// Agents of which it is said why they do not take a role.
-const REFUSALS: usize = 8;
+/// Maximum number of agents for which [`View::refusals`] gives a reason.
+const MAX_REFUSALS: usize = 8;
 
 /// Why an agent does not take a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,16 +93,16 @@ impl View {
     /// Why agents do not take a role that has none, for the first ones by name.
     pub fn refusals(&self, session: &Session, role: RoleId) -> Vec<(&AgentId, Refusal)> {
         let Some(spec) = session.spec.roles.get(role.index()) else { return Vec::new() };
-        let Wish { agent: only, group } = Wish::of(session.id.namespace(), &session.spec, role, spec);
+        let AgentSelector { agent: only, group } = AgentSelector::of(session.id.namespace(), &session.spec, role, spec);
         let refusal = |agent: &Agent| {
             let another = only.as_ref().is_some_and(|only| *only != agent.id);
             if another { Some(Refusal::Another) } else { self.refusal(agent, &group) }
         };
-        self.agents().take(REFUSALS).filter_map(|agent| Some((&agent.id, refusal(agent)?))).collect()
+        self.agents().take(MAX_REFUSALS).filter_map(|agent| Some((&agent.id, refusal(agent)?))).collect()
     }
 
     /// Why an agent that holds a lease does not take a role that may go to this group.
-    pub(crate) fn refusal(&self, agent: &Agent, group: &Group) -> Option<Refusal> {
+    pub(crate) fn refusal(&self, agent: &Agent, group: &AgentGroup) -> Option<Refusal> {
         let load = self.load(&agent.id);
         if let duty @ (Duty::Cordoned | Duty::Draining) = self.duty(&agent.id) {
             Some(Refusal::TakesNone(duty))
@@ -138,7 +138,7 @@ impl Iterator for Outstanding {
         let (id, ()) = self.sessions.pop_first()?;
         let session = self.state.sessions.get(&id)?;
         let image = self.state.protocols.get(&session.protocol)?;
-        directives::standing_order(session, image, &self.state.agents, &self.agent, self.state.level)
+        directives::build_order(session, image, &self.state.agents, &self.agent, self.state.level)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

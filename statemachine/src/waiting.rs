@@ -6,16 +6,16 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::{Image, RoleId};
 use serde::{Deserialize, Serialize};
 
-/// What others have to do before a role can go on.
+/// What other roles must do before a role can continue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Awaits {
+pub enum WaitReason {
     /// One of these sends it a message.
     Message {
         /// Who may, in the protocol's order.
         from: Vec<RoleId>,
     },
-    /// This one receives: what is on its way there leaves no room for more.
-    Room {
+    /// The peer must receive a message, because the channel to it is full.
+    Capacity {
         /// To whom it sends.
         to: RoleId,
     },
@@ -56,7 +56,7 @@ impl fmt::Display for Limit {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
     /// What it waits for.
-    pub on: Awaits,
+    pub on: WaitReason,
     /// How many messages it has sent to each peer.
     pub sent: Counts,
     /// How many it has received from each.
@@ -65,30 +65,32 @@ pub struct Blocked {
     pub full: Vec<RoleId>,
 }
 
-impl Awaits {
-    /// Those of whom one has to do something.
-    pub fn whom(&self) -> &[RoleId] {
+impl WaitReason {
+    /// The roles of which one must act.
+    pub fn peers(&self) -> &[RoleId] {
         match self {
-            Awaits::Message { from } => from,
-            Awaits::Room { to } => std::slice::from_ref(to),
-            Awaits::StableLine { peers, .. } => peers,
+            WaitReason::Message { from } => from,
+            WaitReason::Capacity { to } => std::slice::from_ref(to),
+            WaitReason::StableLine { peers, .. } => peers,
         }
     }
 
     /// The limit that the role has reached, if it waits because of one.
     pub fn limit(&self) -> Option<Limit> {
         match self {
-            Awaits::StableLine { limit, .. } => Some(*limit),
-            Awaits::Message { .. } | Awaits::Room { .. } => None,
+            WaitReason::StableLine { limit, .. } => Some(*limit),
+            WaitReason::Message { .. } | WaitReason::Capacity { .. } => None,
         }
     }
 
     /// The same as a sentence without its subject.
     pub fn sentence(&self, image: &Image) -> String {
         match self {
-            Awaits::Message { from } => format!("waits for a message from {}", names(from, image)),
-            Awaits::Room { to } => format!("waits for `{}` to receive", image.role_name(*to)),
-            Awaits::StableLine { limit, .. } => format!("has reached {limit} and waits for the stable line to rise"),
+            WaitReason::Message { from } => format!("waits for a message from {}", names(from, image)),
+            WaitReason::Capacity { to } => format!("waits for `{}` to receive", image.role_name(*to)),
+            WaitReason::StableLine { limit, .. } => {
+                format!("has reached {limit} and waits for the stable line to rise")
+            }
         }
     }
 }

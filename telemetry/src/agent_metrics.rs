@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use rekindle_agent::{LocalEvent, RunningAgent};
 
-use crate::monitoring::Observed;
+use crate::monitoring::Monitored;
 
 /// How old the figures of sessions may be.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,8 +34,7 @@ struct Inner {
     kept_bytes: Level,
     fenced: Counter,
     disagreements: Counter,
-    /// Whether a leader was ever heard.
-    led: AtomicBool,
+    has_seen_leader: AtomicBool,
 }
 
 impl Default for Counters {
@@ -63,7 +62,7 @@ impl Default for Counters {
         );
         let disagreements = Counter::default();
         registry.register("disagreements", "Copies of replicated roles that were outvoted", disagreements.clone());
-        let led = AtomicBool::new(false);
+        let has_seen_leader = AtomicBool::new(false);
         Counters(Arc::new(Inner {
             registry,
             workers_started,
@@ -76,7 +75,7 @@ impl Default for Counters {
             kept_bytes,
             fenced,
             disagreements,
-            led,
+            has_seen_leader,
         }))
     }
 }
@@ -85,11 +84,11 @@ impl Counters {
     /// Keeps the figures of its sessions up to date.
     pub async fn follow(&self, agent: &RunningAgent) -> Infallible {
         loop {
-            let figures = agent.figures().await;
-            self.0.roles.set(figures.roles);
-            self.0.kept_bytes.set(figures.kept_bytes);
-            self.0.fenced.inc_by(figures.fenced.saturating_sub(self.0.fenced.get()));
-            self.0.disagreements.inc_by(figures.disagreements.saturating_sub(self.0.disagreements.get()));
+            let stats = agent.stats().await;
+            self.0.roles.set(stats.roles);
+            self.0.kept_bytes.set(stats.kept_bytes);
+            self.0.fenced.inc_by(stats.fenced.saturating_sub(self.0.fenced.get()));
+            self.0.disagreements.inc_by(stats.disagreements.saturating_sub(self.0.disagreements.get()));
             tokio::time::sleep(REFRESH_INTERVAL).await;
         }
     }
@@ -107,7 +106,7 @@ impl Counters {
             LocalEvent::LeaderChanged { .. } => {
                 counters.leader_changes.inc();
                 // A first leader means a first lease.
-                if !counters.led.swap(true, Ordering::Relaxed) {
+                if !counters.has_seen_leader.swap(true, Ordering::Relaxed) {
                     counters.holds_lease.set(1);
                 }
             }
@@ -115,19 +114,19 @@ impl Counters {
                 counters.suspended.inc();
                 counters.holds_lease.set(0);
             }
-            LocalEvent::GoesOn => {
+            LocalEvent::Resumed => {
                 counters.holds_lease.set(1);
             }
             LocalEvent::LeaseLost { .. } => {
                 counters.leases_lost.inc();
                 counters.holds_lease.set(0);
-                counters.led.store(false, Ordering::Relaxed);
+                counters.has_seen_leader.store(false, Ordering::Relaxed);
             }
         }
     }
 }
 
-impl Observed for Counters {
+impl Monitored for Counters {
     fn metrics(&self) -> String {
         let mut text = String::new();
         // Writing to a string cannot fail.

@@ -17,13 +17,13 @@ use rekindle_net::transport::Transport;
 use rekindle_node::Observer;
 use rekindle_web::connection_limit::LimitedListener;
 
-/// Of the text format, in the version that Prometheus reads.
-const TEXT: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// How a text of metrics ends.
-const END: &str = "# EOF\n";
+/// The version of the text format that Prometheus reads.
+const CONTENT_TYPE_OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// The last line of an `OpenMetrics` exposition.
+const EOF_MARKER: &str = "# EOF\n";
 
-/// A process that can be looked at.
-pub trait Observed: Send + Sync + 'static {
+/// A process that exposes metrics and readiness.
+pub trait Monitored: Send + Sync + 'static {
     /// Its metrics, in the text format of Prometheus.
     fn metrics(&self) -> String;
 
@@ -31,7 +31,7 @@ pub trait Observed: Send + Sync + 'static {
     fn ready(&self) -> Result<(), String>;
 }
 
-impl Observed for Observer {
+impl Monitored for Observer {
     fn metrics(&self) -> String {
         Observer::metrics(self)
     }
@@ -50,11 +50,11 @@ pub fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
 }
 
 /// Answers for as long as the process runs.
-pub fn serve(listener: Option<TcpListener>, observed: impl Observed, transport: Transport) -> Result<()> {
+pub fn serve(listener: Option<TcpListener>, observed: impl Monitored, transport: Transport) -> Result<()> {
     let Some(listener) = listener else { return Ok(()) };
     let door = LimitedListener::new(listener)?;
-    let observed: Arc<dyn Observed> = Arc::new(observed);
-    let scrape = move |State(observed): State<Arc<dyn Observed>>| std::future::ready(metrics(&*observed, &transport));
+    let observed: Arc<dyn Monitored> = Arc::new(observed);
+    let scrape = move |State(observed): State<Arc<dyn Monitored>>| std::future::ready(metrics(&*observed, &transport));
     let routes = Router::new()
         .route("/metrics", get(scrape))
         .route("/livez", get(|| async { "it runs\n" }))
@@ -68,14 +68,14 @@ pub fn serve(listener: Option<TcpListener>, observed: impl Observed, transport: 
     Ok(())
 }
 
-fn metrics(observed: &dyn Observed, transport: &Transport) -> impl IntoResponse + use<> {
+fn metrics(observed: &dyn Monitored, transport: &Transport) -> impl IntoResponse + use<> {
     let mut text = observed.metrics();
-    text.truncate(text.trim_end_matches(END).len());
+    text.truncate(text.trim_end_matches(EOF_MARKER).len());
     text.push_str(&certificate_expiry(transport));
     text.push_str("# HELP rekindle_log_lines_dropped Log lines dropped because standard error was not read in time.\n");
     text.push_str("# TYPE rekindle_log_lines_dropped counter\n");
-    text.push_str(&format!("rekindle_log_lines_dropped_total {}\n{END}", stderr_log::dropped()));
-    ([(header::CONTENT_TYPE, TEXT)], text)
+    text.push_str(&format!("rekindle_log_lines_dropped_total {}\n{EOF_MARKER}", stderr_log::dropped()));
+    ([(header::CONTENT_TYPE, CONTENT_TYPE_OPENMETRICS)], text)
 }
 
 fn certificate_expiry(transport: &Transport) -> String {
@@ -88,7 +88,7 @@ fn certificate_expiry(transport: &Transport) -> String {
     format!("# HELP {NAME} When the first certificate in use expires.\n# TYPE {NAME} gauge\n{}", samples.concat())
 }
 
-async fn ready(State(observed): State<Arc<dyn Observed>>) -> impl IntoResponse {
+async fn ready(State(observed): State<Arc<dyn Monitored>>) -> impl IntoResponse {
     match observed.ready() {
         Ok(()) => (StatusCode::OK, "it serves\n".to_owned()),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),

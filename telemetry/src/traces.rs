@@ -21,8 +21,7 @@ pub use self::exporter::{Exporter, collector};
 
 /// Recoveries in one request.
 const BATCH_SIZE: usize = 64;
-/// `SPAN_KIND_INTERNAL`
-const INTERNAL: u8 = 1;
+const SPAN_KIND_INTERNAL: u8 = 1;
 
 /// Sends the recoveries of a node until there are no more.
 pub async fn export(exporter: Exporter, (cluster, node): (String, NodeId), recoveries: impl Stream<Item = Recovered>) {
@@ -64,7 +63,7 @@ fn spans(recovered: &Recovered, now: SystemTime) -> Vec<Value> {
     };
     let span = |name: &str, (from, to): (u64, u64), attributes: Value| {
         json!({
-            "traceId": id("", 32), "spanId": id(name, 16), "name": name, "kind": INTERNAL,
+            "traceId": id("", 32), "spanId": id(name, 16), "name": name, "kind": SPAN_KIND_INTERNAL,
             "startTimeUnixNano": at(from), "endTimeUnixNano": at(to), "attributes": attributes,
         })
     };

@@ -9,13 +9,13 @@ use rekindle_proto::v1;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::responses::{Answer, json};
-use crate::{REQUEST_TIMEOUT, Visitor};
+use crate::responses::{WebResult, json};
+use crate::{REQUEST_TIMEOUT, UserClient};
 
-const SHOWN_BYTES: usize = 1 << 20;
+const MAX_SHOWN_BYTES: usize = 1 << 20;
 
 #[derive(Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct ShowQuery {
     id: String,
     /// With the input and the result.
     #[serde(default)]
@@ -23,7 +23,7 @@ pub(super) struct Wanted {
 }
 
 #[derive(Serialize)]
-struct Shown<'a> {
+struct SessionView<'a> {
     #[serde(flatten)]
     session: views::Session<'a>,
     /// The sizes of values that are left out.
@@ -31,12 +31,15 @@ struct Shown<'a> {
     omitted_result_bytes: Option<usize>,
 }
 
-pub(super) async fn show(Visitor(client): Visitor, Query(Wanted { id, values }): Query<Wanted>) -> Answer {
+pub(super) async fn show(
+    UserClient(client): UserClient,
+    Query(ShowQuery { id, values }): Query<ShowQuery>,
+) -> WebResult {
     let mut session = if values { client.get_app_session(&id).await? } else { without_values(&client, &id).await? };
     let omit =
-        |value: &mut Option<v1::Payload>| value.take_if(|it| it.data.len() > SHOWN_BYTES).map(|it| it.data.len());
+        |value: &mut Option<v1::Payload>| value.take_if(|it| it.data.len() > MAX_SHOWN_BYTES).map(|it| it.data.len());
     let (omitted_input_bytes, omitted_result_bytes) = (omit(&mut session.input), omit(&mut session.result));
-    json(&Shown { session: views::Session::of(&session), omitted_input_bytes, omitted_result_bytes })
+    json(&SessionView { session: views::Session::of(&session), omitted_input_bytes, omitted_result_bytes })
 }
 
 pub(super) async fn without_values(client: &Client, id: &str) -> Result<v1::AppSession, ClientError> {

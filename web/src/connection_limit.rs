@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
 use bytes::Bytes;
-use rekindle_net::transport::Opened;
+use rekindle_net::transport::PrefixedStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
@@ -16,7 +16,7 @@ const MAX_CONNECTIONS: usize = 128;
 
 pub struct LimitedListener {
     listener: TcpListener,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// Where a connection comes from.
@@ -27,21 +27,21 @@ impl LimitedListener {
     pub fn new(listener: std::net::TcpListener) -> io::Result<Self> {
         Ok(LimitedListener {
             listener: TcpListener::from_std(listener)?,
-            places: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
         })
     }
 }
 
 impl Listener for LimitedListener {
-    type Io = Opened<TcpStream>;
+    type Io = PrefixedStream<TcpStream>;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         loop {
             let (stream, from) = Listener::accept(&mut self.listener).await;
             // Beyond that it is closed at once.
-            if let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
-                return (Opened::new(Bytes::new(), stream).at(place), from);
+            if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
+                return (PrefixedStream::new(Bytes::new(), stream).at(permit), from);
             }
         }
     }

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 
 use axum::http::{HeaderMap, header};
 
-const SITE: &str = "sec-fetch-site";
+const FETCH_SITE_HEADER: &str = "sec-fetch-site";
 
 /// Why a request is refused, if it is.
 ///
@@ -20,7 +20,7 @@ pub(super) fn check(headers: &HeaderMap, guarded: bool) -> Result<(), &'static s
         return Err("this host name is not allowed: open the web UI at its IP address, or at localhost");
     }
     // Browsers say where a request comes from; other programs may ask as they like, since nobody sends them here.
-    let own = match (text(SITE), text(header::ORIGIN.as_str())) {
+    let own = match (text(FETCH_SITE_HEADER), text(header::ORIGIN.as_str())) {
         (Some(site), _) => ["same-origin", "none"].contains(&site),
         (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, origin)| origin == host),
         (None, None) => true,

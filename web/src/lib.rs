@@ -4,7 +4,7 @@
 //! elsewhere.
 //!
 //! Invariants
-//! * nobody comes to the cluster but through [`Visitor`], which refuses what a page of somebody else sends;
+//! * nobody comes to the cluster but through [`UserClient`], which refuses what a page of somebody else sends;
 //! * nothing that others wrote becomes markup: the policy that goes with the page allows no script but its own, and none to
 //!   write markup.
 
@@ -33,14 +33,14 @@ use rekindle_net::secret::Credential;
 use rekindle_proto::client::Client;
 
 pub use self::recorder::Recorder;
-use self::responses::Problem;
+use self::responses::WebError;
 use crate::connection_limit::{LimitedListener, Peer};
 
 /// Whoever looks wants to know soon that nobody answers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Of what is sent here.
-const LONGEST_BODY: usize = 4 << 10;
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+/// Maximum size of a request body.
+const MAX_BODY_BYTES: usize = 4 << 10;
+const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";
 
@@ -55,12 +55,12 @@ macro_rules! files {
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
-const PICTURE: &str = "image/svg+xml";
+const SVG: &str = "image/svg+xml";
 
 files! {
     "/" HTML "index.html";
     "/style.css" CSS "style.css";
-    "/flame.svg" PICTURE "flame.svg";
+    "/flame.svg" SVG "flame.svg";
     "/main.js" SCRIPT "main.js";
     "/calls.js" SCRIPT "calls.js";
     "/elements.js" SCRIPT "elements.js";
@@ -83,13 +83,13 @@ files! {
     "/apps/style.css" CSS "apps/style.css";
 }
 
-/// Who may look.
+/// Which users may access the web UI.
 #[derive(Clone, Debug)]
-pub enum Visitors {
+pub enum Access {
     /// The user who runs this, on this machine, with the rights of the client.
     OwnUser,
-    /// Whoever shows a token that the cluster takes; without a secret it takes everybody.
-    OfTheCluster {
+    /// Any user with a token that the cluster accepts; a cluster without a secret accepts everyone.
+    Cluster {
         /// Whether it has a secret.
         guarded: bool,
     },
@@ -98,7 +98,7 @@ pub enum Visitors {
 /// What is shown, and to whom.
 pub struct Site {
     client: Client,
-    visitors: Visitors,
+    access: Access,
     /// What was seen of one session since its start.
     recorder: Option<Recorder>,
     /// Where it is shown.
@@ -107,13 +107,13 @@ pub struct Site {
 
 impl Site {
     /// To be shown by who listens there.
-    pub fn new(listener: &TcpListener, client: Client, visitors: Visitors, recorder: Option<Recorder>) -> Result<Self> {
-        Ok(Site { client: client.with_timeout(REQUEST_TIMEOUT), visitors, recorder, address: listener.local_addr()? })
+    pub fn new(listener: &TcpListener, client: Client, access: Access, recorder: Option<Recorder>) -> Result<Self> {
+        Ok(Site { client: client.with_timeout(REQUEST_TIMEOUT), access, recorder, address: listener.local_addr()? })
     }
 
     /// Whether nothing is told to who shows nothing.
     fn is_guarded(&self) -> bool {
-        matches!(self.visitors, Visitors::OfTheCluster { guarded: true })
+        matches!(self.access, Access::Cluster { guarded: true })
     }
 }
 
@@ -133,7 +133,7 @@ pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
     let routes = page
         .nest("/api", routes::routes())
         .nest("/api/v1", api::routes())
-        .layer(DefaultBodyLimit::max(LONGEST_BODY))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(map_response(harden))
         .with_state(Arc::new(site));
     tokio::spawn(async move {
@@ -148,7 +148,7 @@ pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
 /// What browsers are to refuse, with every answer.
 async fn harden(mut answer: Response) -> Response {
     let headers = [
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-store"),
@@ -159,32 +159,32 @@ async fn harden(mut answer: Response) -> Response {
     answer
 }
 
-/// Comes to the cluster with the rights of whoever asks.
-struct Visitor(Client);
+/// A cluster client with the permissions of the requesting user.
+struct UserClient(Client);
 
-impl FromRequestParts<Arc<Site>> for Visitor {
+impl FromRequestParts<Arc<Site>> for UserClient {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Response> {
-        guard::check(&parts.headers, site.is_guarded()).map_err(|why| Problem::refused(why).into_response())?;
+        guard::check(&parts.headers, site.is_guarded()).map_err(|why| WebError::refused(why).into_response())?;
         let from = parts.extensions.get::<ConnectInfo<Peer>>().map(|ConnectInfo(Peer(from))| *from);
-        if matches!(site.visitors, Visitors::OwnUser) {
+        if matches!(site.access, Access::OwnUser) {
             return if from.is_some_and(|from| guard::is_from_own_user(from, site.address)) {
-                Ok(Visitor(site.client.clone()))
+                Ok(UserClient(site.client.clone()))
             } else {
-                Err(Problem::refused("this web UI is only for the user who started it").into_response())
+                Err(WebError::refused("this web UI is only for the user who started it").into_response())
             };
         }
         let shown = match parts.headers.get(header::AUTHORIZATION) {
             None => Credential::default(),
             Some(shown) => {
-                Credential::presented(shown.as_bytes()).ok_or_else(|| Problem::no_token().into_response())?
+                Credential::presented(shown.as_bytes()).ok_or_else(|| WebError::no_token().into_response())?
             }
         };
         let shown = match from {
             Some(from) => shown.on_behalf_of(from),
             None => shown,
         };
-        Ok(Visitor(site.client.clone().with_credential(shown)))
+        Ok(UserClient(site.client.clone().with_credential(shown)))
     }
 }

@@ -9,24 +9,24 @@ use std::time::Duration;
 use rekindle_proto::client::Client;
 use tokio::time::{Instant, sleep};
 
-use crate::routes::look;
+use crate::routes::fetch;
 
-/// Between two looks. A role does less in that time than is told of it at once.
+/// Delay between polls. A role performs fewer events in this time than one poll returns.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Looking takes at most one part in so many of the time.
-const SHARE: u32 = 5;
-/// Of all looks together.
-const BYTES: usize = 16 << 20;
+/// The delay is at least this many times the duration of a poll, which bounds the share of time spent polling.
+const POLL_COST_FACTOR: u32 = 5;
+/// Maximum total size of the samples.
+const MAX_RECORDED_BYTES: usize = 16 << 20;
 
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Recorder {
     session: Arc<str>,
-    looks: Arc<Mutex<Looks>>,
+    samples: Arc<Mutex<Samples>>,
 }
 
 #[derive(Default)]
-struct Looks {
+struct Samples {
     /// Each as JSON.
     kept: VecDeque<String>,
     bytes: usize,
@@ -35,7 +35,7 @@ struct Looks {
 impl Recorder {
     /// Nothing is seen before [`Recorder::watch`].
     pub fn new(session: &str) -> Self {
-        Recorder { session: session.into(), looks: Arc::default() }
+        Recorder { session: session.into(), samples: Arc::default() }
     }
 
     /// Looks until the session has ended.
@@ -49,7 +49,7 @@ impl Recorder {
             let asked = Instant::now();
             let mut pause = POLL_INTERVAL;
             // A cluster that does not answer now, or does not know the session yet, is asked again.
-            if let Ok(mut seen) = look(&client, self.session.to_string()).await {
+            if let Ok(mut seen) = fetch(&client, self.session.to_string()).await {
                 // Where nothing happens, nothing is kept.
                 if seen.leave_out(&mut told) | (stage.replace(seen.stage()) != Some(seen.stage())) {
                     // What is made of texts and numbers is always JSON.
@@ -59,32 +59,32 @@ impl Recorder {
                     return;
                 }
                 cost = cost.min(asked.elapsed());
-                pause = pause.max(cost * SHARE);
+                pause = pause.max(cost * POLL_COST_FACTOR);
             }
             sleep(pause).await;
         }
     }
 
-    /// A JSON array of all looks at this session that are kept.
-    pub(super) fn looks(&self, session: &str) -> String {
+    /// A JSON array of all retained samples of this session.
+    pub(super) fn samples(&self, session: &str) -> String {
         if *session != *self.session {
             return "[]".to_owned();
         }
-        let looks = self.lock();
-        let looks: Vec<&str> = looks.kept.iter().map(String::as_str).collect();
-        format!("[{}]", looks.join(","))
+        let samples = self.lock();
+        let samples: Vec<&str> = samples.kept.iter().map(String::as_str).collect();
+        format!("[{}]", samples.join(","))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Looks> {
-        self.looks.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Samples> {
+        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Looks {
-    fn keep(&mut self, look: String) {
-        self.bytes += look.len();
-        self.kept.push_back(look);
-        while self.bytes > BYTES
+impl Samples {
+    fn keep(&mut self, sample: String) {
+        self.bytes += sample.len();
+        self.kept.push_back(sample);
+        while self.bytes > MAX_RECORDED_BYTES
             && let Some(oldest) = self.kept.pop_front()
         {
             self.bytes -= oldest.len();
@@ -99,11 +99,11 @@ mod tests {
     #[test]
     fn the_oldest_looks_go_first() {
         let recorder = Recorder::new("s");
-        let look = |digit: &str| digit.repeat(BYTES / 3 + 1);
+        let sample = |digit: &str| digit.repeat(MAX_RECORDED_BYTES / 3 + 1);
         for digit in ["1", "2", "3", "4"] {
-            recorder.lock().keep(look(digit));
+            recorder.lock().keep(sample(digit));
         }
-        assert_eq!(recorder.looks("s"), format!("[{},{}]", look("3"), look("4")));
-        assert_eq!(recorder.looks("other"), "[]");
+        assert_eq!(recorder.samples("s"), format!("[{},{}]", sample("3"), sample("4")));
+        assert_eq!(recorder.samples("other"), "[]");
     }
 }

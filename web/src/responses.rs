@@ -4,20 +4,20 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rekindle_client::exit::Failure;
 use rekindle_proto::client::ClientError;
-use rekindle_proto::convert::closed::NoValue;
+use rekindle_proto::convert::closed::EnumError;
 use serde::Serialize;
 
-/// An answer, or why there is none.
-pub(super) type Answer = Result<Response, Problem>;
+/// The result of a request handler.
+pub(super) type WebResult = Result<Response, WebError>;
 
-/// Why there is no answer.
-pub(super) struct Problem {
+/// An error response.
+pub(super) struct WebError {
     status: StatusCode,
     failure: Failure,
 }
 
 /// A value as JSON.
-pub(super) fn json(value: &impl Serialize) -> Answer {
+pub(super) fn json(value: &impl Serialize) -> WebResult {
     Ok(text(serde_json::to_string(value).map_err(anyhow::Error::from)?))
 }
 
@@ -26,20 +26,20 @@ pub(super) fn text(json: String) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], json).into_response()
 }
 
-impl Problem {
+impl WebError {
     /// The request is not one of the page.
     pub(super) fn refused(why: &'static str) -> Self {
-        Problem { status: StatusCode::FORBIDDEN, failure: Failure::new(&anyhow::Error::msg(why)) }
+        WebError { status: StatusCode::FORBIDDEN, failure: Failure::new(&anyhow::Error::msg(why)) }
     }
 
     /// What is shown cannot be a token.
     pub(super) fn no_token() -> Self {
         let error = anyhow::anyhow!("malformed token: a token is a name, a dot, and 64 digits");
-        Problem { status: StatusCode::UNAUTHORIZED, failure: Failure::new(&error) }
+        WebError { status: StatusCode::UNAUTHORIZED, failure: Failure::new(&error) }
     }
 }
 
-impl From<anyhow::Error> for Problem {
+impl From<anyhow::Error> for WebError {
     fn from(error: anyhow::Error) -> Self {
         let status = match error.chain().find_map(|cause| cause.downcast_ref::<ClientError>()) {
             Some(ClientError::Refused { code, .. }) => match code {
@@ -54,23 +54,23 @@ impl From<anyhow::Error> for Problem {
             Some(ClientError::OutcomeUnknown { .. }) => StatusCode::GATEWAY_TIMEOUT,
             Some(ClientError::BadEndpoint { .. } | ClientError::NoEndpoint) | None => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        Problem { status, failure: Failure::new(&error) }
+        WebError { status, failure: Failure::new(&error) }
     }
 }
 
-impl From<ClientError> for Problem {
+impl From<ClientError> for WebError {
     fn from(error: ClientError) -> Self {
         anyhow::Error::new(error).into()
     }
 }
 
-impl From<NoValue> for Problem {
-    fn from(error: NoValue) -> Self {
+impl From<EnumError> for WebError {
+    fn from(error: EnumError) -> Self {
         anyhow::Error::new(error).into()
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for WebError {
     fn into_response(self) -> Response {
         // A failure is a few texts, which are always JSON.
         let said = serde_json::to_string(&self.failure).unwrap_or_default();

@@ -7,23 +7,23 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use rekindle_client::logs::{Reader, Wanted};
+use rekindle_client::logs::{LogQuery, Reader};
 use rekindle_client::views::cluster::Status;
 use rekindle_client::views::log::LogRow;
-use rekindle_client::views::session::Shown;
+use rekindle_client::views::session::SessionView;
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_statemachine::command::Duty;
 use serde::{Deserialize, Serialize};
 
-use crate::responses::{Answer, Problem, json, text};
-use crate::{Site, Visitor, app_session, search};
+use crate::responses::{WebError, WebResult, json, text};
+use crate::{Site, UserClient, app_session, search};
 
-/// Of each role, the newest events that are told.
-pub(super) const EVENTS: u32 = 200;
-/// Of each process, the newest lines that are told.
-const LINES: u64 = 200;
+/// How many of each role's newest events are returned.
+pub(super) const MAX_EVENTS: u32 = 200;
+/// How many of each process's newest log lines are returned.
+const MAX_LOG_LINES: u64 = 200;
 
 pub(super) fn routes() -> Router<Arc<Site>> {
     Router::new()
@@ -35,36 +35,37 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/sessions/{session}", get(session))
         .route("/sessions/{session}/past", get(past))
         .route("/sessions/{session}/logs", get(logs))
-        .route("/sessions/{session}/{act}", post(command))
+        .route("/sessions/{session}/{action}", post(command))
 }
 
-async fn cluster(Visitor(client): Visitor) -> Answer {
-    json(&Status::look(&client, false).await?)
+async fn cluster(UserClient(client): UserClient) -> WebResult {
+    json(&Status::fetch(&client, false).await?)
 }
 
-async fn session(Visitor(client): Visitor, Path(session): Path<String>) -> Answer {
-    json(&look(&client, session).await?)
+async fn session(UserClient(client): UserClient, Path(session): Path<String>) -> WebResult {
+    json(&fetch(&client, session).await?)
 }
 
 /// A session with the newest events of its roles.
-pub(super) async fn look(client: &Client, session: String) -> Result<Shown, Problem> {
-    let request = v1::GetSessionRequest { session, stale: false, events: EVENTS };
-    Ok(client.look_at_session(request).await?.try_into()?)
+pub(super) async fn fetch(client: &Client, session: String) -> Result<SessionView, WebError> {
+    let request = v1::GetSessionRequest { session, stale: false, events: MAX_EVENTS };
+    Ok(client.get_session_with(request).await?.try_into()?)
 }
 
 /// What was seen of the session before anybody looked, from the first look on: the same as for `session`.
-async fn past(_: Visitor, State(site): State<Arc<Site>>, Path(session): Path<String>) -> Answer {
-    Ok(text(site.recorder.as_ref().map_or_else(|| "[]".to_owned(), |recorder| recorder.looks(&session))))
+async fn past(_: UserClient, State(site): State<Arc<Site>>, Path(session): Path<String>) -> WebResult {
+    Ok(text(site.recorder.as_ref().map_or_else(|| "[]".to_owned(), |recorder| recorder.samples(&session))))
 }
 
-async fn logs(Visitor(client): Visitor, Path(session): Path<String>) -> Answer {
+async fn logs(UserClient(client): UserClient, Path(session): Path<String>) -> WebResult {
     #[derive(Serialize)]
     struct Logs<'a> {
         lines: Vec<LogRow<'a>>,
         /// Whose words are missing, as sentences.
         missing: Vec<String>,
     }
-    let mut reader = Reader::open(client, &session, Wanted { tail: Some(LINES), ..Wanted::default() }).await?;
+    let mut reader =
+        Reader::open(client, &session, LogQuery { tail: Some(MAX_LOG_LINES), ..LogQuery::default() }).await?;
     let mut heard = Vec::new();
     while let Some(said) = reader.next().await? {
         heard.push(said);
@@ -73,10 +74,9 @@ async fn logs(Visitor(client): Visitor, Path(session): Path<String>) -> Answer {
     json(&Logs { lines, missing: reader.unheard().collect() })
 }
 
-/// What can be done with a session.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-enum Act {
+enum SessionAction {
     Cancel,
     Delete,
     Restart,
@@ -96,18 +96,24 @@ struct Object {
 }
 
 async fn command(
-    Visitor(client): Visitor,
-    Path((session, act)): Path<(String, Act)>,
+    UserClient(client): UserClient,
+    Path((session, action)): Path<(String, SessionAction)>,
     body: Bytes,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, WebError> {
     let Object { generation, role } = serde_json::from_slice(&body).map_err(anyhow::Error::from)?;
     let request_id = Vec::new();
-    match act {
-        Act::Cancel => client.cancel_session(v1::CancelSessionRequest { request_id, session, generation }).await?,
-        Act::Delete => client.delete_session(v1::DeleteSessionRequest { request_id, session, generation }).await?,
-        Act::Restart => client.restart_role(v1::RestartRoleRequest { request_id, session, generation, role }).await?,
-        Act::Resume | Act::ResumeFromStable => {
-            let from_stable = matches!(act, Act::ResumeFromStable);
+    match action {
+        SessionAction::Cancel => {
+            client.cancel_session(v1::CancelSessionRequest { request_id, session, generation }).await?;
+        }
+        SessionAction::Delete => {
+            client.delete_session(v1::DeleteSessionRequest { request_id, session, generation }).await?;
+        }
+        SessionAction::Restart => {
+            client.restart_role(v1::RestartRoleRequest { request_id, session, generation, role }).await?;
+        }
+        SessionAction::Resume | SessionAction::ResumeFromStable => {
+            let from_stable = matches!(action, SessionAction::ResumeFromStable);
             let request =
                 v1::ResumeSessionRequest { request_id, session, generation, from_stable, role: String::new() };
             client.resume_session(request).await?;
@@ -126,9 +132,9 @@ enum Assignment {
 }
 
 async fn assign(
-    Visitor(client): Visitor,
+    UserClient(client): UserClient,
     Path((agent, assignment)): Path<(String, Assignment)>,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, WebError> {
     let duty = match assignment {
         Assignment::Cordon => Duty::Cordoned,
         Assignment::Uncordon => Duty::Open,

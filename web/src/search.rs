@@ -9,9 +9,9 @@ use rekindle_proto::client::ClientError;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::Visitor;
+use crate::UserClient;
 use crate::app_session::without_values;
-use crate::responses::{Answer, json};
+use crate::responses::{WebResult, json};
 
 const MAX_PAGE: usize = 500;
 
@@ -28,7 +28,7 @@ pub(super) struct Filter {
 }
 
 /// A page of the sessions of deployment files: paused ones first, then unfinished ones, each newest first. `count` is of all pages.
-pub(super) async fn deployments(Visitor(client): Visitor, Query(filter): Query<Filter>) -> Answer {
+pub(super) async fn deployments(UserClient(client): UserClient, Query(filter): Query<Filter>) -> WebResult {
     let rows = client.list_sessions(false).await?.into_iter().map(Row::try_from);
     let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
     let search = filter.search.to_ascii_lowercase();
@@ -45,12 +45,12 @@ pub(super) async fn deployments(Visitor(client): Visitor, Query(filter): Query<F
 }
 
 #[derive(Deserialize)]
-pub(super) struct Exact {
+pub(super) struct IdQuery {
     id: String,
 }
 
 /// The session with this id, under the key of its kind. An id that is unknown or outside the token's prefix finds nothing.
-pub(super) async fn find(Visitor(client): Visitor, Query(Exact { id }): Query<Exact>) -> Answer {
+pub(super) async fn find(UserClient(client): UserClient, Query(IdQuery { id }): Query<IdQuery>) -> WebResult {
     if let Some(session) = found(without_values(&client, &id).await)? {
         return json(&json!({"app": Summary::of(&session)}));
     }

@@ -25,7 +25,7 @@ use super::store::Store;
 use super::values::{Ready, Values};
 use super::{Environment, memory, remote};
 
-const INPUTS: usize = 256;
+const INPUT_QUEUE_CAPACITY: usize = 256;
 /// Deadlines further away are reached in several sleeps.
 const MAX_SLEEP_MS: u64 = 3_600_000;
 
@@ -64,7 +64,7 @@ impl Actor {
         tasks: TaskTracker,
         sessions: watch::Sender<usize>,
     ) -> (Self, mpsc::Sender<Input>) {
-        let (sender, inputs) = mpsc::channel(INPUTS);
+        let (sender, inputs) = mpsc::channel(INPUT_QUEUE_CAPACITY);
         let engine = if store.is_some() { Engine::with_blob_store() } else { Engine::default() };
         let actor = Actor {
             engine: engine.on_agent(&host.agent.0),
@@ -74,7 +74,7 @@ impl Actor {
             environment,
             tasks,
             inputs,
-            events: mpsc::channel(INPUTS),
+            events: mpsc::channel(INPUT_QUEUE_CAPACITY),
             processes: HashMap::new(),
             code: BTreeMap::new(),
             values: Values::new(store),
@@ -101,11 +101,11 @@ impl Actor {
                 Some(event) = self.events.1.recv() => self.event(event),
                 Some(ready) = self.values.next() => self.resume(ready),
                 Some(buffer) = self.shared.1.recv() => self.release(buffer),
-                Some(confirmation) = self.delegations.next() => self.tell(confirmation),
+                Some(confirmation) = self.delegations.next() => self.send_to_leader(confirmation),
                 Ok(()) = draining.changed() => self.set_draining(*draining.borrow()),
                 () = &mut timer, if armed.is_some() => armed = None,
             }
-            for _ in 0..INPUTS {
+            for _ in 0..INPUT_QUEUE_CAPACITY {
                 let Ok(event) = self.events.1.try_recv() else { break };
                 self.event(event);
             }
@@ -133,7 +133,7 @@ impl Actor {
                 for directive in directives {
                     self.observe(&directive);
                     self.values.observe(&directive);
-                    self.engine.obey(directive, now);
+                    self.engine.handle_directive(directive, now);
                 }
                 self.leave_if_draining();
             }
@@ -164,7 +164,7 @@ impl Actor {
 
     fn leave_if_draining(&self) {
         if self.is_draining {
-            self.delegations.leave().into_iter().for_each(|request| self.tell(request));
+            self.delegations.leave().into_iter().for_each(|request| self.send_to_leader(request));
         }
     }
 
@@ -198,11 +198,14 @@ impl Actor {
         match ready {
             Ready::Report(report) => {
                 self.engine.stored(&report);
-                self.tell(ToLeader::Report(report));
+                self.send_to_leader(ToLeader::Report(report));
             }
             Ready::Replaced(report) => {
-                self.engine.obey(ToAgent::Revoke { session: report.session, epoch: Some(report.epoch) }, self.now());
-                self.tell(ToLeader::Report(report));
+                self.engine.handle_directive(
+                    ToAgent::Revoke { session: report.session, epoch: Some(report.epoch) },
+                    self.now(),
+                );
+                self.send_to_leader(ToLeader::Report(report));
             }
             Ready::Frames { process, frames, failure: None } => self.write(process, Outgoing::Frames(frames)),
             Ready::Frames { process, frames, failure: Some((instance, reason)) } => {
@@ -222,7 +225,7 @@ impl Actor {
     }
 
     /// Without a stream a report is repeated on the next one, and a stream item is lost.
-    fn tell(&self, message: ToLeader) {
+    fn send_to_leader(&self, message: ToLeader) {
         drop(self.leader.as_ref().map(|leader| leader.send(message)));
     }
 
@@ -240,8 +243,8 @@ impl Actor {
                     writes.entry(process).or_default().extend(self.values.frame(process, frame));
                 }
                 Effect::Spawn { process, role: Some(role), remote: Some(remote), .. } => {
-                    let (approach, events) = (self.environment.approach.clone(), self.events.0.clone());
-                    let (handle, stream) = remote::spawn(process, (remote.0, remote.1, role), approach, events);
+                    let (dialer, events) = (self.environment.dialer.clone(), self.events.0.clone());
+                    let (handle, stream) = remote::spawn(process, (remote.0, remote.1, role), dialer, events);
                     self.processes.insert(process, handle);
                     while self.streams.try_join_next().is_some() {}
                     self.streams.spawn(stream);
@@ -262,12 +265,12 @@ impl Actor {
                     self.environment.disagreements.fetch_add(1, Ordering::Relaxed);
                     tracing::warn!("{report}");
                 }
-                Effect::Tell(ToLeader::Report(report)) => {
+                Effect::SendToLeader(ToLeader::Report(report)) => {
                     if let Some(report) = self.values.report(report) {
-                        self.tell(ToLeader::Report(report));
+                        self.send_to_leader(ToLeader::Report(report));
                     }
                 }
-                Effect::Tell(message) => self.tell(message),
+                Effect::SendToLeader(message) => self.send_to_leader(message),
             }
         }
         for (process, frames) in writes {

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use rekindle_keeper::lookup::Places;
+use rekindle_keeper::lookup::SearchPath;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
@@ -169,7 +169,7 @@ impl CodeDir {
     fn interpreter(&self, program: &str, directory: &Path, digest: Option<&str>) -> io::Result<Interpreter> {
         let (cache, variables) = (self.store.cache()?, &self.spec.environment);
         let path = python::variable("PATH", variables).unwrap_or_default();
-        let places = Places::new(directory, Some(path.as_ref()));
+        let places = SearchPath::new(directory, Some(path.as_ref()));
         let mut found = Err(io::Error::other("this host has no Python\nhint: install Python 3.10 or later"));
         for program in [program, file_name(program), "python3"].iter().filter_map(|name| places.find(name).ok()) {
             found = found.or_else(|_| Interpreter::probe(&program, variables, cache));

@@ -38,7 +38,7 @@ use super::{Environment, memory};
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(200);
 /// Events and messages that wait for a slow home agent.
-const BUFFER: usize = 16;
+const RELAY_QUEUE_CAPACITY: usize = 16;
 
 /// The delegations of the current lease, by session.
 pub(super) type Grants = watch::Sender<BTreeMap<Generation, Grant>>;
@@ -166,8 +166,8 @@ impl RemoteWorkers for WorkerService {
         if stop.is_cancelled() {
             return Err(Status::failed_precondition("the session's roles have left this agent"));
         }
-        let ((sender, events), (bodies, released)) = (mpsc::channel(BUFFER), SharedBodies::new());
-        let (outputs, messages) = mpsc::channel(BUFFER);
+        let ((sender, events), (bodies, released)) = (mpsc::channel(RELAY_QUEUE_CAPACITY), SharedBodies::new());
+        let (outputs, messages) = mpsc::channel(RELAY_QUEUE_CAPACITY);
         let is_measured = code.spec.roles[role].restart_above_bytes.is_some();
         let (id, environment) = (ProcessId(launch.process), Arc::clone(&self.environment));
         let process = process::spawn(id, (code, Some(role)), environment, (sender, bodies), &tasks);

@@ -19,8 +19,7 @@ use super::store::Store;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// Messages in one batch.
-const BATCH: usize = 256;
+const MAX_BATCH_MESSAGES: usize = 256;
 
 pub(super) async fn sessions(host: Host, routes: watch::Receiver<Route>, inputs: mpsc::Sender<Input>) {
     follow(routes, |route| serve(&host, route, &inputs)).await;
@@ -54,7 +53,7 @@ async fn follow<F: Future<Output = Result<(), Status>>>(
 async fn serve(host: &Host, route: Route, inputs: &mpsc::Sender<Input>) -> Result<(), Status> {
     let (leader, outgoing) = mpsc::unbounded_channel();
     drop(leader.send(ToLeader::Hello(host.clone())));
-    let outgoing = UnboundedReceiverStream::new(outgoing).ready_chunks(BATCH);
+    let outgoing = UnboundedReceiverStream::new(outgoing).ready_chunks(MAX_BATCH_MESSAGES);
     let outgoing = outgoing.flat_map(|messages| futures::stream::iter(batches::split(&messages)));
     let mut client = AppHostsClient::with_interceptor(route.channel, route.credential);
     let mut incoming = client.host(outgoing).await?.into_inner();

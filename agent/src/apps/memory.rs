@@ -3,12 +3,12 @@
 use std::fs;
 
 /// A worker with more descendants is measured only in part.
-const PROCESSES: usize = 256;
+const MAX_PROCESSES: usize = 256;
 
 /// Of a process and its descendants, since a command may be a wrapper around the worker.
 pub(super) fn resident_bytes(pid: u32) -> u64 {
     let (mut pids, mut kib) = (vec![pid], 0);
-    for _ in 0..PROCESSES {
+    for _ in 0..MAX_PROCESSES {
         let Some(pid) = pids.pop() else { break };
         // The name of a program need not be UTF-8.
         let read = |file: &str| {

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rekindle_net::secret::Credential;
-use rekindle_net::transport::Approach;
+use rekindle_net::transport::Dialer;
 use rekindle_session::Limits;
 use rekindle_statemachine::apps::command::Host;
 use tokio::sync::watch;
@@ -51,7 +51,7 @@ struct Environment {
     code: Arc<CodeStore>,
     inventory: Inventory,
     /// For connections to other agents.
-    approach: Approach,
+    dialer: Dialer,
     grants: Grants,
     /// Copies of replicated roles that were outvoted.
     disagreements: AtomicU64,
@@ -85,11 +85,11 @@ impl Apps {
         limits: Limits,
         data_dir: Option<&Path>,
         inventory: Inventory,
-        approach: Approach,
+        dialer: Dialer,
     ) -> Self {
         let code = CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log));
         let (grants, disagreements) = Default::default();
-        let environment = Environment { keeper, log, limits, code, inventory, approach, grants, disagreements };
+        let environment = Environment { keeper, log, limits, code, inventory, dialer, grants, disagreements };
         let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
         Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, sessions }
     }

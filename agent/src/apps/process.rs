@@ -23,7 +23,7 @@ use super::Environment;
 use super::code::{CodeDir, Launch};
 use super::shared::SharedBodies;
 use super::socket::{self, Outgoing, Reader};
-use crate::log::rate_limit::Allowance;
+use crate::log::rate_limit::LogRateLimiter;
 use crate::log::{LogLines, WorkerLog};
 use crate::worker::descriptors;
 
@@ -73,18 +73,19 @@ pub(super) fn spawn(
     tasks: &TaskTracker,
 ) -> Process {
     let (process, outgoing, kill) = Process::new();
-    let attendant = Attendant { id, code, role, environment, events, bodies, frames: process.frames.clone(), kill };
+    let task = WorkerTask { id, code, role, environment, events, bodies, frames: process.frames.clone(), kill };
     tasks.spawn(async move {
-        let cause = attendant.run(outgoing).await.unwrap_or_else(|error| format!("could not be started: {error}"));
-        if !attendant.kill.is_cancelled() {
-            tracing::warn!(app = attendant.code.spec.app, "a worker {cause}");
+        let cause = task.run(outgoing).await.unwrap_or_else(|error| format!("could not be started: {error}"));
+        if !task.kill.is_cancelled() {
+            tracing::warn!(app = task.code.spec.app, "a worker {cause}");
         }
-        drop(attendant.events.send(Event::Exited(id, cause)).await);
+        drop(task.events.send(Event::Exited(id, cause)).await);
     });
     process
 }
 
-struct Attendant {
+/// The task that starts one worker process and supervises it until it exits.
+struct WorkerTask {
     id: ProcessId,
     code: Arc<CodeDir>,
     /// The role for which it loads, as an index of the spec's roles.
@@ -96,7 +97,7 @@ struct Attendant {
     kill: CancellationToken,
 }
 
-impl Attendant {
+impl WorkerTask {
     /// Returns how the process ended, or why it did not start.
     async fn run(&self, outgoing: mpsc::UnboundedReceiver<Outgoing>) -> Result<String, String> {
         let launch = self.kill.run_until_cancelled(self.code.launch(self.role)).await;
@@ -114,7 +115,7 @@ impl Attendant {
         keeper.forget(number);
         let mut launched = launched.map_err(|error| error.to_string())?;
         let started = launched.started.await.map_err(|_| "the keeper has exited".to_owned())?;
-        let pid = started.map_err(|obstacle| obstacle.message)?.pid;
+        let pid = started.map_err(|spawn_error| spawn_error.message)?.pid;
         drop(self.events.send(Event::Started(self.id, pid)).await);
         let (reader, writer) = launched.stdin.split();
         let reader = Reader::new(reader, (self.id, &self.bodies), self.frames.clone());
@@ -125,18 +126,18 @@ impl Attendant {
         };
         let mut ended = launched.ended;
         let exchange = async {
-            let complaint = tokio::select! {
-                complaint = self.read(reader) => complaint,
+            let stop_cause = tokio::select! {
+                stop_cause = self.read(reader) => stop_cause,
                 () = writing => None,
                 () = self.kill.cancelled() => Some("was stopped because it did not confirm an abort in time".to_owned()),
             };
-            let patience = if complaint.is_some() { Duration::ZERO } else { EXIT_TIMEOUT };
-            if let Ok(end) = timeout(patience, &mut ended).await {
-                return complaint.unwrap_or_else(|| describe_end(end.ok().map(|(end, _)| end)));
+            let exit_timeout = if stop_cause.is_some() { Duration::ZERO } else { EXIT_TIMEOUT };
+            if let Ok(end) = timeout(exit_timeout, &mut ended).await {
+                return stop_cause.unwrap_or_else(|| describe_end(end.ok().map(|(end, _)| end)));
             }
             keeper.kill(number);
             drop(ended.await);
-            complaint.unwrap_or_else(|| "closed its socket".to_owned())
+            stop_cause.unwrap_or_else(|| "closed its socket".to_owned())
         };
         let (mut exchange, mut tail) = (std::pin::pin!(exchange), VecDeque::new());
         let cause = {
@@ -192,10 +193,10 @@ impl Attendant {
     async fn log(&self, pipe: OwnedFd, tail: &mut VecDeque<String>) {
         let Ok(mut pipe) = pipe::Receiver::from_owned_fd(pipe) else { return };
         let (limits, session) = (&self.environment.limits, SessionId(self.code.spec.app.clone()));
-        let mut allowance = Allowance::new(limits.log_burst_bytes, limits.log_bytes_per_second, Instant::now());
+        let mut limiter = LogRateLimiter::new(limits.log_burst_bytes, limits.log_bytes_per_second, Instant::now());
         let mut line = |text: &str| {
             let incarnation = Incarnation(self.id.0);
-            allowance.take(text, Instant::now(), |text| {
+            limiter.take(text, Instant::now(), |text| {
                 (self.environment.log)(&WorkerLog { session: &session, role: "worker", incarnation, text });
             });
             tail.push_back(text.to_owned());

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
 use rekindle_apps::ProcessId;
 use rekindle_apps::frames::Frame;
-use rekindle_net::transport::Approach;
+use rekindle_net::transport::Dialer;
 use rekindle_proto::v1::remote_workers_client::RemoteWorkersClient;
 use rekindle_proto::v1::{WorkerInput, WorkerLaunch, WorkerOutput, worker_input, worker_output};
 use rekindle_statemachine::apps::spread::Delegation;
@@ -31,7 +31,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub(super) fn spawn(
     id: ProcessId,
     (session, delegation, role): (Generation, Delegation, usize),
-    approach: Approach,
+    dialer: Dialer,
     events: mpsc::Sender<Event>,
 ) -> (Process, impl Future<Output = ()> + use<>) {
     let (process, outgoing, kill) = Process::new();
@@ -51,7 +51,7 @@ pub(super) fn spawn(
     let inputs = inputs.map(|kind| WorkerInput { kind: Some(kind) });
     let run = async move {
         let (agent, address) = (&delegation.share.host.agent, &delegation.share.address);
-        let last = match attend(id, (address, approach), inputs, &events).await {
+        let last = match run_stream(id, (address, dialer), inputs, &events).await {
             Ok(cause) => Event::Exited(id, format!("on agent `{agent}` {cause}")),
             Err(error) => {
                 if !kill.is_cancelled() {
@@ -66,9 +66,9 @@ pub(super) fn spawn(
 }
 
 /// Returns how the process ended, or why that is unknown.
-async fn attend(
+async fn run_stream(
     id: ProcessId,
-    (address, Approach { transport, credential }): (&str, Approach),
+    (address, Dialer { transport, credential }): (&str, Dialer),
     inputs: impl Stream<Item = WorkerInput> + Send + 'static,
     events: &mpsc::Sender<Event>,
 ) -> Result<String, String> {

@@ -14,7 +14,7 @@ use rekindle_os::Mapping;
 use tokio::sync::mpsc;
 
 /// Each takes a descriptor. Further bodies are copied.
-const BUFFERS: usize = 512;
+const MAX_SHARED_BUFFERS: usize = 512;
 
 /// A buffer by its worker and that worker's number for it.
 pub(super) type BufferId = (ProcessId, u64);
@@ -39,7 +39,7 @@ impl SharedBodies {
     pub(super) fn adopt(self: &Arc<Self>, id: BufferId, file: OwnedFd, length: usize) -> io::Result<Bytes> {
         let mapping = Mapping::new(file.as_fd(), length)?;
         let body = Bytes::from_owner(Buffer { id, mapping, bodies: Arc::clone(self) });
-        if self.files().len() >= BUFFERS {
+        if self.files().len() >= MAX_SHARED_BUFFERS {
             return Ok(Bytes::copy_from_slice(&body));
         }
         self.files().insert(body.as_ptr().addr(), Arc::new(file));

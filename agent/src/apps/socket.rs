@@ -22,9 +22,9 @@ use super::shared::SharedBodies;
 
 const READ_BYTES: usize = 64 << 10;
 /// Larger bodies are written from where they are.
-const COPIED_BYTES: usize = 32 << 10;
+const MAX_COPIED_BYTES: usize = 32 << 10;
 /// Descriptors that have arrived before their frames.
-const EARLY_DESCRIPTORS: usize = 4;
+const MAX_EARLY_DESCRIPTORS: usize = 4;
 
 pub(super) enum Outgoing {
     Frames(Vec<Frame<ToWorker>>),
@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
 
     fn parse(&mut self) -> Result<Option<Frame<FromWorker>>, String> {
         let malformed = |error: serde_json::Error| format!("a frame whose header is malformed: {error}");
-        if self.descriptors.len() > EARLY_DESCRIPTORS {
+        if self.descriptors.len() > MAX_EARLY_DESCRIPTORS {
             return Err("descriptors without `shared` frames".to_owned());
         }
         while self.buffer.starts_with(&[0; size_of::<InstanceId>()]) {
@@ -184,7 +184,7 @@ pub(super) async fn write(
             };
             for frame in frames {
                 frame.write_head(&mut buffer);
-                if frame.body.len() <= COPIED_BYTES {
+                if frame.body.len() <= MAX_COPIED_BYTES {
                     buffer.extend_from_slice(&frame.body);
                 } else {
                     socket.write_all_buf(&mut buffer).await?;

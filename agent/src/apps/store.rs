@@ -55,13 +55,13 @@ impl Store {
         let mut client = AppHostsClient::with_interceptor(route.channel, route.credential);
         let incoming = client.values(values::pieces(messages)).await?.into_inner();
         tokio::select! {
-            ended = self.obey(incoming, &outgoing) => ended,
+            ended = self.handle_requests(incoming, &outgoing) => ended,
             () = self.collect(&outgoing) => Ok(()),
             () = self.sweep(&outgoing) => Ok(()),
         }
     }
 
-    async fn obey(&self, mut incoming: Streaming<BatchPiece>, outgoing: &Outgoing) -> Result<(), Status> {
+    async fn handle_requests(&self, mut incoming: Streaming<BatchPiece>, outgoing: &Outgoing) -> Result<(), Status> {
         // The leader limits how many of these there are.
         let mut jobs = JoinSet::new();
         loop {
@@ -112,7 +112,7 @@ impl Store {
 }
 
 async fn report(outgoing: &Outgoing, found: &[Name]) {
-    for names in found.chunks(values::NAMES) {
+    for names in found.chunks(values::MAX_NAMES_PER_MESSAGE) {
         drop(outgoing.send((FromStore::Found(names.to_vec()), Bytes::new())).await);
     }
 }

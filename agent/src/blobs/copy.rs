@@ -4,19 +4,19 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-const CHUNK: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
-/// What tells two contents apart.
+/// The size and hash that identify a blob's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Measure {
+pub(super) struct ContentDigest {
     pub(super) bytes: u64,
     /// BLAKE3.
     pub(super) hash: [u8; 32],
 }
 
-impl Measure {
+impl ContentDigest {
     pub(super) fn of(data: &[u8]) -> Self {
-        Measure { bytes: data.len() as u64, hash: *blake3::hash(data).as_bytes() }
+        ContentDigest { bytes: data.len() as u64, hash: *blake3::hash(data).as_bytes() }
     }
 }
 
@@ -36,13 +36,13 @@ pub(super) async fn copy(
     from: &mut (impl AsyncRead + Unpin + ?Sized),
     to: &mut (impl AsyncWrite + Unpin),
     limit: u64,
-) -> Result<Measure, CopyError> {
-    let (mut hasher, mut bytes, mut chunk) = (blake3::Hasher::new(), 0, vec![0; CHUNK]);
+) -> Result<ContentDigest, CopyError> {
+    let (mut hasher, mut bytes, mut chunk) = (blake3::Hasher::new(), 0, vec![0; CHUNK_BYTES]);
     loop {
         let count = from.read(&mut chunk).await.map_err(CopyError::From)?;
         if count == 0 {
             to.flush().await.map_err(CopyError::To)?;
-            return Ok(Measure { bytes, hash: *hasher.finalize().as_bytes() });
+            return Ok(ContentDigest { bytes, hash: *hasher.finalize().as_bytes() });
         }
         bytes += count as u64;
         if bytes > limit {

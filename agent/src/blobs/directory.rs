@@ -11,28 +11,28 @@ use rekindle_files::Links;
 use rekindle_statemachine::ids::StoreId;
 
 use super::Reader;
-use super::copy::{CopyError, Measure, copy};
+use super::copy::{ContentDigest, CopyError, copy};
 use crate::blocking::blocking;
 
-/// Says which store it is, and that it is one.
-const MARK: &str = "store";
-/// Many times what it has.
-const MARK_BYTES: u64 = 1 << 10;
-/// A node on the same disk waits with its own sync behind no more than this.
-const UNSYNCED_BYTES: usize = 8 << 20;
+/// The file that marks a directory as a blob store and holds the store's id.
+const ID_FILE: &str = "store";
+/// Far above the file's actual size.
+const MAX_ID_FILE_BYTES: u64 = 1 << 10;
+/// Bounds the data that the fsync of a node on the same disk has to wait behind.
+const MAX_UNSYNCED_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug)]
-pub(super) struct Folder {
+pub(super) struct Directory {
     root: PathBuf,
 }
 
-impl Folder {
+impl Directory {
     /// Opens the store in a folder, or makes one there.
     pub(super) fn open(root: &Path) -> io::Result<Self> {
-        rekindle_files::own_folder(root, &[MARK], Links::Followed)?;
-        let folder = Folder { root: root.to_owned() };
+        rekindle_files::ensure_private_dir(root, &[ID_FILE], Links::Followed)?;
+        let folder = Directory { root: root.to_owned() };
         match folder.id() {
-            Err(error) if error.kind() == ErrorKind::NotFound => folder.mark()?,
+            Err(error) if error.kind() == ErrorKind::NotFound => folder.create_id()?,
             Err(error) => return Err(error),
             Ok(_) => {}
         }
@@ -41,89 +41,89 @@ impl Folder {
 
     /// Opens a store that exists.
     pub(super) fn existing(root: &Path) -> io::Result<Self> {
-        let folder = Folder { root: root.to_owned() };
+        let folder = Directory { root: root.to_owned() };
         folder.id().map(|_| folder)
     }
 
-    /// Of several hosts that do this at once, one makes the mark.
-    fn mark(&self) -> io::Result<()> {
-        let draft = self.root.join(format!("{MARK}.{:016x}", rand::random::<u64>()));
+    /// If several hosts call this at once, one of them creates the id file.
+    fn create_id(&self) -> io::Result<()> {
+        let draft = self.root.join(format!("{ID_FILE}.{:016x}", rand::random::<u64>()));
         let mut file = rekindle_files::create_new(&draft)?;
         write!(file, "{:016x}", rand::random_range(1..u64::MAX))?;
         file.sync_all()?;
-        let made = fs::hard_link(&draft, self.root.join(MARK));
+        let made = fs::hard_link(&draft, self.root.join(ID_FILE));
         fs::remove_file(&draft)?;
         match made {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-            Ok(()) | Err(_) => sync_folder(&self.root),
+            Ok(()) | Err(_) => sync_directory(&self.root),
         }
     }
 
     /// Read each time: a folder that is not mounted any more is empty, and another store.
     pub(super) fn id(&self) -> io::Result<StoreId> {
-        let text = rekindle_files::read_text(&self.root.join(MARK), MARK_BYTES, Links::Refused)?;
+        let text = rekindle_files::read_text(&self.root.join(ID_FILE), MAX_ID_FILE_BYTES, Links::Refused)?;
         let id = u64::from_str_radix(text.trim(), 16);
-        id.map(StoreId).map_err(|_| io::Error::new(ErrorKind::InvalidData, format!("its file `{MARK}` is damaged")))
+        id.map(StoreId).map_err(|_| io::Error::new(ErrorKind::InvalidData, format!("its file `{ID_FILE}` is damaged")))
     }
 
-    pub(super) async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<Measure, CopyError> {
+    pub(super) async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<ContentDigest, CopyError> {
         let (root, whole) = (self.root.clone(), self.root.join(path));
         let part = whole.with_added_extension("part");
         let (folder, draft) = (whole.parent().map(Path::to_owned).unwrap_or_default(), part.clone());
         let made = blocking(move || {
-            make_folders(&root, &folder)?;
-            remove_if_there(&draft)?;
+            create_directories(&root, &folder)?;
+            remove_if_exists(&draft)?;
             rekindle_files::create_new(&draft)
         });
         let mut file = tokio::fs::File::from_std(made.await.map_err(CopyError::To)?);
         let copied = copy(from, &mut file, limit).await;
         let file = file.into_std().await;
-        let whole_too = copied.is_ok();
+        let is_complete = copied.is_ok();
         let finish = blocking(move || {
-            if !whole_too {
-                return remove_if_there(&part);
+            if !is_complete {
+                return remove_if_exists(&part);
             }
             file.sync_all()?;
             fs::rename(&part, &whole)?;
-            whole.parent().map_or(Ok(()), sync_folder)
+            whole.parent().map_or(Ok(()), sync_directory)
         });
         let finished = finish.await;
-        let measure = copied?;
+        let digest = copied?;
         finished.map_err(CopyError::To)?;
-        Ok(measure)
+        Ok(digest)
     }
 
-    /// [`Folder::write`] on one blocking thread, so that the runtime's threads, which renew the lease, neither copy nor hash.
-    pub(super) async fn write_all(&self, path: &str, data: Bytes) -> io::Result<Measure> {
+    /// [`Directory::write`] on one blocking thread, so that the runtime's threads, which renew the lease, neither copy nor hash.
+    pub(super) async fn write_all(&self, path: &str, data: Bytes) -> io::Result<ContentDigest> {
         let (store, whole) = (self.clone(), self.root.join(path));
         blocking(move || {
             store.id()?;
             let (part, folder) = (whole.with_added_extension("part"), whole.parent().unwrap_or(&store.root));
-            make_folders(&store.root, folder)?;
-            remove_if_there(&part)?;
+            create_directories(&store.root, folder)?;
+            remove_if_exists(&part)?;
             let mut file = rekindle_files::create_new(&part)?;
-            let written = data.chunks(UNSYNCED_BYTES).try_for_each(|chunk| {
+            let written = data.chunks(MAX_UNSYNCED_BYTES).try_for_each(|chunk| {
                 file.write_all(chunk)?;
                 file.sync_data()
             });
             if let Err(error) = written {
-                return remove_if_there(&part).and(Err(error));
+                return remove_if_exists(&part).and(Err(error));
             }
             fs::rename(&part, &whole)?;
-            sync_folder(folder)?;
-            Ok(Measure::of(&data))
+            sync_directory(folder)?;
+            Ok(ContentDigest::of(&data))
         })
         .await
     }
 
     /// Reads at most `limit` bytes and one more, also on one blocking thread.
-    pub(super) async fn read_all(&self, path: &str, limit: usize) -> io::Result<(Vec<u8>, Measure)> {
+    pub(super) async fn read_all(&self, path: &str, limit: usize) -> io::Result<(Vec<u8>, ContentDigest)> {
         let path = self.root.join(path);
         blocking(move || {
             let mut data = Vec::with_capacity(limit + 1);
             rekindle_files::open(&path, Links::Refused)?.take(limit as u64 + 1).read_to_end(&mut data)?;
-            let measure = Measure::of(&data);
-            Ok((data, measure))
+            let digest = ContentDigest::of(&data);
+            Ok((data, digest))
         })
         .await
     }
@@ -134,7 +134,7 @@ impl Folder {
         Ok(Box::new(tokio::fs::File::from_std(file)))
     }
 
-    pub(super) async fn below(&self, path: &str) -> io::Result<Vec<String>> {
+    pub(super) async fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let path = self.root.join(path);
         blocking(move || {
             let entries = match fs::read_dir(&path) {
@@ -148,7 +148,7 @@ impl Folder {
 
     pub(super) async fn remove(&self, path: &str) -> io::Result<()> {
         let path = self.root.join(path);
-        blocking(move || remove_if_there(&path)).await
+        blocking(move || remove_if_exists(&path)).await
     }
 
     /// A write that races with this fails, and is retried.
@@ -171,22 +171,22 @@ impl Folder {
     }
 }
 
-/// Makes the folders from `root` down to `folder`, for this user alone, and syncs what names them.
-fn make_folders(root: &Path, folder: &Path) -> io::Result<()> {
+/// Creates the directories from `root` down to `folder`, private to this user, and syncs their parents.
+fn create_directories(root: &Path, folder: &Path) -> io::Result<()> {
     if folder == root || folder.is_dir() {
         return Ok(());
     }
     let Some(parent) = folder.parent() else { return Ok(()) };
-    make_folders(root, parent)?;
-    rekindle_files::own_folder(folder, &[], Links::Refused)?;
-    sync_folder(parent)
+    create_directories(root, parent)?;
+    rekindle_files::ensure_private_dir(folder, &[], Links::Refused)?;
+    sync_directory(parent)
 }
 
-fn sync_folder(path: &Path) -> io::Result<()> {
+fn sync_directory(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-fn remove_if_there(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),

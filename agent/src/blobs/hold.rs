@@ -12,16 +12,16 @@ use std::time::{Duration, SystemTime};
 use super::copy::CopyError;
 use super::{Blobs, Reader};
 
-const PREFIX: &str = "hold-";
+const HOLD_PREFIX: &str = "hold-";
 /// Far longer than the interval at which a backup renews it, and than the clocks of two hosts differ.
-const LIFETIME: Duration = Duration::from_mins(15);
+const HOLD_TTL: Duration = Duration::from_mins(15);
 
 impl Blobs {
     /// Places a hold and returns its name.
     pub(super) async fn hold(&self) -> io::Result<String> {
-        let name = format!("{PREFIX}{}-{:016x}", (now() + LIFETIME).as_secs(), rand::random::<u64>());
+        let name = format!("{HOLD_PREFIX}{}-{:016x}", (now() + HOLD_TTL).as_secs(), rand::random::<u64>());
         let mut empty: Reader = Box::new(tokio::io::empty());
-        match self.0.place.write(&name, &mut empty, 0).await {
+        match self.0.backend.write(&name, &mut empty, 0).await {
             Err(CopyError::From(error) | CopyError::To(error)) => Err(error),
             Ok(_) | Err(CopyError::TooLong) => Ok(name),
         }
@@ -30,11 +30,11 @@ impl Blobs {
     /// Whether a backup is in progress. Removes an expired hold.
     pub(super) async fn is_held(&self) -> bool {
         // A store that cannot be listed fails the deletion too, which is reported.
-        let names = self.0.place.below("").await.unwrap_or_default();
+        let names = self.0.backend.list("").await.unwrap_or_default();
         let expiry =
-            |name: &String| name.strip_prefix(PREFIX)?.split_once('-')?.0.parse().ok().map(Duration::from_secs);
+            |name: &String| name.strip_prefix(HOLD_PREFIX)?.split_once('-')?.0.parse().ok().map(Duration::from_secs);
         if let Some(expired) = names.iter().find(|name| expiry(name).is_some_and(|expiry| expiry <= now())) {
-            drop(self.0.place.remove(expired).await);
+            drop(self.0.backend.remove(expired).await);
         }
         names.iter().filter_map(expiry).any(|expiry| expiry > now())
     }

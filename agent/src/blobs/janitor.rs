@@ -13,17 +13,17 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::Tidy;
+use rekindle_session::BlobCleanup;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::BlobName;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Blobs, UNNAMED, describe, name_of};
-use crate::channel::carrier::Named;
+use super::{Blobs, UNNAMED_CLUSTER, cluster_directory, describe};
+use crate::channel::carrier::SessionKey;
 
 /// Between two looks through the whole store.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
@@ -31,43 +31,43 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Between two checks whether a backup still holds the store.
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
-/// As long as this agent has not heard of a cluster.
-const AT_FIRST: Duration = Duration::from_secs(1);
+/// Delay before the next sweep while this agent does not know its cluster yet.
+const CLUSTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What there is to do. Of each role the last word counts, so there is never more than one for each.
+/// Pending deletions. A role's latest request replaces the earlier one, so each role has at most one.
 #[derive(Debug, Default)]
-pub(super) struct Chores {
-    list: Mutex<List>,
+pub(super) struct CleanupQueue {
+    list: Mutex<PendingCleanup>,
     more: Notify,
 }
 
 #[derive(Debug, Default)]
-struct List {
-    roles: BTreeMap<(SessionId, Generation, RoleId), Tidy>,
-    over: BTreeSet<Named>,
+struct PendingCleanup {
+    roles: BTreeMap<(SessionId, Generation, RoleId), BlobCleanup>,
+    finished: BTreeSet<SessionKey>,
 }
 
-impl Chores {
-    fn change(&self, change: impl FnOnce(&mut List)) {
+impl CleanupQueue {
+    fn change(&self, change: impl FnOnce(&mut PendingCleanup)) {
         change(&mut self.list.lock().unwrap_or_else(PoisonError::into_inner));
         self.more.notify_one();
     }
 
-    fn take(&self) -> List {
+    fn take(&self) -> PendingCleanup {
         std::mem::take(&mut self.list.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
 impl Blobs {
     /// An order says what is needed of a role's blobs.
-    pub(crate) fn tidy(&self, (session, generation): &Named, role: RoleId, tidy: Tidy) {
+    pub(crate) fn blob_cleanup(&self, (session, generation): &SessionKey, role: RoleId, blob_cleanup: BlobCleanup) {
         let key = (session.clone(), *generation, role);
-        self.0.chores.change(|list| _ = list.roles.insert(key, tidy));
+        self.0.cleanup.change(|list| _ = list.roles.insert(key, blob_cleanup));
     }
 
     /// A session is over for good.
-    pub(crate) fn forget(&self, session: Named) {
-        self.0.chores.change(|list| _ = list.over.insert(session));
+    pub(crate) fn forget(&self, session: SessionKey) {
+        self.0.cleanup.change(|list| _ = list.finished.insert(session));
     }
 }
 
@@ -86,44 +86,44 @@ impl Janitor {
         let mut next = Instant::now();
         loop {
             tokio::select! {
-                () = self.blobs.0.chores.more.notified() => self.work().await,
-                () = sleep_until(next) => next = Instant::now() + self.look_through().await,
+                () = self.blobs.0.cleanup.more.notified() => self.work().await,
+                () = sleep_until(next) => next = Instant::now() + self.sweep().await,
             }
         }
     }
 
     async fn work(&self) {
-        let List { mut roles, mut over } = self.blobs.0.chores.take();
+        let PendingCleanup { mut roles, mut finished } = self.blobs.0.cleanup.take();
         if self.blobs.is_held().await {
             // Newer instructions for a role replace these.
-            self.blobs.0.chores.change(|list| {
+            self.blobs.0.cleanup.change(|list| {
                 roles.append(&mut list.roles);
                 list.roles = roles;
-                list.over.append(&mut over);
+                list.finished.append(&mut finished);
             });
             return tokio::time::sleep(HOLD_INTERVAL).await;
         }
-        for ((session, generation, role), tidy) in roles {
-            let path = self.blobs.of_role(&(session, generation), role);
-            complain(&path, self.blobs.tidy_up(&path, &tidy).await);
+        for ((session, generation, role), blob_cleanup) in roles {
+            let path = self.blobs.role_path(&(session, generation), role);
+            log_failure(&path, self.blobs.delete_obsolete(&path, &blob_cleanup).await);
         }
-        for session in over {
-            let path = self.blobs.of_session(&session);
-            complain(&path, self.blobs.0.place.clear(&path).await);
+        for session in finished {
+            let path = self.blobs.session_path(&session);
+            log_failure(&path, self.blobs.0.backend.clear(&path).await);
         }
     }
 
-    /// Removes what is left of sessions that are over. Gives the time until the next look.
-    async fn look_through(&self) -> Duration {
-        let Some(cluster) = self.blobs.0.cluster.get() else { return AT_FIRST };
-        if cluster == UNNAMED {
+    /// Deletes the remaining blobs of finished sessions. Returns the delay until the next sweep.
+    async fn sweep(&self) -> Duration {
+        let Some(cluster) = self.blobs.0.cluster.get() else { return CLUSTER_POLL_INTERVAL };
+        if cluster == UNNAMED_CLUSTER {
             // Whose they are cannot be told.
             return SWEEP_INTERVAL;
         }
         let found = match self.sessions(cluster).await {
             Ok(found) => found,
             Err(error) => {
-                complain(cluster, Err(error));
+                log_failure(cluster, Err(error));
                 return RETRY_INTERVAL;
             }
         };
@@ -134,43 +134,43 @@ impl Janitor {
         else {
             return RETRY_INTERVAL;
         };
-        if name_of(&who) != *cluster {
+        if cluster_directory(&who) != *cluster {
             // Another one answers there now. What it does not know may be needed where these are from.
             return SWEEP_INTERVAL;
         }
         if self.blobs.is_held().await {
             return RETRY_INTERVAL;
         }
-        let live: HashSet<Named> = sessions.iter().filter(|session| lives(session)).map(named).collect();
+        let live: HashSet<SessionKey> = sessions.iter().filter(|session| is_live(session)).map(session_key).collect();
         for session in found {
             if live.contains(&session) {
-                self.tidy_after_others(&session).await;
+                self.clean_live_session(&session).await;
                 continue;
             }
             tracing::info!(session = %session.0, generation = %session.1, "deleted the checkpoints of a finished session");
-            let path = self.blobs.of_session(&session);
-            complain(&path, self.blobs.0.place.clear(&path).await);
+            let path = self.blobs.session_path(&session);
+            log_failure(&path, self.blobs.0.backend.clear(&path).await);
         }
         SWEEP_INTERVAL
     }
 
-    /// Removes what a session that goes on needs no more. Whoever runs its roles now may have another store.
-    async fn tidy_after_others(&self, session: &Named) {
+    /// Deletes the obsolete blobs of a live session. The agents that run its roles now may use another store.
+    async fn clean_live_session(&self, session: &SessionKey) {
         // What cannot be asked now is found again.
         let Ok(known) = self.cluster.get_session(&session.0.0, false).await else { return };
-        if known.summary.as_ref().is_none_or(|summary| named(summary) != *session) || self.blobs.is_held().await {
+        if known.summary.as_ref().is_none_or(|summary| session_key(summary) != *session) || self.blobs.is_held().await {
             return;
         }
         for (role, known) in (0u16..).map(RoleId).zip(&known.roles) {
-            let path = self.blobs.of_role(session, role);
-            complain(&path, self.blobs.tidy_up_by(&path, known).await);
+            let path = self.blobs.role_path(session, role);
+            log_failure(&path, self.blobs.delete_obsolete_for_role(&path, known).await);
         }
     }
 
-    async fn sessions(&self, cluster: &str) -> io::Result<Vec<Named>> {
+    async fn sessions(&self, cluster: &str) -> io::Result<Vec<SessionKey>> {
         let mut found = Vec::new();
-        for session in self.blobs.0.place.below(cluster).await? {
-            let generations = self.blobs.0.place.below(&format!("{cluster}/{session}")).await?;
+        for session in self.blobs.0.backend.list(cluster).await? {
+            let generations = self.blobs.0.backend.list(&format!("{cluster}/{session}")).await?;
             let generations = generations.iter().filter_map(|generation| generation.parse().ok());
             found.extend(generations.map(|generation| (SessionId(session.clone()), Generation(generation))));
         }
@@ -179,41 +179,43 @@ impl Janitor {
 }
 
 impl Blobs {
-    /// The same as [`Blobs::tidy_up`] by what anybody is told of a role. A blob where the role has a checkpoint counts as that one.
-    pub(super) async fn tidy_up_by(&self, path: &str, role: &v1::Role) -> io::Result<()> {
-        let names = self.0.place.below(path).await?;
+    /// Like [`Blobs::delete_obsolete`], based on the role's public status. A blob at the position of one of the role's
+    /// checkpoints counts as that checkpoint.
+    pub(super) async fn delete_obsolete_for_role(&self, path: &str, role: &v1::Role) -> io::Result<()> {
+        let names = self.0.backend.list(path).await?;
         let names = names.iter().filter_map(|name| name.parse::<BlobName>().ok());
         let known = names.filter(|name| role.checkpoints.contains(&name.position)).collect();
-        let tidy = Tidy { incarnation: Incarnation(role.incarnation), stable: role.stable_position, known };
-        self.tidy_up(path, &tidy).await
+        let blob_cleanup =
+            BlobCleanup { incarnation: Incarnation(role.incarnation), stable: role.stable_position, known };
+        self.delete_obsolete(path, &blob_cleanup).await
     }
 
-    pub(super) async fn tidy_up(&self, path: &str, tidy: &Tidy) -> io::Result<()> {
-        for name in self.0.place.below(path).await? {
+    pub(super) async fn delete_obsolete(&self, path: &str, blob_cleanup: &BlobCleanup) -> io::Result<()> {
+        for name in self.0.backend.list(path).await? {
             // What was being written when somebody was killed has the name that it would have got.
             let Ok(blob) = name.trim_end_matches(".part").parse::<BlobName>() else { continue };
-            if blob.is_garbage(tidy.incarnation, tidy.stable, &tidy.known) {
-                self.0.place.remove(&format!("{path}/{name}")).await?;
+            if blob.is_garbage(blob_cleanup.incarnation, blob_cleanup.stable, &blob_cleanup.known) {
+                self.0.backend.remove(&format!("{path}/{name}")).await?;
             }
         }
         Ok(())
     }
 }
 
-/// A phase that this release does not know is none of the ends.
-fn lives(session: &v1::SessionSummary) -> bool {
+/// A phase that this release does not know counts as live.
+fn is_live(session: &v1::SessionSummary) -> bool {
     !matches!(
         SessionPhase::from_wire(session.phase),
         Ok(SessionPhase::Completed | SessionPhase::Failed | SessionPhase::Cancelled)
     )
 }
 
-fn named(session: &v1::SessionSummary) -> Named {
+fn session_key(session: &v1::SessionSummary) -> SessionKey {
     (SessionId(session.session.clone()), Generation(session.generation))
 }
 
-/// What is not removed now is found again.
-fn complain(path: &str, removed: io::Result<()>) {
+/// A blob that cannot be deleted now is found by a later sweep.
+fn log_failure(path: &str, removed: io::Result<()>) {
     if let Err(error) = removed {
         tracing::warn!(path, error = describe(&error), "cannot delete obsolete checkpoints; will retry");
     }

@@ -28,32 +28,32 @@ use std::time::Duration;
 use rekindle_files::Links;
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::{NotSaved, Source};
+use rekindle_session::{SaveError, Source};
 use rekindle_statemachine::ids::StoreId;
 use rekindle_statemachine::saved::{Blob, BlobName, Content};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 
 use crate::blocking::blocking;
-use crate::channel::carrier::Named;
-use copy::{CopyError, Measure, copy};
-use directory::Folder;
+use crate::channel::carrier::SessionKey;
+use copy::{ContentDigest, CopyError, copy};
+use directory::Directory;
 use errors::describe;
-use janitor::Chores;
+use janitor::CleanupQueue;
 pub(crate) use janitor::Janitor;
-pub use portable::{BlobError, BlobStore, Owner};
+pub use portable::{BlobError, BlobOwner, BlobStore};
 use s3::Bucket;
 
-/// How often it is tried to save something, before others are told that it fails.
-const ATTEMPTS: usize = 6;
-/// Between them.
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Values of applications that are written or read at a time.
-const TRANSFERS: usize = 8;
+/// Attempts at a transfer before its failure is reported.
+const MAX_ATTEMPTS: usize = 6;
+/// Delay before the first retry.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Maximum number of application values that are written or read at a time.
+const MAX_CONCURRENT_TRANSFERS: usize = 8;
 
-/// Of clusters that have no identity.
-const UNNAMED: &str = "unnamed";
+/// The directory name for clusters that have no identity.
+const UNNAMED_CLUSTER: &str = "unnamed";
 
 /// Bytes on their way.
 type Reader = Box<dyn AsyncRead + Send + Unpin>;
@@ -66,23 +66,23 @@ pub(crate) struct Blobs(Arc<Shared>);
 struct Shared {
     /// As it was given.
     url: String,
-    place: Place,
+    backend: Backend,
     /// Where workers find their files.
     fetched: PathBuf,
     cluster: OnceLock<String>,
-    chores: Chores,
+    cleanup: CleanupQueue,
     transfers: Semaphore,
 }
 
 #[derive(Debug)]
-enum Place {
-    Folder(Folder),
+enum Backend {
+    Directory(Directory),
     Bucket(Bucket),
 }
 
-/// Why a blob cannot be had.
+/// Why a blob cannot be fetched.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum NotFetched {
+pub(crate) enum FetchError {
     /// It is gone, or not what it was: nobody will have it again.
     Lost(String),
     /// It is in another store.
@@ -91,13 +91,13 @@ pub(crate) enum NotFetched {
     Failed(String),
 }
 
-/// A file that was fetched for a worker. It goes soon after this.
+/// A file that was fetched for a worker. It is deleted soon after this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Fetched {
+pub(crate) struct FetchedFile {
     pub(crate) path: PathBuf,
 }
 
-impl Drop for Fetched {
+impl Drop for FetchedFile {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.path);
         // The worker may have taken it away. What is left when the agent ends goes at its next start.
@@ -107,35 +107,35 @@ impl Drop for Fetched {
     }
 }
 
-/// The folder of a cluster, by its identity.
-fn name_of(cluster: &[u8]) -> String {
-    if cluster.is_empty() { UNNAMED.to_owned() } else { hex(cluster) }
+/// The name of a cluster's directory, derived from its identity.
+fn cluster_directory(cluster: &[u8]) -> String {
+    if cluster.is_empty() { UNNAMED_CLUSTER.to_owned() } else { hex(cluster) }
 }
 
 impl Blobs {
     /// Opens the store at `url`: `file:///FOLDER` or `s3://BUCKET/PREFIX`. Files for workers go to `fetched`, which is emptied.
     pub(crate) fn open(url: &str, fetched: PathBuf) -> Result<Self, String> {
-        Self::at(Place::open(url)?, url, fetched)
+        Self::at(Backend::open(url)?, url, fetched)
     }
 
-    fn at(place: Place, url: &str, fetched: PathBuf) -> Result<Self, String> {
+    fn at(backend: Backend, url: &str, fetched: PathBuf) -> Result<Self, String> {
         let emptied = match std::fs::remove_dir_all(&fetched) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            Ok(()) | Err(_) => rekindle_files::own_folder(&fetched, &[], Links::Refused),
+            Ok(()) | Err(_) => rekindle_files::ensure_private_dir(&fetched, &[], Links::Refused),
         };
         emptied.map_err(|error| format!("{}: {error}", fetched.display()))?;
-        Ok(Self::new(place, url, fetched))
+        Ok(Self::new(backend, url, fetched))
     }
 
-    fn new(place: Place, url: &str, fetched: PathBuf) -> Self {
-        let (cluster, chores) = (OnceLock::new(), Chores::default());
+    fn new(backend: Backend, url: &str, fetched: PathBuf) -> Self {
+        let (cluster, cleanup) = (OnceLock::new(), CleanupQueue::default());
         Blobs(Arc::new(Shared {
             url: url.to_owned(),
-            place,
+            backend,
             fetched,
             cluster,
-            chores,
-            transfers: Semaphore::new(TRANSFERS),
+            cleanup,
+            transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
         }))
     }
 
@@ -144,52 +144,54 @@ impl Blobs {
         &self.0.url
     }
 
-    /// Says whose blobs these are, before there is any. Clusters may share a store.
-    pub(crate) fn belong_to(&self, cluster: &[u8]) {
-        self.0.cluster.get_or_init(|| name_of(cluster));
+    /// Sets the cluster that owns the blobs, before any is written. Clusters may share a store.
+    pub(crate) fn set_cluster(&self, cluster: &[u8]) {
+        self.0.cluster.get_or_init(|| cluster_directory(cluster));
     }
 
     /// Puts something into the store. It is there for good when this returns.
     pub(crate) async fn save(
         &self,
-        session: &Named,
+        session: &SessionKey,
         role: RoleId,
         name: BlobName,
         source: &Source,
         limit: u64,
-    ) -> Result<Blob, NotSaved> {
-        let failed = |error: io::Error| NotSaved::Failed(format!("{}: {}", self.0.url, describe(&error)));
-        let store = self.0.place.id().await.map_err(failed)?;
+    ) -> Result<Blob, SaveError> {
+        let failed = |error: io::Error| SaveError::Failed(format!("{}: {}", self.0.url, describe(&error)));
+        let store = self.0.backend.id().await.map_err(failed)?;
         let (mut from, content): (Reader, Content) = match source {
             Source::Json(text) => (Box::new(io::Cursor::new(Arc::<[u8]>::from(Arc::clone(text)))), Content::Json),
             Source::File(path) => {
-                let refused = |error| NotSaved::Refused(format!("the file {}: {error}", path.display()));
+                let refused = |error| SaveError::Refused(format!("the file {}: {error}", path.display()));
                 let file = open(path).await.map_err(refused)?;
                 (Box::new(file), Content::File)
             }
         };
-        let path = format!("{}/{name}", self.of_role(session, role));
-        match self.0.place.write(&path, &mut from, limit).await {
-            Ok(Measure { bytes, hash }) => Ok(Blob { store, name, bytes, hash, content }),
-            Err(CopyError::TooLong) => Err(NotSaved::Refused(format!("a checkpoint of more than {limit} bytes"))),
-            Err(CopyError::From(error)) => Err(NotSaved::Refused(format!("a checkpoint that cannot be read: {error}"))),
+        let path = format!("{}/{name}", self.role_path(session, role));
+        match self.0.backend.write(&path, &mut from, limit).await {
+            Ok(ContentDigest { bytes, hash }) => Ok(Blob { store, name, bytes, hash, content }),
+            Err(CopyError::TooLong) => Err(SaveError::Refused(format!("a checkpoint of more than {limit} bytes"))),
+            Err(CopyError::From(error)) => {
+                Err(SaveError::Refused(format!("a checkpoint that cannot be read: {error}")))
+            }
             Err(CopyError::To(error)) => Err(failed(error)),
         }
     }
 
-    /// The same, tried again for a while if the store does not take it.
-    pub(crate) async fn save_patiently(
+    /// Like [`Blobs::save`], but retries for a while if the store fails.
+    pub(crate) async fn save_with_retries(
         &self,
-        session: &Named,
+        session: &SessionKey,
         role: RoleId,
         name: BlobName,
         source: &Source,
         limit: u64,
-    ) -> Result<Blob, NotSaved> {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
-        for _ in 1..ATTEMPTS {
+    ) -> Result<Blob, SaveError> {
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        for _ in 1..MAX_ATTEMPTS {
             match self.save(session, role, name, source, limit).await {
-                Err(NotSaved::Failed(reason)) => {
+                Err(SaveError::Failed(reason)) => {
                     tracing::debug!(session = %session.0, %name, reason, "cannot save a checkpoint yet");
                     tokio::time::sleep(backoff.next_wait()).await;
                 }
@@ -200,19 +202,24 @@ impl Blobs {
     }
 
     /// The text of a blob.
-    pub(crate) async fn text(&self, session: &Named, role: RoleId, blob: &Blob) -> Result<String, NotFetched> {
+    pub(crate) async fn text(&self, session: &SessionKey, role: RoleId, blob: &Blob) -> Result<String, FetchError> {
         let mut bytes = Vec::new();
         self.fetch(session, role, blob, &mut bytes).await?;
-        String::from_utf8(bytes).map_err(|_| NotFetched::Lost("it is not text".to_owned()))
+        String::from_utf8(bytes).map_err(|_| FetchError::Lost("it is not text".to_owned()))
     }
 
     /// The file of a blob, for a worker.
-    pub(crate) async fn file(&self, session: &Named, role: RoleId, blob: &Blob) -> Result<Fetched, NotFetched> {
+    pub(crate) async fn file(
+        &self,
+        session: &SessionKey,
+        role: RoleId,
+        blob: &Blob,
+    ) -> Result<FetchedFile, FetchError> {
         let path = self.0.fetched.join(format!("{}-{}-{}-{:x}", session.0, role.0, blob.name, rand::random::<u32>()));
-        let failed = |error| NotFetched::Failed(format!("{}: {error}", path.display()));
+        let failed = |error| FetchError::Failed(format!("{}: {error}", path.display()));
         let new = path.clone();
         let file = blocking(move || rekindle_files::create_new(&new)).await.map_err(failed)?;
-        let fetched = Fetched { path: path.clone() };
+        let fetched = FetchedFile { path: path.clone() };
         let mut file = tokio::fs::File::from_std(file);
         self.fetch(session, role, blob, &mut file).await?;
         Ok(fetched)
@@ -220,15 +227,15 @@ impl Blobs {
 
     async fn fetch(
         &self,
-        session: &Named,
+        session: &SessionKey,
         role: RoleId,
         blob: &Blob,
         to: &mut (impl AsyncWrite + Unpin),
-    ) -> Result<(), NotFetched> {
+    ) -> Result<(), FetchError> {
         let url = &self.0.url;
-        let failed = |error: io::Error| NotFetched::Failed(format!("{url}: {}", describe(&error)));
-        let path = format!("{}/{}", self.of_role(session, role), blob.name);
-        let mut from = match self.0.place.read(&path).await {
+        let failed = |error: io::Error| FetchError::Failed(format!("{url}: {}", describe(&error)));
+        let path = format!("{}/{}", self.role_path(session, role), blob.name);
+        let mut from = match self.0.backend.read(&path).await {
             Ok(from) => from,
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 return Err(self.absent(blob, format!("{url}/{path} is missing")).await);
@@ -236,50 +243,50 @@ impl Blobs {
             Err(error) => return Err(failed(error)),
         };
         match copy(&mut from, to, blob.bytes).await {
-            Ok(measure) if measure == (Measure { bytes: blob.bytes, hash: blob.hash }) => Ok(()),
-            Ok(_) | Err(CopyError::TooLong) => Err(NotFetched::Lost(format!("{url}/{path} is damaged"))),
+            Ok(digest) if digest == (ContentDigest { bytes: blob.bytes, hash: blob.hash }) => Ok(()),
+            Ok(_) | Err(CopyError::TooLong) => Err(FetchError::Lost(format!("{url}/{path} is damaged"))),
             Err(CopyError::From(error) | CopyError::To(error)) => Err(failed(error)),
         }
     }
 
     /// Why a blob is not in this store. Only now does the store's id matter: a blob with the right hash is right in any store.
-    async fn absent(&self, blob: &Blob, missing: String) -> NotFetched {
+    async fn absent(&self, blob: &Blob, missing: String) -> FetchError {
         let url = &self.0.url;
-        match self.0.place.recorded_id().await {
+        match self.0.backend.recorded_id().await {
             // The bucket does not exist, or the directory is not mounted.
-            Err(error) => NotFetched::Failed(format!("{url}: {}", describe(&error))),
+            Err(error) => FetchError::Failed(format!("{url}: {}", describe(&error))),
             Ok(id) if id != blob.store => {
-                NotFetched::Elsewhere(format!("its checkpoint is in a different blob store than {url}"))
+                FetchError::Elsewhere(format!("its checkpoint is in a different blob store than {url}"))
             }
-            Ok(_) if blob.name.is_of_beginning() => {
+            Ok(_) if blob.name.is_initial() => {
                 let who = "the command with `--from` uploads it, and can be run again";
-                NotFetched::Failed(format!("its initial state is not in {url} yet: {who}"))
+                FetchError::Failed(format!("its initial state is not in {url} yet: {who}"))
             }
-            Ok(_) => NotFetched::Lost(missing),
+            Ok(_) => FetchError::Lost(missing),
         }
     }
 
-    fn of_cluster(&self) -> &str {
-        self.0.cluster.get().map_or(UNNAMED, String::as_str)
+    fn cluster_path(&self) -> &str {
+        self.0.cluster.get().map_or(UNNAMED_CLUSTER, String::as_str)
     }
 
-    fn of_session(&self, (session, generation): &Named) -> String {
-        format!("{}/{session}/{generation}", self.of_cluster())
+    fn session_path(&self, (session, generation): &SessionKey) -> String {
+        format!("{}/{session}/{generation}", self.cluster_path())
     }
 
-    fn of_role(&self, session: &Named, role: RoleId) -> String {
-        format!("{}/{}", self.of_session(session), role.0)
+    fn role_path(&self, session: &SessionKey, role: RoleId) -> String {
+        format!("{}/{}", self.session_path(session), role.0)
     }
 }
 
 /// What a store can do. Paths are relative to it; what is below one are the names that continue it.
-impl Place {
+impl Backend {
     fn open(url: &str) -> Result<Self, String> {
         match url.split_once("://") {
             Some(("file", path)) if path.starts_with('/') => {
-                Folder::open(Path::new(path)).map(Place::Folder).map_err(|error| error.to_string())
+                Directory::open(Path::new(path)).map(Backend::Directory).map_err(|error| error.to_string())
             }
-            Some(("s3", _)) => Bucket::open(url).map(Place::Bucket),
+            Some(("s3", _)) => Bucket::open(url).map(Backend::Bucket),
             _ => Err("it is neither file:///DIRECTORY nor s3://BUCKET/PREFIX".to_owned()),
         }
     }
@@ -287,53 +294,53 @@ impl Place {
     /// Which store it is.
     async fn id(&self) -> io::Result<StoreId> {
         match self {
-            Place::Folder(folder) => folder.id(),
-            Place::Bucket(bucket) => bucket.id().await,
+            Backend::Directory(folder) => folder.id(),
+            Backend::Bucket(bucket) => bucket.id().await,
         }
     }
 
     /// The id as the store has it now. Creates nothing.
     async fn recorded_id(&self) -> io::Result<StoreId> {
         match self {
-            Place::Folder(folder) => folder.id(),
-            Place::Bucket(bucket) => bucket.recorded_id().await,
+            Backend::Directory(folder) => folder.id(),
+            Backend::Bucket(bucket) => bucket.recorded_id().await,
         }
     }
 
-    async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<Measure, CopyError> {
+    async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<ContentDigest, CopyError> {
         match self {
-            Place::Folder(folder) => folder.write(path, from, limit).await,
-            Place::Bucket(bucket) => bucket.write(path, from, limit).await,
+            Backend::Directory(folder) => folder.write(path, from, limit).await,
+            Backend::Bucket(bucket) => bucket.write(path, from, limit).await,
         }
     }
 
     async fn read(&self, path: &str) -> io::Result<Reader> {
         match self {
-            Place::Folder(folder) => folder.read(path).await,
-            Place::Bucket(bucket) => bucket.read(path).await,
+            Backend::Directory(folder) => folder.read(path).await,
+            Backend::Bucket(bucket) => bucket.read(path).await,
         }
     }
 
-    async fn below(&self, path: &str) -> io::Result<Vec<String>> {
+    async fn list(&self, path: &str) -> io::Result<Vec<String>> {
         match self {
-            Place::Folder(folder) => folder.below(path).await,
-            Place::Bucket(bucket) => bucket.below(path).await,
+            Backend::Directory(folder) => folder.list(path).await,
+            Backend::Bucket(bucket) => bucket.list(path).await,
         }
     }
 
     /// Removes a blob, if it is there.
     async fn remove(&self, path: &str) -> io::Result<()> {
         match self {
-            Place::Folder(folder) => folder.remove(path).await,
-            Place::Bucket(bucket) => bucket.remove(path).await,
+            Backend::Directory(folder) => folder.remove(path).await,
+            Backend::Bucket(bucket) => bucket.remove(path).await,
         }
     }
 
     /// Removes everything below a path.
     async fn clear(&self, path: &str) -> io::Result<()> {
         match self {
-            Place::Folder(folder) => folder.clear(path).await,
-            Place::Bucket(bucket) => bucket.clear(path).await,
+            Backend::Directory(folder) => folder.clear(path).await,
+            Backend::Bucket(bucket) => bucket.clear(path).await,
         }
     }
 }

@@ -14,13 +14,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::OnceCell;
 use tokio_util::io::StreamReader;
 
-use super::copy::{CopyError, Measure, copy};
+use super::copy::{ContentDigest, CopyError, copy};
 use super::{Reader, s3_settings};
 
-/// Says which store it is.
-const MARK: &str = "store";
+/// The object that holds the store's id.
+const ID_OBJECT: &str = "store";
 /// Parts that are uploaded at a time. Each must finish within the read timeout, and they share the bandwidth.
-const CONCURRENT_PARTS: usize = 4;
+const MAX_CONCURRENT_PARTS: usize = 4;
 
 #[derive(Clone, Debug)]
 pub(super) struct Bucket {
@@ -63,14 +63,15 @@ impl Bucket {
     }
 
     pub(super) async fn recorded_id(&self) -> io::Result<StoreId> {
-        let text = self.store.get(&self.at(MARK)).await?.bytes().await?;
+        let text = self.store.get(&self.at(ID_OBJECT)).await?.bytes().await?;
         let id = std::str::from_utf8(&text).ok().and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-        id.map(StoreId).ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("its object `{MARK}` is damaged")))
+        id.map(StoreId)
+            .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("its object `{ID_OBJECT}` is damaged")))
     }
 
     /// Of several hosts that do this at once, one wins.
     async fn create_id(&self) -> io::Result<()> {
-        let (mark, id) = (self.at(MARK), PutPayload::from(format!("{:016x}", rand::random_range(1..u64::MAX))));
+        let (mark, id) = (self.at(ID_OBJECT), PutPayload::from(format!("{:016x}", rand::random_range(1..u64::MAX))));
         let new = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
         match self.store.put_opts(&mark, id.clone(), new).await {
             Ok(_) | Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => {}
@@ -86,12 +87,12 @@ impl Bucket {
         Ok(())
     }
 
-    pub(super) async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<Measure, CopyError> {
-        let mut to = BufWriter::new(Arc::clone(&self.store), self.at(path)).with_max_concurrency(CONCURRENT_PARTS);
+    pub(super) async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<ContentDigest, CopyError> {
+        let mut to = BufWriter::new(Arc::clone(&self.store), self.at(path)).with_max_concurrency(MAX_CONCURRENT_PARTS);
         match copy(from, &mut to, limit).await {
-            Ok(measure) => {
+            Ok(digest) => {
                 to.shutdown().await.map_err(CopyError::To)?;
-                Ok(measure)
+                Ok(digest)
             }
             Err(error) => {
                 // Parts that stay behind have no name; the service can be told to forget them after a while.
@@ -106,7 +107,7 @@ impl Bucket {
         Ok(Box::new(StreamReader::new(found.into_stream().map_err(io::Error::from))))
     }
 
-    pub(super) async fn below(&self, path: &str) -> io::Result<Vec<String>> {
+    pub(super) async fn list(&self, path: &str) -> io::Result<Vec<String>> {
         let found = self.store.list_with_delimiter(Some(&self.at(path))).await?;
         let objects = found.objects.into_iter().map(|object| object.location);
         let paths = found.common_prefixes.into_iter().chain(objects);
@@ -121,8 +122,8 @@ impl Bucket {
     }
 
     pub(super) async fn clear(&self, path: &str) -> io::Result<()> {
-        let below = self.store.list(Some(&self.at(path))).map_ok(|object| object.location).boxed();
-        self.store.delete_stream(below).try_for_each(|_| async { Ok(()) }).await?;
+        let list = self.store.list(Some(&self.at(path))).map_ok(|object| object.location).boxed();
+        self.store.delete_stream(list).try_for_each(|_| async { Ok(()) }).await?;
         Ok(())
     }
 }

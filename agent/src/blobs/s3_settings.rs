@@ -13,8 +13,8 @@ use tonic::codegen::http::Uri;
 /// How long the service may stay silent. There is no limit on a whole request: a checkpoint can have many gigabytes.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Additional trusted CAs, as for the AWS command line. `SSL_CERT_FILE` replaces the system's CAs instead.
-const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
-const CA_BUNDLE_BYTES: u64 = 4 << 20;
+const CA_BUNDLE_VARIABLE: &str = "AWS_CA_BUNDLE";
+const MAX_CA_BUNDLE_BYTES: u64 = 4 << 20;
 
 /// The client for a bucket. No request is sent yet.
 pub(super) fn client(bucket: &str, variables: impl IntoIterator<Item = (String, String)>) -> Result<AmazonS3, String> {
@@ -31,7 +31,7 @@ pub(super) fn client(bucket: &str, variables: impl IntoIterator<Item = (String, 
         if value.is_empty() {
             continue;
         }
-        if name == CA_BUNDLE {
+        if name == CA_BUNDLE_VARIABLE {
             options = certificates(value)?.into_iter().fold(options, ClientOptions::with_root_certificate);
         } else if let Ok(key) = name.to_ascii_lowercase().parse() {
             settings.push((key, checked(key, value).map_err(|reason| format!("{name} {reason}"))?));
@@ -82,8 +82,8 @@ fn endpoint(value: &str) -> Result<String, String> {
 }
 
 fn certificates(file: &str) -> Result<Vec<Certificate>, String> {
-    let unusable = |reason: String| format!("{CA_BUNDLE}: cannot use {file}: {reason}");
-    let pem = rekindle_files::read(Path::new(file), CA_BUNDLE_BYTES, Links::Followed);
+    let unusable = |reason: String| format!("{CA_BUNDLE_VARIABLE}: cannot use {file}: {reason}");
+    let pem = rekindle_files::read(Path::new(file), MAX_CA_BUNDLE_BYTES, Links::Followed);
     let found = Certificate::from_pem_bundle(&pem.map_err(|error| unusable(error.to_string()))?);
     found
         .ok()

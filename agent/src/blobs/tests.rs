@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rekindle_proto::v1;
-use rekindle_session::Tidy;
+use rekindle_session::BlobCleanup;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use tempfile::TempDir;
 
@@ -18,7 +18,7 @@ use super::*;
 
 const ROLE: RoleId = RoleId(2);
 
-fn session(name: &str) -> Named {
+fn session(name: &str) -> SessionKey {
     (SessionId(name.to_owned()), Generation(7))
 }
 
@@ -30,11 +30,11 @@ fn json(bytes: usize) -> Source {
     Source::Json(format!("\"{}\"", "x".repeat(bytes - 2)).into())
 }
 
-/// A store in a folder, and where that is.
-fn in_folder(folder: &TempDir) -> (Blobs, PathBuf) {
+/// Returns a store in a directory, and its path.
+fn in_directory(folder: &TempDir) -> (Blobs, PathBuf) {
     let root = folder.path().join("blobs");
     let blobs = Blobs::open(&format!("file://{}", root.display()), folder.path().join("fetched")).expect("a store");
-    blobs.belong_to(&[0xab; 2]);
+    blobs.set_cluster(&[0xab; 2]);
     (blobs, root)
 }
 
@@ -47,12 +47,12 @@ async fn keeps_what_it_is_given(blobs: &Blobs, folder: &Path) {
         assert_eq!((saved.bytes, saved.content), (bytes as u64, Content::Json));
         let text = blobs.text(&s1, ROLE, &saved).await.expect("it is there");
         assert!(source == Source::Json(text.into()), "another text");
-        assert!(matches!(blobs.text(&s1, RoleId(1), &saved).await, Err(NotFetched::Lost(_))), "that is another role");
+        assert!(matches!(blobs.text(&s1, RoleId(1), &saved).await, Err(FetchError::Lost(_))), "that is another role");
         let other = Blob { hash: [0; 32], ..saved };
-        assert!(matches!(blobs.text(&s1, ROLE, &other).await, Err(NotFetched::Lost(why)) if why.ends_with("damaged")));
+        assert!(matches!(blobs.text(&s1, ROLE, &other).await, Err(FetchError::Lost(why)) if why.ends_with("damaged")));
         let elsewhere = Blob { store: StoreId(1), ..saved };
         blobs.text(&s1, ROLE, &elsewhere).await.expect("a copy from another store has the right hash");
-        assert!(matches!(blobs.text(&s1, RoleId(1), &elsewhere).await, Err(NotFetched::Elsewhere(_))));
+        assert!(matches!(blobs.text(&s1, RoleId(1), &elsewhere).await, Err(FetchError::Elsewhere(_))));
     }
     let file = folder.join("state");
     fs::write(&file, vec![7; 12 << 20]).expect("writable");
@@ -70,7 +70,7 @@ async fn keeps_what_it_is_given(blobs: &Blobs, folder: &Path) {
     tokio::time::timeout(std::time::Duration::from_mins(1), gone).await.expect("it goes with its process");
     for (source, why) in [(source, "more than 1024 bytes"), (Source::File(folder.join("none")), "No such file")] {
         match blobs.save(&s1, ROLE, name(4), &source, 1 << 10).await {
-            Err(NotSaved::Refused(what)) => assert!(what.contains(why), "{what}"),
+            Err(SaveError::Refused(what)) => assert!(what.contains(why), "{what}"),
             other => panic!("{other:?}"),
         }
     }
@@ -81,21 +81,21 @@ async fn removes_what_nobody_needs(blobs: &Blobs) {
     for number in 1..=4 {
         blobs.save(&s2, ROLE, name(number), &json(9), 1 << 10).await.expect("saved");
     }
-    let path = blobs.of_role(&s2, ROLE);
-    let tidy = Tidy { incarnation: Incarnation(1), stable: 20, known: vec![name(3)] };
-    blobs.tidy_up(&path, &tidy).await.expect("removed");
-    let mut left = blobs.0.place.below(&path).await.expect("a list");
+    let path = blobs.role_path(&s2, ROLE);
+    let blob_cleanup = BlobCleanup { incarnation: Incarnation(1), stable: 20, known: vec![name(3)] };
+    blobs.delete_obsolete(&path, &blob_cleanup).await.expect("removed");
+    let mut left = blobs.0.backend.list(&path).await.expect("a list");
     left.sort();
     assert_eq!(left, ["1-3-30", "1-4-40"]);
-    assert!(blobs.0.place.below(blobs.of_cluster()).await.expect("a list").contains(&"s2".to_owned()));
-    blobs.0.place.clear(&blobs.of_session(&s2)).await.expect("removed");
-    assert!(blobs.0.place.below(&path).await.expect("a list").is_empty());
+    assert!(blobs.0.backend.list(blobs.cluster_path()).await.expect("a list").contains(&"s2".to_owned()));
+    blobs.0.backend.clear(&blobs.session_path(&s2)).await.expect("removed");
+    assert!(blobs.0.backend.list(&path).await.expect("a list").is_empty());
 }
 
 #[tokio::test]
 async fn a_folder_is_a_store() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (blobs, _) = in_folder(&folder);
+    let (blobs, _) = in_directory(&folder);
     keeps_what_it_is_given(&blobs, folder.path()).await;
     removes_what_nobody_needs(&blobs).await;
 }
@@ -103,32 +103,32 @@ async fn a_folder_is_a_store() {
 #[tokio::test]
 async fn what_is_missing_is_lost_only_if_the_store_is_the_same() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (blobs, root) = in_folder(&folder);
+    let (blobs, root) = in_directory(&folder);
     let s1 = session("s1");
     let saved = blobs.save(&s1, ROLE, name(1), &json(9), 1 << 10).await.expect("saved");
     let file = root.join("abab/s1/7/2/1-1-10");
     fs::write(&file, "\"xxxxxxy\"").expect("it is there, and writable");
-    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(NotFetched::Lost(why)) if why.ends_with("is damaged")));
+    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Lost(why)) if why.ends_with("is damaged")));
     fs::remove_file(&file).expect("it is there");
-    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(NotFetched::Lost(why)) if why.ends_with("is missing")));
+    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Lost(why)) if why.ends_with("is missing")));
     // As if it were not mounted.
     fs::rename(&root, folder.path().join("elsewhere")).expect("it is there");
     fs::create_dir(&root).expect("a folder");
-    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(NotFetched::Failed(_))));
-    assert!(matches!(blobs.save(&s1, ROLE, name(2), &json(9), 1 << 10).await, Err(NotSaved::Failed(_))));
-    let (another, _) = in_folder(&folder);
-    assert!(matches!(another.text(&s1, ROLE, &saved).await, Err(NotFetched::Elsewhere(_))));
+    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Failed(_))));
+    assert!(matches!(blobs.save(&s1, ROLE, name(2), &json(9), 1 << 10).await, Err(SaveError::Failed(_))));
+    let (another, _) = in_directory(&folder);
+    assert!(matches!(another.text(&s1, ROLE, &saved).await, Err(FetchError::Elsewhere(_))));
 }
 
 #[tokio::test]
 async fn what_a_killed_agent_was_writing_is_garbage_like_the_rest() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (blobs, root) = in_folder(&folder);
+    let (blobs, root) = in_directory(&folder);
     blobs.save(&session("s1"), ROLE, name(1), &json(9), 1 << 10).await.expect("saved");
     let at = root.join("abab/s1/7/2");
     fs::write(at.join("1-2-20.part"), "half").expect("writable");
-    let tidy = Tidy { incarnation: Incarnation(2), stable: 10, known: vec![name(1)] };
-    blobs.tidy_up("abab/s1/7/2", &tidy).await.expect("removed");
+    let blob_cleanup = BlobCleanup { incarnation: Incarnation(2), stable: 10, known: vec![name(1)] };
+    blobs.delete_obsolete("abab/s1/7/2", &blob_cleanup).await.expect("removed");
     let left: Vec<_> = fs::read_dir(at).expect("a folder").map(|entry| entry.expect("an entry").file_name()).collect();
     assert_eq!(left, ["1-1-10"]);
 }
@@ -137,7 +137,7 @@ async fn what_a_killed_agent_was_writing_is_garbage_like_the_rest() {
 #[tokio::test]
 async fn what_a_role_left_in_the_folder_of_another_host_goes_once_the_stable_line_has_passed_it() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (blobs, root) = in_folder(&folder);
+    let (blobs, root) = in_directory(&folder);
     for number in 1..=4 {
         blobs.save(&session("s1"), ROLE, name(number), &json(9), 1 << 10).await.expect("saved");
     }
@@ -148,13 +148,13 @@ async fn what_a_role_left_in_the_folder_of_another_host_goes_once_the_stable_lin
         names
     };
     let mut role = v1::Role { incarnation: 1, checkpoints: vec![20, 30], stable_position: 20, ..v1::Role::default() };
-    blobs.tidy_up_by("abab/s1/7/2", &role).await.expect("removed");
+    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
     assert_eq!(left(), ["1-2-20", "1-3-30", "1-4-40"], "the cluster may hear of the last one yet");
     (role.incarnation, role.checkpoints, role.stable_position) = (2, vec![30, 50], 30);
-    blobs.tidy_up_by("abab/s1/7/2", &role).await.expect("removed");
+    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
     assert_eq!(left(), ["1-3-30"]);
     (role.checkpoints, role.stable_position) = (vec![50], 50);
-    blobs.tidy_up_by("abab/s1/7/2", &role).await.expect("removed");
+    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
     assert!(left().is_empty());
 }
 
@@ -221,9 +221,9 @@ async fn s3_is_a_store() {
     let service = s3_variables(&format!("http://127.0.0.1:{}", server.port));
     let folder = tempfile::tempdir().expect("a folder");
     let url = "s3://checkpoints/below/here";
-    let place = Place::Bucket(Bucket::with(service, url).expect("a bucket"));
-    let blobs = Blobs::at(place, url, folder.path().join("fetched")).expect("a store");
-    blobs.belong_to(&[1; 16]);
+    let backend = Backend::Bucket(Bucket::with(service, url).expect("a bucket"));
+    let blobs = Blobs::at(backend, url, folder.path().join("fetched")).expect("a store");
+    blobs.set_cluster(&[1; 16]);
     keeps_what_it_is_given(&blobs, folder.path()).await;
     removes_what_nobody_needs(&blobs).await;
 }

@@ -8,13 +8,15 @@ use rekindle_proto::v1::Acknowledgement;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
-/// How long an answer may wait for later ones. Nobody waits for it but who ends, or has sent as much as may be under way.
-pub(crate) const PAUSE: Duration = Duration::from_millis(1);
+/// How long an acknowledgement may wait for later ones. It delays only a sender that is finishing or has reached its
+/// in-flight limit.
+pub(crate) const ACK_DELAY: Duration = Duration::from_millis(1);
 
-type Answers = Pin<Box<dyn Stream<Item = Result<Acknowledgement, Status>> + Send>>;
+type AckStream = Pin<Box<dyn Stream<Item = Result<Acknowledgement, Status>> + Send>>;
 
-/// The same answers, a little later, without those that later ones replace. What asks for something is not held up.
-pub(crate) fn gather(answers: Answers, pause: Duration) -> Answers {
+/// Delays acknowledgements by up to `pause`, and drops those that later ones supersede. One with `again` or `unknown`
+/// set is not delayed.
+pub(crate) fn coalesce(answers: AckStream, pause: Duration) -> AckStream {
     let batches = stream::unfold(answers.fuse(), move |mut answers| async move {
         let (mut held, mut due) = (Vec::new(), None);
         loop {
@@ -32,8 +34,8 @@ pub(crate) fn gather(answers: Answers, pause: Duration) -> Answers {
                     due.get_or_insert_with(|| Instant::now() + pause);
                 }
                 Ok(Some(Err(status))) => {
-                    let said = held.into_iter().map(Ok).chain([Err(status)]).collect::<Vec<_>>();
-                    return Some((stream::iter(said), answers));
+                    let items = held.into_iter().map(Ok).chain([Err(status)]).collect::<Vec<_>>();
+                    return Some((stream::iter(items), answers));
                 }
                 Ok(None) if held.is_empty() => return None,
                 Ok(None) | Err(_) => break,
@@ -64,12 +66,12 @@ mod tests {
 
     #[tokio::test]
     async fn the_last_answer_of_a_channel_tells_what_the_others_did() {
-        let said = [answer(1, 1), answer(2, 1), answer(1, 2), answer(1, 3)];
+        let items = [answer(1, 1), answer(2, 1), answer(1, 2), answer(1, 3)];
         // The stream stays open: what it has said goes on all the same.
-        let open = stream::iter(said.map(Ok)).chain(stream::pending());
-        let heard: Vec<_> =
-            gather(Box::pin(open), PAUSE).take(2).map(|answer| answer.expect("an answer")).collect().await;
-        assert_eq!(heard, [answer(1, 3), answer(2, 1)]);
+        let open = stream::iter(items.map(Ok)).chain(stream::pending());
+        let received: Vec<_> =
+            coalesce(Box::pin(open), ACK_DELAY).take(2).map(|answer| answer.expect("an answer")).collect().await;
+        assert_eq!(received, [answer(1, 3), answer(2, 1)]);
     }
 
     #[tokio::test]
@@ -77,10 +79,10 @@ mod tests {
         let asks = Acknowledgement { again: true, ..answer(1, 2) };
         let never = Duration::from_hours(1);
         let open = stream::iter([Ok(answer(1, 1)), Ok(asks.clone())]).chain(stream::pending());
-        let heard = gather(Box::pin(open), never).next().await.expect("an answer").expect("no end");
-        assert_eq!(heard, asks);
+        let received = coalesce(Box::pin(open), never).next().await.expect("an answer").expect("no end");
+        assert_eq!(received, asks);
         let broken = stream::iter([Ok(answer(1, 1)), Err(Status::internal("broken"))]);
-        let heard: Vec<_> = gather(Box::pin(broken), never).collect().await;
-        assert!(matches!(&heard[..], [Ok(first), Err(_)] if *first == answer(1, 1)), "{heard:?}");
+        let received: Vec<_> = coalesce(Box::pin(broken), never).collect().await;
+        assert!(matches!(&received[..], [Ok(first), Err(_)] if *first == answer(1, 1)), "{received:?}");
     }
 }

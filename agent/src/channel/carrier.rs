@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use rekindle_net::backoff::Backoff;
-use rekindle_net::log_throttle::Complaints;
-use rekindle_net::transport::Approach;
+use rekindle_net::log_throttle::LogThrottle;
+use rekindle_net::transport::Dialer;
 use rekindle_proto::v1;
 use rekindle_proto::v1::channels_client::ChannelsClient;
 use rekindle_session::{LOCAL, Route};
@@ -29,23 +29,23 @@ use tokio_util::task::TaskTracker;
 use tonic::transport::Endpoint;
 use tonic::{Status, Streaming};
 
-use super::mac::Seals;
+use super::mac::MacKey;
 use crate::inbox::Input;
 
-/// Messages that a connection has taken and not sent yet.
-const STREAM: usize = 1024;
-const BATCH: usize = 64;
-const CONNECT: Duration = Duration::from_secs(1);
-const PING: Duration = Duration::from_secs(1);
-const PING_ANSWER: Duration = Duration::from_secs(2);
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+/// Messages that a connection has accepted and not sent yet.
+const SEND_QUEUE_CAPACITY: usize = 1024;
+const MAX_ACK_BATCH: usize = 64;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// The longest line that a session may allow, with what an envelope adds to it.
-pub(crate) const MESSAGE_LIMIT: usize = LINE_BYTES + (64 << 10);
+/// The longest line that a session may allow, plus the envelope's overhead.
+pub(crate) const MAX_MESSAGE_BYTES: usize = LINE_BYTES + (64 << 10);
 
-/// A session by its name and which one of that name it is.
-pub(crate) type Named = (SessionId, Generation);
+/// Identifies a session by its name and generation.
+pub(crate) type SessionKey = (SessionId, Generation);
 
 /// All carriers of this agent.
 #[derive(Clone, Debug)]
@@ -56,61 +56,61 @@ pub(crate) struct Carriers {
 #[derive(Debug)]
 struct Shared {
     carriers: Mutex<HashMap<String, Entry>>,
-    approach: Approach,
+    dialer: Dialer,
     routes: AtomicU64,
-    complaints: Complaints,
+    log_throttle: LogThrottle,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
-/// A connection and who writes to it.
-type Connected = (Route, mpsc::Sender<v1::Envelope>);
+/// A connection's number and its sending half.
+type Connection = (Route, mpsc::Sender<v1::Envelope>);
 
-/// The connection that stands, if one does.
+/// The established connection, if there is one.
 #[derive(Clone, Debug, Default)]
-struct Current(Arc<Mutex<Option<Connected>>>);
+struct CurrentConnection(Arc<Mutex<Option<Connection>>>);
 
-impl Current {
-    fn get(&self) -> Option<Connected> {
+impl CurrentConnection {
+    fn get(&self) -> Option<Connection> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set(&self, connection: Option<Connected>) {
+    fn set(&self, connection: Option<Connection>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = connection;
     }
 }
 
 #[derive(Debug)]
 struct Entry {
-    current: Current,
-    sessions: HashMap<Named, Member>,
+    current: CurrentConnection,
+    sessions: HashMap<SessionKey, AttachedSession>,
     stop: CancellationToken,
 }
 
-/// A session that has something to carry.
+/// A session that sends messages over a carrier.
 #[derive(Clone, Debug)]
-struct Member {
+struct AttachedSession {
     inputs: mpsc::Sender<Input>,
-    seals: Seals,
+    mac_key: MacKey,
 }
 
-/// A session's hold on the carrier to one address.
+/// A session's handle to the carrier for one address.
 #[derive(Debug)]
-pub(crate) struct Way {
+pub(crate) struct CarrierHandle {
     address: String,
-    session: Named,
-    seals: Seals,
-    current: Current,
+    session: SessionKey,
+    mac_key: MacKey,
+    current: CurrentConnection,
     carriers: Carriers,
 }
 
 impl Carriers {
-    pub(crate) fn new(approach: Approach, tasks: TaskTracker, stop: CancellationToken) -> Self {
+    pub(crate) fn new(dialer: Dialer, tasks: TaskTracker, stop: CancellationToken) -> Self {
         let shared = Shared {
             carriers: Mutex::default(),
-            approach,
+            dialer,
             routes: AtomicU64::new(LOCAL + 1),
-            complaints: Complaints::default(),
+            log_throttle: LogThrottle::default(),
             tasks,
             stop,
         };
@@ -118,21 +118,27 @@ impl Carriers {
     }
 
     /// The way of a session to an agent. The session gets answers, and hears of each new connection.
-    pub(crate) fn attach(&self, address: &str, session: &Named, seals: Seals, inputs: mpsc::Sender<Input>) -> Way {
+    pub(crate) fn attach(
+        &self,
+        address: &str,
+        session: &SessionKey,
+        mac_key: MacKey,
+        inputs: mpsc::Sender<Input>,
+    ) -> CarrierHandle {
         let mut carriers = self.carriers();
         let entry = carriers.entry(address.to_owned()).or_insert_with(|| self.open(address));
-        entry.sessions.insert(session.clone(), Member { inputs, seals });
-        Way {
+        entry.sessions.insert(session.clone(), AttachedSession { inputs, mac_key });
+        CarrierHandle {
             address: address.to_owned(),
             session: session.clone(),
-            seals,
+            mac_key,
             current: entry.current.clone(),
             carriers: self.clone(),
         }
     }
 
     fn open(&self, address: &str) -> Entry {
-        let (current, stop) = (Current::default(), self.shared.stop.child_token());
+        let (current, stop) = (CurrentConnection::default(), self.shared.stop.child_token());
         let carrier = Carrier { address: address.to_owned(), carriers: self.clone(), current: current.clone() };
         let stopped = stop.clone();
         self.shared.tasks.spawn(async move { stopped.run_until_cancelled(carrier.run()).await });
@@ -140,11 +146,11 @@ impl Carriers {
     }
 
     /// How this agent comes to others.
-    pub(crate) fn approach(&self) -> Approach {
-        self.shared.approach.clone()
+    pub(crate) fn dialer(&self) -> Dialer {
+        self.shared.dialer.clone()
     }
 
-    fn detach(&self, address: &str, session: &Named) {
+    fn detach(&self, address: &str, session: &SessionKey) {
         let mut carriers = self.carriers();
         let Some(entry) = carriers.get_mut(address) else { return };
         entry.sessions.remove(session);
@@ -154,11 +160,11 @@ impl Carriers {
         }
     }
 
-    fn sessions_at(&self, address: &str) -> Vec<Member> {
+    fn sessions_at(&self, address: &str) -> Vec<AttachedSession> {
         self.carriers().get(address).map(|entry| entry.sessions.values().cloned().collect()).unwrap_or_default()
     }
 
-    fn session_at(&self, address: &str, session: &Named) -> Option<Member> {
+    fn session_at(&self, address: &str, session: &SessionKey) -> Option<AttachedSession> {
         self.carriers().get(address)?.sessions.get(session).cloned()
     }
 
@@ -167,7 +173,7 @@ impl Carriers {
     }
 }
 
-impl Way {
+impl CarrierHandle {
     /// The current connection.
     pub(crate) fn route(&self) -> Option<Route> {
         self.current.get().map(|(route, _)| route)
@@ -175,10 +181,10 @@ impl Way {
 
     /// Puts a message on its way over connection `route`; `false` if there is no room now.
     pub(crate) fn transmit(&self, route: Route, mut envelope: v1::Envelope) -> bool {
-        let Some((_, stream)) = self.current.get().filter(|(stands, _)| *stands == route) else { return true };
+        let Some((_, stream)) = self.current.get().filter(|(current, _)| *current == route) else { return true };
         match stream.try_reserve() {
             Ok(place) => {
-                self.seals.set(&mut envelope);
+                self.mac_key.sign(&mut envelope);
                 place.send(envelope);
                 true
             }
@@ -189,7 +195,7 @@ impl Way {
     }
 }
 
-impl Drop for Way {
+impl Drop for CarrierHandle {
     fn drop(&mut self) {
         self.carriers.detach(&self.address, &self.session);
     }
@@ -198,12 +204,12 @@ impl Drop for Way {
 struct Carrier {
     address: String,
     carriers: Carriers,
-    current: Current,
+    current: CurrentConnection,
 }
 
 impl Carrier {
     async fn run(self) {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             match self.connect().await {
                 Ok((stream, answers)) => {
@@ -223,18 +229,18 @@ impl Carrier {
     }
 
     async fn connect(&self) -> Result<(mpsc::Sender<v1::Envelope>, Streaming<v1::Acknowledgement>), String> {
-        let Approach { transport, credential } = self.carriers.approach();
+        let Dialer { transport, credential } = self.carriers.dialer();
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address))
             .map_err(|error| error.to_string())?
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(PING)
-            .keep_alive_timeout(PING_ANSWER)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
         let channel = transport.connect(&endpoint).await.map_err(|error| error.to_string())?;
-        let (stream, sent) = mpsc::channel(STREAM);
+        let (stream, sent) = mpsc::channel(SEND_QUEUE_CAPACITY);
         let mut client = ChannelsClient::with_interceptor(channel, credential);
-        let answers = tokio::time::timeout(CONNECT, client.carry(ReceiverStream::new(sent)))
+        let answers = tokio::time::timeout(CONNECT_TIMEOUT, client.carry(ReceiverStream::new(sent)))
             .await
             .map_err(|_| "no answer in time".to_owned())?
             .map_err(|status| status.message().to_owned())?;
@@ -249,20 +255,20 @@ impl Carrier {
             // A session that has ended has nothing to carry.
             drop(session.inputs.send(Input::Connected { address: self.address.clone() }).await);
         }
-        let mut answers = answers.ready_chunks(BATCH);
+        let mut answers = answers.ready_chunks(MAX_ACK_BATCH);
         let mut answered = false;
         while let Some(batch) = answers.next().await {
             answered |= batch.iter().any(Result::is_ok);
-            if !self.hand_on(batch).await {
+            if !self.dispatch_acks(batch).await {
                 break;
             }
         }
         answered
     }
 
-    /// Hands answers to their sessions; `false` if the stream broke.
-    async fn hand_on(&self, batch: Vec<Result<v1::Acknowledgement, Status>>) -> bool {
-        let mut of_session: BTreeMap<Named, Vec<v1::Acknowledgement>> = BTreeMap::new();
+    /// Passes acknowledgements to their sessions. Returns `false` if the stream broke.
+    async fn dispatch_acks(&self, batch: Vec<Result<v1::Acknowledgement, Status>>) -> bool {
+        let mut of_session: BTreeMap<SessionKey, Vec<v1::Acknowledgement>> = BTreeMap::new();
         let mut alive = true;
         for answer in batch {
             match answer {
@@ -273,13 +279,13 @@ impl Carrier {
                 Err(_) => alive = false,
             }
         }
-        for (named, mut acknowledgements) in of_session {
-            let Some(session) = self.carriers.session_at(&self.address, &named) else { continue };
+        for (session_key, mut acknowledgements) in of_session {
+            let Some(session) = self.carriers.session_at(&self.address, &session_key) else { continue };
             // That it does not know the session can only be said without the secret, and does no more than to make wait.
             let forged =
-                acknowledgements.extract_if(.., |answer| !answer.unknown && !session.seals.hold(answer)).count();
+                acknowledgements.extract_if(.., |answer| !answer.unknown && !session.mac_key.verify(answer)).count();
             if forged > 0 {
-                self.complain(&named);
+                self.log_forged_acks(&session_key);
             }
             if !acknowledgements.is_empty() {
                 drop(session.inputs.send(Input::Answers { acknowledgements }).await);
@@ -288,8 +294,8 @@ impl Carrier {
         alive
     }
 
-    fn complain(&self, (session, _): &Named) {
-        if self.carriers.shared.complaints.is_due("answer") {
+    fn log_forged_acks(&self, (session, _): &SessionKey) {
+        if self.carriers.shared.log_throttle.is_due("answer") {
             let address = &self.address;
             tracing::warn!(address, %session, "acknowledgements are ignored: their sender does not have the session's secret");
         }

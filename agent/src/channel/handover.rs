@@ -5,27 +5,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rekindle_net::backoff::Backoff;
-use rekindle_net::transport::Approach;
+use rekindle_net::transport::Dialer;
 use rekindle_proto::v1;
 use rekindle_proto::v1::channels_client::ChannelsClient;
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_session::store::KeptRole;
-use rekindle_session::{Acknowledgement, Message, Parcel};
+use rekindle_session::store::StoredRole;
+use rekindle_session::{Acknowledgement, Message, RoutedMessage};
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use super::carrier::{MESSAGE_LIMIT, Named};
-use super::mac::Seals;
+use super::carrier::{MAX_MESSAGE_BYTES, SessionKey};
+use super::mac::MacKey;
 
-const CONNECT: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it is asked for, beside the time that the process before has to end, and how long each message may take. Then it counts
 /// as lost, and whoever has sent something sends it again.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The payload of a message that its outbox holds, too.
 struct Payload(Arc<Message>);
@@ -38,7 +38,7 @@ impl AsRef<[u8]> for Payload {
 
 /// A message as it travels.
 pub(crate) fn envelope(
-    (session, generation): &Named,
+    (session, generation): &SessionKey,
     from: RoleId,
     to: RoleId,
     message: &Arc<Message>,
@@ -66,13 +66,13 @@ pub(crate) fn message(envelope: v1::Envelope) -> Option<Message> {
 }
 
 /// A message that has come, with its channel; `None` if it is none.
-pub(crate) fn parcel(envelope: v1::Envelope) -> Option<Parcel> {
+pub(crate) fn parcel(envelope: v1::Envelope) -> Option<RoutedMessage> {
     let (from, to) = (role(envelope.from)?, role(envelope.to)?);
-    Some(Parcel { from, to, message: Arc::new(message(envelope)?) })
+    Some(RoutedMessage { from, to, message: Arc::new(message(envelope)?) })
 }
 
 /// What is said to messages, as it travels.
-pub(crate) fn answer((session, generation): &Named, answer: Acknowledgement) -> v1::Acknowledgement {
+pub(crate) fn answer((session, generation): &SessionKey, answer: Acknowledgement) -> v1::Acknowledgement {
     let Acknowledgement { from, to, held, again, unknown, incarnation, receiver } = answer;
     v1::Acknowledgement {
         session: session.0.clone(),
@@ -107,13 +107,13 @@ fn role(number: u32) -> Option<RoleId> {
 }
 
 /// What a role has left, as it travels.
-pub(crate) fn pack(session: &Named, role: RoleId, belongings: &KeptRole, seals: Seals) -> Vec<v1::Envelope> {
-    let messages = belongings.messages.iter().flat_map(|((direction, peer), messages)| {
+pub(crate) fn pack(session: &SessionKey, role: RoleId, role_data: &StoredRole, mac_key: MacKey) -> Vec<v1::Envelope> {
+    let messages = role_data.messages.iter().flat_map(|((direction, peer), messages)| {
         let (from, to) = if *direction == Direction::Send { (role, *peer) } else { (*peer, role) };
         messages.values().map(move |message| envelope(session, from, to, message))
     });
     let seal = |mut envelope| {
-        seals.set(&mut envelope);
+        mac_key.sign(&mut envelope);
         envelope
     };
     messages.map(seal).collect()
@@ -121,19 +121,19 @@ pub(crate) fn pack(session: &Named, role: RoleId, belongings: &KeptRole, seals: 
 
 /// Asks the agent at `address` for what a role has left there. `None` if it cannot be had.
 pub(crate) async fn fetch(
-    approach: Approach,
+    dialer: Dialer,
     address: String,
-    (session, generation): Named,
+    (session, generation): SessionKey,
     (role, grace): (RoleId, Duration),
     next: Incarnation,
-    seals: Seals,
-) -> Option<KeptRole> {
-    let patience = HANDOVER_TIMEOUT + grace;
-    let end = Instant::now() + patience;
-    let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    mac_key: MacKey,
+) -> Option<StoredRole> {
+    let max_wait = HANDOVER_TIMEOUT + grace;
+    let end = Instant::now() + max_wait;
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
-        match ask(&approach, &address, (&session, generation.0), (role, patience), next, seals).await {
-            Ok(belongings) => return Some(belongings),
+        match try_fetch(&dialer, &address, (&session, generation.0), (role, max_wait), next, mac_key).await {
+            Ok(role_data) => return Some(role_data),
             Err(status) if status.code() == Code::NotFound => return None,
             Err(status) => tracing::debug!(address, status = status.message(), "cannot transfer a role's messages"),
         }
@@ -144,17 +144,17 @@ pub(crate) async fn fetch(
     }
 }
 
-async fn ask(
-    Approach { transport, credential }: &Approach,
+async fn try_fetch(
+    Dialer { transport, credential }: &Dialer,
     address: &str,
     (session, generation): (&SessionId, u64),
-    (role, patience): (RoleId, Duration),
+    (role, max_wait): (RoleId, Duration),
     next: Incarnation,
-    seals: Seals,
-) -> Result<KeptRole, Status> {
+    mac_key: MacKey,
+) -> Result<StoredRole, Status> {
     let endpoint =
         Endpoint::from_shared(format!("http://{address}")).map_err(|error| Status::internal(error.to_string()))?;
-    let channel = transport.connect(&endpoint.connect_timeout(CONNECT).tcp_nodelay(true)).await;
+    let channel = transport.connect(&endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true)).await;
     let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut request = v1::HandOverRequest {
         session: session.0.clone(),
@@ -163,15 +163,15 @@ async fn ask(
         incarnation: next.0,
         seal: Vec::new(),
     };
-    seals.set(&mut request);
+    mac_key.sign(&mut request);
     let mut client =
-        ChannelsClient::with_interceptor(channel, credential.clone()).max_decoding_message_size(MESSAGE_LIMIT);
+        ChannelsClient::with_interceptor(channel, credential.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let late = |_| Status::deadline_exceeded("the transfer timed out");
     // The process before has to end first.
-    let mut envelopes = timeout(patience, client.hand_over(request)).await.map_err(late)??.into_inner();
-    let mut belongings = KeptRole::default();
+    let mut envelopes = timeout(max_wait, client.hand_over(request)).await.map_err(late)??.into_inner();
+    let mut role_data = StoredRole::default();
     while let Some(envelope) = timeout(HANDOVER_TIMEOUT, envelopes.message()).await.map_err(late)?? {
-        if !seals.hold(&envelope) {
+        if !mac_key.verify(&envelope) {
             return Err(Status::unauthenticated(
                 "the transferred messages are not authenticated with the session's secret",
             ));
@@ -181,7 +181,7 @@ async fn ask(
         let Some(peer) = self::role(peer) else { continue };
         let Some(message) = message(envelope) else { continue };
         let direction = if sent { Direction::Send } else { Direction::Receive };
-        belongings.messages.entry((direction, peer)).or_default().insert(message.index, Arc::new(message));
+        role_data.messages.entry((direction, peer)).or_default().insert(message.index, Arc::new(message));
     }
-    Ok(belongings)
+    Ok(role_data)
 }

@@ -12,23 +12,23 @@ use rekindle_net::secret::same;
 use rekindle_proto::v1;
 use rekindle_statemachine::ids::SessionSecret;
 
-/// Sets and checks the seals of one session. One from before there were secrets has none: its messages are believed as
-/// they come.
+/// Sets and verifies the MACs of one session. A session that predates session secrets has no key, and its messages are
+/// accepted unverified.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Seals(Option<SessionSecret>);
+pub(crate) struct MacKey(Option<SessionSecret>);
 
-/// What is sealed.
-pub(crate) trait Sealed {
+/// A message that carries a MAC.
+pub(crate) trait Authenticated {
     /// Every field but the seal, in a way that no other content has.
-    fn content(&self, content: &mut Content);
-    fn seal(&self) -> &[u8];
-    fn seal_mut(&mut self) -> &mut Vec<u8>;
+    fn content(&self, content: &mut MacInput);
+    fn mac(&self) -> &[u8];
+    fn mac_mut(&mut self) -> &mut Vec<u8>;
 }
 
-/// What a seal is made of.
-pub(crate) struct Content(Hasher);
+/// The input of a MAC.
+pub(crate) struct MacInput(Hasher);
 
-impl Content {
+impl MacInput {
     fn number(&mut self, number: u64) {
         self.0.update(&number.to_le_bytes());
     }
@@ -39,31 +39,31 @@ impl Content {
     }
 }
 
-impl Seals {
+impl MacKey {
     pub(crate) fn new(secret: Option<SessionSecret>) -> Self {
-        Seals(secret)
+        MacKey(secret)
     }
 
-    pub(crate) fn set<T: Sealed>(self, value: &mut T) {
+    pub(crate) fn sign<T: Authenticated>(self, value: &mut T) {
         if let Some(secret) = self.0 {
-            *value.seal_mut() = seal(&secret, value).to_vec();
+            *value.mac_mut() = mac(&secret, value).to_vec();
         }
     }
 
-    /// Whether an agent of the session wrote it.
-    pub(crate) fn hold<T: Sealed>(self, value: &T) -> bool {
-        self.0.is_none_or(|secret| same(&seal(&secret, value), value.seal()))
+    /// Whether an agent of the session wrote the value.
+    pub(crate) fn verify<T: Authenticated>(self, value: &T) -> bool {
+        self.0.is_none_or(|secret| same(&mac(&secret, value), value.mac()))
     }
 }
 
-fn seal<T: Sealed>(secret: &SessionSecret, value: &T) -> [u8; 32] {
-    let mut content = Content(Hasher::new_keyed(secret.key()));
+fn mac<T: Authenticated>(secret: &SessionSecret, value: &T) -> [u8; 32] {
+    let mut content = MacInput(Hasher::new_keyed(secret.key()));
     value.content(&mut content);
     content.0.finalize().into()
 }
 
-impl Sealed for v1::Envelope {
-    fn content(&self, content: &mut Content) {
+impl Authenticated for v1::Envelope {
+    fn content(&self, content: &mut MacInput) {
         let v1::Envelope { session, from, to, incarnation, index, label, payload, generation, border, seal: _ } = self;
         content.bytes(b"message");
         content.bytes(session.as_bytes());
@@ -74,17 +74,17 @@ impl Sealed for v1::Envelope {
         content.bytes(payload);
     }
 
-    fn seal(&self) -> &[u8] {
+    fn mac(&self) -> &[u8] {
         &self.seal
     }
 
-    fn seal_mut(&mut self) -> &mut Vec<u8> {
+    fn mac_mut(&mut self) -> &mut Vec<u8> {
         &mut self.seal
     }
 }
 
-impl Sealed for v1::Acknowledgement {
-    fn content(&self, content: &mut Content) {
+impl Authenticated for v1::Acknowledgement {
+    fn content(&self, content: &mut MacInput) {
         let v1::Acknowledgement { session, from, to, held, again, unknown, incarnation, generation, receiver, seal: _ } =
             self;
         content.bytes(b"answer");
@@ -95,17 +95,17 @@ impl Sealed for v1::Acknowledgement {
         }
     }
 
-    fn seal(&self) -> &[u8] {
+    fn mac(&self) -> &[u8] {
         &self.seal
     }
 
-    fn seal_mut(&mut self) -> &mut Vec<u8> {
+    fn mac_mut(&mut self) -> &mut Vec<u8> {
         &mut self.seal
     }
 }
 
-impl Sealed for v1::HandOverRequest {
-    fn content(&self, content: &mut Content) {
+impl Authenticated for v1::HandOverRequest {
+    fn content(&self, content: &mut MacInput) {
         let v1::HandOverRequest { session, generation, role, incarnation, seal: _ } = self;
         content.bytes(b"hand over");
         content.bytes(session.as_bytes());
@@ -114,11 +114,11 @@ impl Sealed for v1::HandOverRequest {
         }
     }
 
-    fn seal(&self) -> &[u8] {
+    fn mac(&self) -> &[u8] {
         &self.seal
     }
 
-    fn seal_mut(&mut self) -> &mut Vec<u8> {
+    fn mac_mut(&mut self) -> &mut Vec<u8> {
         &mut self.seal
     }
 }
@@ -127,22 +127,22 @@ impl Sealed for v1::HandOverRequest {
 mod tests {
     use super::*;
 
-    fn seals(byte: u8) -> Seals {
-        Seals::new(Some(SessionSecret::new([byte; 32])))
+    fn mac_key(byte: u8) -> MacKey {
+        MacKey::new(Some(SessionSecret::new([byte; 32])))
     }
 
     /// Sealed as it is, it holds; changed in any way after that, under another secret, or without a seal, it does not.
-    fn check<T: Sealed + Clone>(value: &T, changes: &[fn(&mut T)]) {
-        let mut sealed = value.clone();
-        assert!(!seals(1).hold(&sealed), "there is no seal");
-        seals(1).set(&mut sealed);
-        assert!(seals(1).hold(&sealed));
-        assert!(!seals(2).hold(&sealed), "of another session");
-        assert!(Seals::new(None).hold(&sealed));
+    fn check<T: Authenticated + Clone>(value: &T, changes: &[fn(&mut T)]) {
+        let mut signed = value.clone();
+        assert!(!mac_key(1).verify(&signed), "there is no seal");
+        mac_key(1).sign(&mut signed);
+        assert!(mac_key(1).verify(&signed));
+        assert!(!mac_key(2).verify(&signed), "of another session");
+        assert!(MacKey::new(None).verify(&signed));
         for (number, change) in changes.iter().enumerate() {
-            let mut forged = sealed.clone();
+            let mut forged = signed.clone();
             change(&mut forged);
-            assert!(!seals(1).hold(&forged), "change {number} is not noticed");
+            assert!(!mac_key(1).verify(&forged), "change {number} is not noticed");
         }
     }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use rekindle_apps::frames::{CREDIT_BYTES, FamilyInfo, FromWorker, Take, ToWorker, credit_cost};
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_session::worker_api::{ACCEPTS, Offered, Start, SupervisorLine, WorkerLimits, WorkerLine};
+use rekindle_session::worker_api::{ACCEPTS, AgentLine, OfferedState, Start, WorkerLimits, WorkerLine};
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use serde::{Deserialize, Serialize};
@@ -74,7 +74,7 @@ impl Outbox {
         self.outputs.push(Output::Frame(header, body));
     }
 
-    fn line(&mut self, line: &SupervisorLine<'_>) {
+    fn line(&mut self, line: &AgentLine<'_>) {
         self.outputs.push(Output::Line(line.to_bytes()));
     }
 
@@ -157,7 +157,7 @@ impl Adapter {
             }
             ToWorker::Message { from, label, content_type, taken, .. } => {
                 let payload = json(&content_type, body, "a message")?;
-                self.out.line(&SupervisorLine::Message { from: &from, label: &label, payload: &payload });
+                self.out.line(&AgentLine::Message { from: &from, label: &label, payload: &payload });
                 self.saved.steps.note_taken(taken);
                 (self.saved.events, self.wait) = (self.saved.events + 1, Wait::Nothing);
             }
@@ -185,7 +185,7 @@ impl Adapter {
         #[derive(Serialize)]
         struct WithInput<'a> {
             #[serde(flatten)]
-            line: SupervisorLine<'a>,
+            line: AgentLine<'a>,
             input: &'a RawValue,
         }
         let members = |name: &String| match families.get(name) {
@@ -209,8 +209,7 @@ impl Adapter {
             checkpoint: self.saved.state.take(),
             checkpoint_path: None,
         };
-        let mut line =
-            serde_json::to_vec(&WithInput { line: SupervisorLine::Start(&start), input }).unwrap_or_default();
+        let mut line = serde_json::to_vec(&WithInput { line: AgentLine::Start(&start), input }).unwrap_or_default();
         line.push(b'\n');
         self.out.outputs.push(Output::Line(line));
         self.wait = Wait::Nothing;
@@ -268,19 +267,19 @@ impl Adapter {
             WorkerLine::Border => {
                 self.saved.borders += 1;
                 let save = self.due.is_some() && !self.spec.fresh_at_borders;
-                self.out.line(&SupervisorLine::Border { number: self.saved.borders, save, again: false });
+                self.out.line(&AgentLine::Border { number: self.saved.borders, save, again: false });
                 self.saved.steps.end_round();
                 if self.spec.fresh_at_borders {
                     self.save(None);
                 }
             }
-            WorkerLine::Checkpoint { state: Offered::Data(state) } => {
+            WorkerLine::Checkpoint { state: OfferedState::Data(state) } => {
                 self.saved.steps.end_round();
                 self.save(Some(state));
             }
-            WorkerLine::Checkpoint { state: Offered::File(_) } => {
+            WorkerLine::Checkpoint { state: OfferedState::File(_) } => {
                 let why = "the checkpoint of an app's role cannot be a file; pass it as `data`";
-                self.out.line(&SupervisorLine::Refused { position: self.saved.events, why });
+                self.out.line(&AgentLine::Refused { position: self.saved.events, why });
             }
             WorkerLine::Step { key, idempotent, .. } => {
                 if self.saved.steps.begin(key, idempotent, &mut self.out)? {
@@ -300,7 +299,7 @@ impl Adapter {
             }
             WorkerLine::Log { text } => self.log(text),
             WorkerLine::Alive => {}
-            WorkerLine::Garbage(garbage) => return Err(format!("wrote {}", garbage.what)),
+            WorkerLine::InvalidLine(garbage) => return Err(format!("wrote {}", garbage.what)),
             WorkerLine::TooLong { longest } => {
                 return Err(format!("wrote a line of more than {longest} bytes (`max_line`)"));
             }

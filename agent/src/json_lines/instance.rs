@@ -9,9 +9,9 @@ use bytes::BytesMut;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
-use rekindle_keeper::lookup::Places;
+use rekindle_keeper::lookup::SearchPath;
 use rekindle_keeper::messages::End;
-use rekindle_session::worker_api::LineCutter;
+use rekindle_session::worker_api::LineSplitter;
 use rekindle_statemachine::apps::limits::TEXT_BYTES;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
@@ -19,18 +19,18 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::adapter::{Adapter, Output, Spec};
-use super::{ToAgent, tell};
+use super::{ToAgent, send_frame};
 use crate::apps::{TAIL_LINES, describe_end, with_tail};
 use crate::log::LogLines;
 
 /// Between SIGTERM and SIGKILL, when a session is cancelled.
-const GRACE: Duration = Duration::from_secs(1);
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// After this silence, an object counts as a line without its line break.
 const LINE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the pipes of a process that has exited are read: a daemon may have inherited them.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
 /// With so many bytes unread, the process's own lines are not read either.
-const UNREAD_BYTES: usize = 1 << 20;
+const MAX_UNREAD_BYTES: usize = 1 << 20;
 
 pub(super) async fn run(
     id: InstanceId,
@@ -65,10 +65,10 @@ pub(super) async fn run(
     if let Some(process) = process {
         process.end(matches!(last, FromWorker::Done { .. })).await;
     }
-    tell(&agent, id, last).await;
+    send_frame(&agent, id, last).await;
     frames.close();
     if std::iter::from_fn(|| frames.try_recv().ok()).any(|frame| matches!(frame.header, ToWorker::Abort { .. })) {
-        tell(&agent, id, FromWorker::Aborted).await;
+        send_frame(&agent, id, FromWorker::Aborted).await;
     }
     id
 }
@@ -81,7 +81,7 @@ struct Process {
     stdout: Option<ChildStdout>,
     stderr: Option<ChildStderr>,
     unread: BytesMut,
-    lines: LineCutter,
+    lines: LineSplitter,
     log: LogLines,
     tail: VecDeque<String>,
     status: Option<std::io::Result<ExitStatus>>,
@@ -95,7 +95,7 @@ impl Process {
         let (program, arguments) = spec.command.split_first().ok_or("its command is empty")?;
         let path = spec.environment.get("PATH").map(Into::into).or_else(|| std::env::var_os("PATH"));
         let directory = std::env::current_dir().map_err(|error| error.to_string())?;
-        let file = Places::new(&directory, path.as_deref()).find(program).map_err(|error| error.to_string())?;
+        let file = SearchPath::new(&directory, path.as_deref()).find(program).map_err(|error| error.to_string())?;
         let mut command = Command::new(&file);
         command.args(arguments).env_remove("REKINDLE_WORKER_FD").envs(&spec.environment).envs(variables);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
@@ -112,7 +112,7 @@ impl Process {
             stderr: child.stderr.take(),
             child,
             unread: BytesMut::new(),
-            lines: LineCutter::new(usize::try_from(spec.line_bytes).unwrap_or(usize::MAX)),
+            lines: LineSplitter::new(usize::try_from(spec.line_bytes).unwrap_or(usize::MAX)),
             log: LogLines::new(TEXT_BYTES),
             tail: VecDeque::new(),
             status: None,
@@ -132,7 +132,7 @@ impl Process {
         if self.stdin.is_none() {
             self.unread.clear();
         }
-        let reads = adapter.wants_lines() && self.unread.len() < UNREAD_BYTES;
+        let reads = adapter.wants_lines() && self.unread.len() < MAX_UNREAD_BYTES;
         self.closes_at =
             (reads && self.status.is_some()).then(|| self.closes_at.unwrap_or(Instant::now() + PIPE_TIMEOUT));
         let closes_at = self.closes_at;
@@ -188,7 +188,7 @@ impl Process {
         }
         if is_graceful {
             self.signal(Signal::SIGTERM);
-            drop(timeout(GRACE, self.child.wait()).await);
+            drop(timeout(GRACE_PERIOD, self.child.wait()).await);
         }
         self.signal(Signal::SIGKILL);
         // It may have left its group.

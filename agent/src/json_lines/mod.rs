@@ -23,7 +23,7 @@ pub use self::adapter::Spec;
 /// The command's one argument is a [`Spec`] in JSON.
 pub const COMMAND: [&str; 2] = ["rekindle", "json-lines"];
 /// Frames that wait for the socket, beyond which instances stop reading their processes.
-const QUEUED_FRAMES: usize = 256;
+const MAX_QUEUED_FRAMES: usize = 256;
 
 type ToAgent = mpsc::Sender<Frame<FromWorker>>;
 
@@ -33,8 +33,8 @@ pub async fn serve(spec: Spec) -> io::Result<()> {
     socket.local_addr()?;
     socket.set_nonblocking(true)?;
     let (reader, writer) = UnixStream::from_std(socket)?.into_split();
-    let (agent, frames) = mpsc::channel(QUEUED_FRAMES);
-    tell(&agent, InstanceId(0), FromWorker::Hello { protocol: VERSION }).await;
+    let (agent, frames) = mpsc::channel(MAX_QUEUED_FRAMES);
+    send_frame(&agent, InstanceId(0), FromWorker::Hello { protocol: VERSION }).await;
     tokio::select! {
         ended = route(reader, spec, agent) => ended,
         ended = write(writer, frames) => ended,
@@ -63,14 +63,14 @@ async fn route(mut socket: OwnedReadHalf, spec: Spec, agent: ToAgent) -> io::Res
         }
         let is_known = instances.get(&id).is_some_and(|instance| instance.send(frame).is_ok());
         if is_abort && !is_known {
-            tell(&agent, id, FromWorker::Aborted).await;
+            send_frame(&agent, id, FromWorker::Aborted).await;
         }
     }
 }
 
 async fn write(mut socket: OwnedWriteHalf, mut frames: mpsc::Receiver<Frame<FromWorker>>) -> io::Result<()> {
     let (mut batch, mut bytes) = (Vec::new(), BytesMut::new());
-    while frames.recv_many(&mut batch, QUEUED_FRAMES).await > 0 {
+    while frames.recv_many(&mut batch, MAX_QUEUED_FRAMES).await > 0 {
         for frame in batch.drain(..) {
             frame.write_head(&mut bytes);
             bytes.extend_from_slice(&frame.body);
@@ -80,7 +80,7 @@ async fn write(mut socket: OwnedWriteHalf, mut frames: mpsc::Receiver<Frame<From
     Ok(())
 }
 
-async fn tell(agent: &ToAgent, instance: InstanceId, header: FromWorker) {
+async fn send_frame(agent: &ToAgent, instance: InstanceId, header: FromWorker) {
     // Without the socket, this process is about to exit.
     drop(agent.send(Frame { instance, header, body: Bytes::new() }).await);
 }

@@ -12,17 +12,17 @@ use tokio::task::JoinHandle;
 
 use crate::blocking::blocking;
 
-const FILE: &str = "cluster";
-/// Many times what it has.
-const BYTES: u64 = 1 << 10;
+const IDENTITY_FILE: &str = "cluster";
+/// Far above the file's actual size.
+const MAX_IDENTITY_BYTES: u64 = 1 << 10;
 
 /// Holds the members' endpoints, one on each line.
 const MEMBERS_FILE: &str = "members";
-const MEMBERS_BYTES: u64 = 1 << 20;
+const MAX_MEMBERS_BYTES: u64 = 1 << 20;
 
 /// The identity and the members of an agent's cluster, kept in its data directory.
 #[derive(Debug, Default)]
-pub(crate) struct Belonging {
+pub(crate) struct ClusterIdentity {
     /// Where the next process on this folder finds it.
     file: Option<PathBuf>,
     /// Empty before there was one.
@@ -32,11 +32,11 @@ pub(crate) struct Belonging {
     writing: Option<JoinHandle<()>>,
 }
 
-impl Belonging {
+impl ClusterIdentity {
     /// As the data folder has it, if there is one.
     pub(crate) fn open(folder: Option<&Path>) -> io::Result<Self> {
-        let Some(file) = folder.map(|folder| folder.join(FILE)) else { return Ok(Self::default()) };
-        let cluster = match rekindle_files::read_text(&file, BYTES, Links::Refused) {
+        let Some(file) = folder.map(|folder| folder.join(IDENTITY_FILE)) else { return Ok(Self::default()) };
+        let cluster = match rekindle_files::read_text(&file, MAX_IDENTITY_BYTES, Links::Refused) {
             Ok(text) => decode(text.trim()).ok_or_else(|| {
                 io::Error::new(
                     ErrorKind::InvalidData,
@@ -47,10 +47,10 @@ impl Belonging {
             Err(error) => return Err(error),
         };
         // The list only supplements --endpoints, so an unreadable one does not keep the agent from starting.
-        let members = rekindle_files::read_text(&file.with_file_name(MEMBERS_FILE), MEMBERS_BYTES, Links::Refused);
+        let members = rekindle_files::read_text(&file.with_file_name(MEMBERS_FILE), MAX_MEMBERS_BYTES, Links::Refused);
         let members = members.ok().filter(|_| !cluster.is_empty()).unwrap_or_default();
         let members = members.lines().filter_map(|line| normalise(line).ok()).collect();
-        Ok(Belonging { file: Some(file), cluster, members, writing: None })
+        Ok(ClusterIdentity { file: Some(file), cluster, members, writing: None })
     }
 
     /// The members that the cluster reported last, to this process or an earlier one.
@@ -81,8 +81,9 @@ impl Belonging {
         &self.cluster
     }
 
-    /// A cluster has granted the lease. One that a release without identities began has none.
-    pub(crate) async fn settle(&mut self, cluster: &[u8]) {
+    /// Records the first cluster that grants a lease. A cluster that was created by a release without identities has
+    /// none.
+    pub(crate) async fn adopt(&mut self, cluster: &[u8]) {
         if !self.cluster.is_empty() || cluster.is_empty() {
             return;
         }
@@ -107,14 +108,14 @@ mod tests {
     #[tokio::test]
     async fn the_first_cluster_is_remembered() {
         let folder = tempfile::tempdir().expect("a folder");
-        let open = || Belonging::open(Some(folder.path()));
-        let mut belonging = open().expect("an empty folder");
-        assert!(belonging.cluster().is_empty());
-        belonging.settle(&[]).await;
-        belonging.settle(&[0, 0xa5]).await;
-        belonging.settle(&[7]).await;
+        let open = || ClusterIdentity::open(Some(folder.path()));
+        let mut identity = open().expect("an empty folder");
+        assert!(identity.cluster().is_empty());
+        identity.adopt(&[]).await;
+        identity.adopt(&[0, 0xa5]).await;
+        identity.adopt(&[7]).await;
         assert_eq!(open().expect("it is written down").cluster(), [0, 0xa5]);
-        std::fs::write(folder.path().join(FILE), "no").expect("written");
+        std::fs::write(folder.path().join(IDENTITY_FILE), "no").expect("written");
         assert!(open().expect_err("no cluster").to_string().contains("remove it"));
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use rekindle_net::backoff::Backoff;
-use rekindle_net::relaying::ask_the_node_itself;
-use rekindle_net::transport::Approach;
+use rekindle_net::relaying::disable_relay;
+use rekindle_net::transport::Dialer;
 use rekindle_os::load::Load;
 use rekindle_proto::status::{FOREIGN_REFUSAL, Verdict, verdict};
 use rekindle_proto::v1;
@@ -21,24 +21,24 @@ use tonic::{Request, Status, Streaming};
 use super::lease::Moment;
 use crate::apps::Route;
 
-const STREAM: usize = 64;
-const CONNECT: Duration = Duration::from_millis(250);
-const PING: Duration = Duration::from_secs(1);
-const PING_ANSWER: Duration = Duration::from_secs(2);
+const SEND_QUEUE_CAPACITY: usize = 64;
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Orders carry a compiled protocol, histories and checkpoints. Longer ones come in several messages.
-const LARGEST_ORDER: usize = 64 << 20;
+const MAX_ORDER_BYTES: usize = 64 << 20;
 /// How long one endpoint may take; grows while nobody answers, since the leader may just be slow.
 const MIN_ATTACH_TIMEOUT: Duration = Duration::from_millis(300);
 const MAX_ATTACH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause after each round in which nobody granted the lease: an election takes a few hundred milliseconds.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
-/// Pause after the cluster has refused this agent or taken its lease away.
-const FIRST_PENANCE: Duration = Duration::from_millis(20);
-const LONGEST_PENANCE: Duration = Duration::from_secs(5);
+/// Delay after a round in which no node granted the lease: an election takes a few hundred milliseconds.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(100);
+/// Delay after the cluster has rejected this agent or revoked its lease.
+const INITIAL_REJECTION_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_REJECTION_BACKOFF: Duration = Duration::from_secs(5);
 
-/// An election does not take so long.
-const LONG_SEARCH: Duration = Duration::from_secs(5);
+/// Longer than an election takes.
+const SLOW_SEARCH_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Rounds in which only the leader itself will do. An election takes about as many.
 const DIRECT_ROUNDS: u32 = 3;
@@ -46,11 +46,11 @@ const DIRECT_ROUNDS: u32 = 3;
 /// In every so many rounds the fallback endpoints are tried even though a preferred one answers: it may have been removed.
 const FALLBACK_ROUNDS: u32 = 8;
 
-/// Whether a node that passes everything on to the leader will do.
+/// Whether the agent may attach through a node that forwards everything to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Relays {
-    Will,
-    WillNot,
+enum RelayPolicy {
+    Allow,
+    Deny,
 }
 
 /// The nodes of the cluster.
@@ -62,7 +62,7 @@ pub(crate) struct Endpoints {
     known: Vec<String>,
     /// The rest of both, tried when no node of `known` answers.
     fallback: Vec<String>,
-    approach: Approach,
+    dialer: Dialer,
     channels: HashMap<String, Channel>,
     /// Where to ask next, besides the known ones in turn.
     hint: Option<String>,
@@ -70,16 +70,15 @@ pub(crate) struct Endpoints {
     current: Option<String>,
     /// After rounds in vain; like the next one, it starts over when a renewal shows that all is well.
     rounds: Backoff,
-    /// After refusals.
-    penance: Backoff,
-    /// The refusal that people have been told of.
-    told: Option<String>,
+    rejection_backoff: Backoff,
+    /// The rejection that was logged last.
+    logged: Option<String>,
 }
 
 /// A stream to the leader.
 pub(crate) struct Attached {
-    pub(crate) say: mpsc::Sender<v1::AgentMessage>,
-    pub(crate) hear: Streaming<v1::NodeMessage>,
+    pub(crate) sender: mpsc::Sender<v1::AgentMessage>,
+    pub(crate) receiver: Streaming<v1::NodeMessage>,
     /// What it said first.
     pub(crate) first: v1::NodeMessage,
     /// When `hello` was sent.
@@ -88,56 +87,56 @@ pub(crate) struct Attached {
     pub(crate) route: Route,
 }
 
-/// A search for the leader. People are told of a long one, once, and of its end.
-struct Search {
-    begun: Instant,
-    told: bool,
+/// A search for the leader. A slow one is logged once, and so is its end.
+struct LeaderSearch {
+    started_at: Instant,
+    logged: bool,
     /// What went wrong last, by endpoint.
     failures: BTreeMap<String, String>,
 }
 
-impl Search {
+impl LeaderSearch {
     fn begin() -> Self {
-        Search { begun: Instant::now(), told: false, failures: BTreeMap::new() }
+        LeaderSearch { started_at: Instant::now(), logged: false, failures: BTreeMap::new() }
     }
 
     fn failed_at(&mut self, endpoint: String, why: &str) {
         self.failures.insert(endpoint, why.to_owned());
     }
 
-    fn tell(&mut self) {
-        if self.told || self.begun.elapsed() < LONG_SEARCH {
+    fn warn_if_slow(&mut self) {
+        if self.logged || self.started_at.elapsed() < SLOW_SEARCH_THRESHOLD {
             return;
         }
-        self.told = true;
+        self.logged = true;
         let failures: Vec<String> = self.failures.iter().map(|(endpoint, why)| format!("{endpoint}: {why}")).collect();
         let failures = failures.join("; ");
         tracing::warn!(failures, "cannot find the cluster's leader; retrying");
     }
 
     fn end(&self) {
-        if self.told {
-            tracing::warn!("found the cluster's leader after {} s", self.begun.elapsed().as_secs());
+        if self.logged {
+            tracing::warn!("found the cluster's leader after {} s", self.started_at.elapsed().as_secs());
         }
     }
 }
 
 impl Endpoints {
     /// Each `host:port`, with or without `http://`.
-    pub(crate) fn new(known: &[String], approach: Approach) -> Self {
-        let seeds: Vec<String> = known.iter().map(|endpoint| bare(endpoint)).collect();
+    pub(crate) fn new(known: &[String], dialer: Dialer) -> Self {
+        let seeds: Vec<String> = known.iter().map(|endpoint| strip_scheme(endpoint)).collect();
         Endpoints {
             known: seeds.clone(),
             seeds,
             fallback: Vec::new(),
-            approach,
+            dialer,
             channels: HashMap::new(),
             hint: None,
             turn: 0,
             current: None,
-            rounds: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
-            penance: Backoff::new(FIRST_PENANCE, LONGEST_PENANCE),
-            told: None,
+            rounds: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+            rejection_backoff: Backoff::new(INITIAL_REJECTION_BACKOFF, MAX_REJECTION_BACKOFF),
+            logged: None,
         }
     }
 
@@ -157,14 +156,15 @@ impl Endpoints {
 
     /// Attaches to the leader, however long it takes to find one.
     pub(crate) async fn attach(&mut self, hello: &v1::Hello) -> Attached {
-        let mut patience = Exponential::new(MIN_ATTACH_TIMEOUT * Load(hello.load).slowdown(), MAX_ATTACH_TIMEOUT);
+        let mut attempt_timeout =
+            Exponential::new(MIN_ATTACH_TIMEOUT * Load(hello.load).slowdown(), MAX_ATTACH_TIMEOUT);
         let mut rounds = 0;
-        let mut search = Search::begin();
+        let mut search = LeaderSearch::begin();
         loop {
             // A leader that cannot be reached from here is reached through the others. That is a detour, so it comes last.
-            let relays = if rounds < DIRECT_ROUNDS { Relays::WillNot } else { Relays::Will };
+            let relays = if rounds < DIRECT_ROUNDS { RelayPolicy::Deny } else { RelayPolicy::Allow };
             rounds += 1;
-            let (mut silent, mut refused, mut answered) = (false, false, false);
+            let (mut timed_out, mut refused, mut answered) = (false, false, false);
             let tries_all = rounds % FALLBACK_ROUNDS == 0 && !self.fallback.is_empty();
             // One more than there are, for a hint.
             let preferred = std::iter::repeat_n(None, self.known.len() + 1);
@@ -173,7 +173,7 @@ impl Endpoints {
                     break;
                 }
                 let endpoint = fallback.unwrap_or_else(|| self.next());
-                match tokio::time::timeout(patience.current(), self.try_one(&endpoint, hello, relays)).await {
+                match tokio::time::timeout(attempt_timeout.current(), self.try_one(&endpoint, hello, relays)).await {
                     Ok(Ok(attached)) => {
                         self.current = Some(endpoint);
                         search.end();
@@ -189,19 +189,19 @@ impl Endpoints {
                         }
                     }
                     Err(_) => {
-                        silent = true;
+                        timed_out = true;
                         self.channels.remove(&endpoint);
                         search.failed_at(endpoint, "no answer in time");
                     }
                 }
             }
-            if silent {
-                patience.advance();
+            if timed_out {
+                attempt_timeout.advance();
             }
             if refused {
                 self.back_off().await;
             } else {
-                search.tell();
+                search.warn_if_slow();
                 self.pause().await;
             }
         }
@@ -211,13 +211,13 @@ impl Endpoints {
     pub(crate) fn learn(&mut self, status: &Status) -> bool {
         match verdict(status) {
             Verdict::NotLeader { endpoint, .. } => {
-                self.hint = endpoint.map(|endpoint| bare(&endpoint)).or(self.hint.take());
+                self.hint = endpoint.map(|endpoint| strip_scheme(&endpoint)).or(self.hint.take());
                 false
             }
             Verdict::Refused { reason, message, .. } => {
-                if self.told.as_ref() != Some(&message) {
+                if self.logged.as_ref() != Some(&message) {
                     tracing::warn!(reason = message, "the cluster rejected this agent; retrying");
-                    self.told = Some(message);
+                    self.logged = Some(message);
                 }
                 // Somebody else answers at that endpoint; that is no word of the cluster.
                 reason != FOREIGN_REFUSAL
@@ -233,14 +233,14 @@ impl Endpoints {
 
     /// Waits, longer each time: the cluster refused this agent, or ended its lease.
     pub(crate) async fn back_off(&mut self) {
-        tokio::time::sleep(self.penance.next_wait()).await;
+        tokio::time::sleep(self.rejection_backoff.next_wait()).await;
     }
 
-    /// The cluster goes on with this agent.
-    pub(crate) fn all_is_well(&mut self) {
+    /// Called when the cluster has renewed the lease.
+    pub(crate) fn reset_backoff(&mut self) {
         self.rounds.reset();
-        self.penance.reset();
-        self.told = None;
+        self.rejection_backoff.reset();
+        self.logged = None;
     }
 
     /// The node that this agent was attached to hangs: it is asked last, over a new connection.
@@ -263,22 +263,22 @@ impl Endpoints {
         next
     }
 
-    async fn try_one(&mut self, endpoint: &str, hello: &v1::Hello, relays: Relays) -> Result<Attached, Status> {
+    async fn try_one(&mut self, endpoint: &str, hello: &v1::Hello, relays: RelayPolicy) -> Result<Attached, Status> {
         let channel = self.channel(endpoint)?;
-        let route = Route { channel: channel.clone(), credential: self.approach.credential.clone() };
-        let (say, said) = mpsc::channel(STREAM);
+        let route = Route { channel: channel.clone(), credential: self.dialer.credential.clone() };
+        let (sender, outgoing) = mpsc::channel(SEND_QUEUE_CAPACITY);
         let hello_at = Moment::now();
         let greeting = v1::AgentMessage { kind: Some(Kind::Hello(hello.clone())) };
-        say.try_send(greeting).map_err(|error| Status::internal(error.to_string()))?;
-        let mut client = AgentsClient::with_interceptor(channel, self.approach.credential.clone())
-            .max_decoding_message_size(LARGEST_ORDER);
-        let mut request = Request::new(ReceiverStream::new(said));
-        if relays == Relays::WillNot {
-            ask_the_node_itself(&mut request);
+        sender.try_send(greeting).map_err(|error| Status::internal(error.to_string()))?;
+        let mut client = AgentsClient::with_interceptor(channel, self.dialer.credential.clone())
+            .max_decoding_message_size(MAX_ORDER_BYTES);
+        let mut request = Request::new(ReceiverStream::new(outgoing));
+        if relays == RelayPolicy::Deny {
+            disable_relay(&mut request);
         }
-        let mut hear = client.attach(request).await?.into_inner();
-        let first = hear.message().await?.ok_or_else(|| Status::unavailable("the stream closed immediately"))?;
-        Ok(Attached { say, hear, first, hello_at, route })
+        let mut receiver = client.attach(request).await?.into_inner();
+        let first = receiver.message().await?.ok_or_else(|| Status::unavailable("the stream closed immediately"))?;
+        Ok(Attached { sender, receiver, first, hello_at, route })
     }
 
     fn channel(&mut self, endpoint: &str) -> Result<Channel, Status> {
@@ -287,18 +287,18 @@ impl Endpoints {
         }
         let dialled = Endpoint::from_shared(format!("http://{endpoint}"))
             .map_err(|error| Status::invalid_argument(error.to_string()))?
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(PING)
-            .keep_alive_timeout(PING_ANSWER)
+            .http2_keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
-        let channel = self.approach.transport.connect_lazy(&dialled);
+        let channel = self.dialer.transport.connect_lazy(&dialled);
         self.channels.insert(endpoint.to_owned(), channel.clone());
         Ok(channel)
     }
 }
 
-fn bare(endpoint: &str) -> String {
+fn strip_scheme(endpoint: &str) -> String {
     endpoint.trim().trim_start_matches("http://").trim_end_matches('/').to_owned()
 }
 
@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn members_come_before_the_seeds_only_if_their_addresses_work() {
         let list = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
-        let mut endpoints = Endpoints::new(&list("proxy:1 a:1"), Approach::default());
+        let mut endpoints = Endpoints::new(&list("proxy:1 a:1"), Dialer::default());
         endpoints.current = Some("proxy:1".to_owned());
         endpoints.set_members(&list("a:1 b:1"));
         assert_eq!((&endpoints.known, &endpoints.fallback), (&list("proxy:1 a:1"), &list("b:1")));
@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn the_last_leader_and_the_hint_come_before_the_turn() {
         let mut endpoints =
-            Endpoints::new(&["http://a:1/".to_owned(), "b:2".to_owned(), "c:3".to_owned()], Approach::default());
+            Endpoints::new(&["http://a:1/".to_owned(), "b:2".to_owned(), "c:3".to_owned()], Dialer::default());
         assert_eq!([endpoints.next(), endpoints.next()], ["a:1", "b:2"]);
         endpoints.hint = Some("d:4".to_owned());
         endpoints.current = Some("b:2".to_owned());

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(360);
 /// Whoever depends on the leader asks one that has said nothing for so long: by the next renewal another one would have led for long.
 const LEADER_PROBE_DELAY: Duration = Duration::from_millis(180);
-/// This part of the lease is left when workers are stopped: for the time that it takes.
-const MARGIN: u32 = 5;
+/// Workers are stopped when `ttl / MARGIN_DIVISOR` of the lease is left, because stopping them takes time.
+const MARGIN_DIVISOR: u32 = 5;
 
 /// When something was, also on the clock that goes on while the machine is suspended: an answer may be read long after it came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,8 +40,8 @@ pub(crate) struct Lease {
     asked: VecDeque<(u64, Moment)>,
     last_number: u64,
     renew_at: Option<Instant>,
-    /// When anything was last heard on this stream.
-    heard: Option<Instant>,
+    /// When the last message arrived on this stream.
+    last_received: Option<Instant>,
     /// Of this host. Under overload a late answer says nothing about the leader, and reconnecting adds work.
     pub(crate) load: Load,
 }
@@ -51,7 +51,7 @@ impl Lease {
     pub(crate) fn attached(&mut self, hello_at: Moment) {
         self.asked = VecDeque::from([(0, hello_at)]);
         self.last_number = 0;
-        (self.renew_at, self.heard) = (None, None);
+        (self.renew_at, self.last_received) = (None, None);
     }
 
     /// The leader granted the request of that number.
@@ -63,9 +63,9 @@ impl Lease {
         self.renew_at = Some(now + self.ttl / 3);
     }
 
-    /// The leader says something: it does not hang.
-    pub(crate) fn heard(&mut self, now: Instant) {
-        self.heard = Some(now);
+    /// Records a message from the leader, which shows that it is responsive.
+    pub(crate) fn on_message(&mut self, now: Instant) {
+        self.last_received = Some(now);
     }
 
     /// Whether this stream's leader has granted the lease.
@@ -84,30 +84,33 @@ impl Lease {
     /// When to ask for it again. Who runs sessions asks sooner, to know that the leader is still there.
     pub(crate) fn renew_at(&self, runs_sessions: bool) -> Option<Instant> {
         let probe_at = self
-            .heard
+            .last_received
             .filter(|_| runs_sessions && self.asked.is_empty())
-            .map(|heard| heard + LEADER_PROBE_DELAY * self.load.slowdown());
+            .map(|last_received| last_received + LEADER_PROBE_DELAY * self.load.slowdown());
         self.renew_at.map(|at| probe_at.map_or(at, |probe_at| probe_at.min(at)))
     }
 
     /// When workers have to be stopped.
     pub(crate) fn lapses_at(&self) -> Option<Instant> {
-        self.since.map(|since| since.at + self.runs())
+        self.since.map(|since| since.at + self.usable_ttl())
     }
 
     /// The same as the time since the machine started.
     pub(crate) fn lapses_since_boot(&self) -> Option<Duration> {
-        self.since.map(|since| since.since_boot.saturating_add(self.runs()))
+        self.since.map(|since| since.since_boot.saturating_add(self.usable_ttl()))
     }
 
-    fn runs(&self) -> Duration {
-        self.ttl.saturating_sub(self.ttl / MARGIN)
+    fn usable_ttl(&self) -> Duration {
+        self.ttl.saturating_sub(self.ttl / MARGIN_DIVISOR)
     }
 
     /// When the leader counts as hanging.
     pub(crate) fn overdue_at(&self) -> Option<Instant> {
         let (_, sent) = self.asked.front().filter(|(number, _)| *number > 0)?;
-        Some(self.heard.map_or(sent.at, |heard| heard.max(sent.at)) + RENEWAL_TIMEOUT * self.load.slowdown())
+        Some(
+            self.last_received.map_or(sent.at, |last_received| last_received.max(sent.at))
+                + RENEWAL_TIMEOUT * self.load.slowdown(),
+        )
     }
 }
 
@@ -176,7 +179,7 @@ mod tests {
         let start = Instant::now();
         let mut lease = Lease::default();
         lease.attached(moment(start, Duration::ZERO));
-        lease.heard(start);
+        lease.on_message(start);
         lease.granted(0, 30_000, start);
         assert_eq!(
             (lease.renew_at(false), lease.renew_at(true)),
@@ -194,7 +197,7 @@ mod tests {
         lease.attached(moment(start, Duration::ZERO));
         lease.granted(0, 10_000, start);
         lease.renew(moment(start, SECOND));
-        lease.heard(start + 3 * SECOND);
+        lease.on_message(start + 3 * SECOND);
         assert_eq!(lease.overdue_at(), Some(start + 3 * SECOND + RENEWAL_TIMEOUT));
     }
 
@@ -203,7 +206,7 @@ mod tests {
         let start = Instant::now();
         let mut lease = Lease { load: Load(30), ..Lease::default() };
         lease.attached(moment(start, Duration::ZERO));
-        lease.heard(start);
+        lease.on_message(start);
         lease.granted(0, 3_000, start);
         assert_eq!(lease.renew_at(true), Some(start + SECOND));
         lease.renew(moment(start, SECOND));

@@ -20,14 +20,14 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use rekindle_net::secret::ClusterSecret;
-use rekindle_net::transport::Approach;
+use rekindle_net::transport::Dialer;
 use rekindle_os::load::Load;
 use rekindle_proto::client::Client;
 use rekindle_proto::payload::{decode_order, decode_reply};
 use rekindle_proto::v1;
-use rekindle_proto::v1::agent_message::Kind as Say;
-use rekindle_proto::v1::node_message::Kind as Hear;
-use rekindle_session::{Report, Wanted};
+use rekindle_proto::v1::agent_message::Kind as AgentMessageKind;
+use rekindle_proto::v1::node_message::Kind as NodeMessageKind;
+use rekindle_session::{ReplyHandling, Report};
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::command::{Rejection, Reply};
 use rekindle_statemachine::effect::Order;
@@ -37,21 +37,21 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::blobs::Blobs;
-use crate::channel::carrier::Named;
+use crate::channel::carrier::SessionKey;
 use crate::error::AgentError;
 use crate::inbox::Control;
 use crate::local_event::{EventHook, LocalEvent};
-use crate::session::registry::{Said, Sessions};
+use crate::session::registry::{AgentMode, Sessions};
 use crate::store::writer::Store;
 use crate::worker::keeper::Keeper;
-pub(crate) use cluster_identity::Belonging;
+pub(crate) use cluster_identity::ClusterIdentity;
 use endpoints::{Attached, Endpoints};
 use lease::{Lease, Moment};
 use own_store::OwnStore;
 use pending::Pending;
 
-/// Reports that wait for their answers; past that, sessions keep theirs.
-const MOST_PENDING: usize = 4096;
+/// Maximum number of reports that await a reply. Further ones stay queued in their sessions.
+const MAX_PENDING_REPORTS: usize = 4096;
 
 pub(crate) struct Link {
     agent: AgentId,
@@ -61,7 +61,7 @@ pub(crate) struct Link {
     address: String,
     token: ClusterSecret,
     store: OwnStore,
-    belonging: Belonging,
+    identity: ClusterIdentity,
     labels: Vec<String>,
     capacity: Option<NonZeroU32>,
     endpoints: Endpoints,
@@ -73,30 +73,30 @@ pub(crate) struct Link {
     hook: EventHook,
     lease: Lease,
     pending: Pending,
-    roll_call: Option<RollCall>,
-    /// Of an order that has not come whole.
-    begun: Vec<u8>,
+    initial_sync: Option<InitialSync>,
+    /// The bytes received so far of a directive that spans several messages.
+    partial: Vec<u8>,
     keeper: Keeper,
     blobs: Option<Blobs>,
     /// Answers to questions, on their way.
-    answers: (mpsc::Sender<Say>, mpsc::Receiver<Say>),
-    /// The last session of which the cluster was asked whether it remembers it.
-    asked_about: Option<Named>,
+    answers: (mpsc::Sender<AgentMessageKind>, mpsc::Receiver<AgentMessageKind>),
+    /// The last session for which the agent asked whether the cluster still knows it.
+    last_queried: Option<SessionKey>,
 }
 
 /// How long an exiting agent tries to reach the leader, unless its host is overloaded.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Answers to questions that wait.
-const ANSWERS: usize = 16;
+/// Answers to the leader's queries that wait to be sent.
+const ANSWER_QUEUE_CAPACITY: usize = 16;
 /// Whoever asks for logs waits no longer than this.
 const LOG_READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Sessions of which the cluster is asked with each renewal of the lease whether it remembers them.
-const ASKED_ABOUT: usize = 16;
+/// Number of ended sessions per lease renewal for which the agent asks whether the cluster still knows them.
+const SESSIONS_PER_RENEWAL: usize = 16;
 
-/// Orders that a new stream begins with.
-struct RollCall {
+/// Tracks the outstanding directives that the leader sends at the start of a stream.
+struct InitialSync {
     missing: u32,
-    standing: HashMap<SessionId, Generation>,
+    active: HashMap<SessionId, Generation>,
     /// Whether what is on disk of other sessions is over too.
     settled: bool,
 }
@@ -106,13 +106,13 @@ pub(crate) struct LinkSetup {
     pub(crate) agent: AgentId,
     pub(crate) address: String,
     pub(crate) endpoints: Vec<String>,
-    pub(crate) approach: Approach,
+    pub(crate) dialer: Dialer,
     pub(crate) client: Client,
     pub(crate) token: ClusterSecret,
     /// What is on disk here.
     pub(crate) store: Option<Store>,
     /// Whose agent it is.
-    pub(crate) belonging: Belonging,
+    pub(crate) identity: ClusterIdentity,
     pub(crate) labels: Vec<String>,
     pub(crate) capacity: Option<NonZeroU32>,
     pub(crate) sessions: Sessions,
@@ -123,27 +123,27 @@ pub(crate) struct LinkSetup {
     pub(crate) blobs: Option<Blobs>,
 }
 
-/// Why a stream is over.
-enum Over {
+/// Why a stream ended.
+enum StreamEnd {
     /// It broke, or its leader does not answer: attach again.
-    Stream,
+    Broken,
     /// The cluster refuses what this agent says: attach again, later.
     Refused,
     /// The lease may be over before it can be renewed.
     Lapsed,
     /// The cluster ended the lease.
     Dismissed(String),
-    /// What is on disk is an older copy.
-    OlderDisk,
+    /// The data on disk is an outdated copy.
+    StaleDisk,
     /// Another process of this name has the lease, at this address.
     Superseded(String),
 }
 
 impl Link {
     pub(crate) fn new(setup: LinkSetup) -> Self {
-        let mut endpoints = Endpoints::new(&setup.endpoints, setup.approach);
-        endpoints.set_members(setup.belonging.members());
-        setup.client.learn_members(setup.belonging.members());
+        let mut endpoints = Endpoints::new(&setup.endpoints, setup.dialer);
+        endpoints.set_members(setup.identity.members());
+        setup.client.learn_members(setup.identity.members());
         Link {
             agent: setup.agent,
             instance: new_instance(),
@@ -151,7 +151,7 @@ impl Link {
             address: setup.address,
             token: setup.token,
             store: OwnStore::new(setup.store),
-            belonging: setup.belonging,
+            identity: setup.identity,
             labels: setup.labels,
             capacity: setup.capacity,
             endpoints,
@@ -162,11 +162,11 @@ impl Link {
             hook: setup.hook,
             lease: Lease::default(),
             pending: Pending::default(),
-            roll_call: None,
-            begun: Vec::new(),
+            initial_sync: None,
+            partial: Vec::new(),
             keeper: setup.keeper,
-            answers: mpsc::channel(ANSWERS),
-            asked_about: None,
+            answers: mpsc::channel(ANSWER_QUEUE_CAPACITY),
+            last_queried: None,
             blobs: setup.blobs,
         }
     }
@@ -176,19 +176,19 @@ impl Link {
         loop {
             let hello = self.hello().await;
             let lapse = self.lapses_at();
-            let over = tokio::select! {
+            let end = tokio::select! {
                 attached = self.endpoints.attach(&hello) => self.serve(attached).await,
-                () = at(lapse) => Over::Lapsed,
+                () = at(lapse) => StreamEnd::Lapsed,
             };
-            match over {
-                Over::Stream => self.endpoints.pause().await,
-                Over::Refused => self.back_off().await,
-                Over::Lapsed => self.suspend().await,
-                Over::Dismissed(why) => {
-                    self.start_anew(&why).await;
+            match end {
+                StreamEnd::Broken => self.endpoints.pause().await,
+                StreamEnd::Refused => self.back_off().await,
+                StreamEnd::Lapsed => self.suspend().await,
+                StreamEnd::Dismissed(why) => {
+                    self.reset_instance(&why).await;
                     self.endpoints.back_off().await;
                 }
-                Over::OlderDisk => {
+                StreamEnd::StaleDisk => {
                     tracing::warn!(
                         agent = %self.agent,
                         "the session data on disk is an outdated copy: it is discarded, and its roles roll back as \
@@ -197,7 +197,7 @@ impl Link {
                     self.store.start_over().await;
                     self.endpoints.back_off().await;
                 }
-                Over::Superseded(address) => return AgentError::Superseded { agent: self.agent.clone(), address },
+                StreamEnd::Superseded(address) => return AgentError::Superseded { agent: self.agent.clone(), address },
             }
         }
     }
@@ -223,7 +223,7 @@ impl Link {
             store: self.store.id().0,
             labels: self.labels.clone(),
             capacity: self.capacity.map_or(0, NonZeroU32::get),
-            cluster: self.belonging.cluster().to_vec(),
+            cluster: self.identity.cluster().to_vec(),
             highest_level: Level::HIGHEST.0,
             load: self.measure_load(),
             blobs: self.blobs.as_ref().map(Blobs::url).unwrap_or_default().to_owned(),
@@ -240,7 +240,7 @@ impl Link {
 
     /// When the workers have to be stopped, if they are not.
     fn lapses_at(&self) -> Option<Instant> {
-        self.lease.lapses_at().filter(|_| !self.sessions.said().suspended)
+        self.lease.lapses_at().filter(|_| !self.sessions.mode().suspended)
     }
 
     /// Nobody has renewed the lease: the keeper stops the workers, and the cluster will say what becomes of them.
@@ -249,22 +249,22 @@ impl Link {
         let cause = if load.is_overload() { format!(" (this host is overloaded: {load})") } else { String::new() };
         tracing::warn!(agent = %self.agent, "no leader renewed the lease in time{cause}: the workers are frozen until it is renewed");
         self.keeper.wake();
-        self.sessions.tell_all(Said { suspended: true, ..self.sessions.said() }).await;
+        self.sessions.set_mode(AgentMode { suspended: true, ..self.sessions.mode() }).await;
         (self.hook)(&LocalEvent::Suspended);
     }
 
-    /// The lease stands.
-    async fn go_on(&mut self) {
-        self.prolong();
-        if self.sessions.said().suspended {
+    /// Called when the lease is confirmed. Extends the keeper's deadline and resumes suspended sessions.
+    async fn resume(&mut self) {
+        self.extend_keeper_lease();
+        if self.sessions.mode().suspended {
             tracing::warn!(agent = %self.agent, "the lease was renewed: the workers resume");
-            self.sessions.tell_all(Said { suspended: false, ..self.sessions.said() }).await;
-            (self.hook)(&LocalEvent::GoesOn);
+            self.sessions.set_mode(AgentMode { suspended: false, ..self.sessions.mode() }).await;
+            (self.hook)(&LocalEvent::Resumed);
         }
     }
 
     /// Lets the workers run for as long as the lease does.
-    fn prolong(&self) {
+    fn extend_keeper_lease(&self) {
         if let Some(until) = self.lease.lapses_since_boot() {
             self.keeper.lease(until);
         }
@@ -279,11 +279,11 @@ impl Link {
         }
     }
 
-    /// What the agent ran belongs to others now.
-    async fn start_anew(&mut self, why: &str) {
+    /// Drops all sessions and continues as a new instance: the agent's roles now belong to other agents.
+    async fn reset_instance(&mut self, why: &str) {
         tracing::warn!(agent = %self.agent, why, "the lease expired: all workers are killed");
         self.sessions.clear().await;
-        self.sessions.tell_all(Said { suspended: false, ..self.sessions.said() }).await;
+        self.sessions.set_mode(AgentMode { suspended: false, ..self.sessions.mode() }).await;
         while self.reports.try_recv().is_ok() {}
         self.pending = Pending::default();
         self.lease = Lease::default();
@@ -291,137 +291,142 @@ impl Link {
         (self.hook)(&LocalEvent::LeaseLost { why: why.to_owned() });
     }
 
-    async fn serve(&mut self, attached: Attached) -> Over {
-        let Attached { say, mut hear, first, hello_at, route } = attached;
+    async fn serve(&mut self, attached: Attached) -> StreamEnd {
+        let Attached { sender, mut receiver, first, hello_at, route } = attached;
         self.lease.attached(hello_at);
         self.pending.start_over();
-        self.roll_call = None;
-        self.begun.clear();
+        self.initial_sync = None;
+        self.partial.clear();
         // This agent may have missed that it is to take roles again. If it is not, that is said once more.
-        if self.sessions.said().draining {
-            self.sessions.tell_all(Said { draining: false, ..self.sessions.said() }).await;
+        if self.sessions.mode().draining {
+            self.sessions.set_mode(AgentMode { draining: false, ..self.sessions.mode() }).await;
         }
-        if let Some(over) = self.hear(first).await {
-            return over;
+        if let Some(end) = self.handle_message(first).await {
+            return end;
         }
         self.sessions.apps().attach(Host { agent: self.agent.clone(), instance: self.instance }, route);
         loop {
             let renew_at = self.lease.renew_at(self.sessions.runs_any());
             let renew = renew_at.is_some_and(|at| at <= Instant::now());
-            let talk = renew || (self.lease.is_granted() && self.pending.has_unsent());
+            let has_outgoing = renew || (self.lease.is_granted() && self.pending.has_unsent());
             tokio::select! {
                 biased;
                 () = at(self.lapses_at()) => {
                     if !self.lease.load.is_overload() {
-                        return Over::Lapsed;
+                        return StreamEnd::Lapsed;
                     }
                     // The stream is probably intact, and a new one would repeat every directive.
                     self.suspend().await;
                 }
-                message = hear.message() => match message {
+                message = receiver.message() => match message {
                     Ok(Some(message)) => {
-                        self.lease.heard(Instant::now());
-                        if let Some(over) = self.hear(message).await {
-                            return over;
+                        self.lease.on_message(Instant::now());
+                        if let Some(end) = self.handle_message(message).await {
+                            return end;
                         }
                     }
-                    Ok(None) => return Over::Stream,
+                    Ok(None) => return StreamEnd::Broken,
                     Err(status) => {
-                        return if self.endpoints.learn(&status) { Over::Refused } else { Over::Stream };
+                        return if self.endpoints.learn(&status) { StreamEnd::Refused } else { StreamEnd::Broken };
                     }
                 },
-                place = say.reserve(), if talk => match place {
-                    Ok(place) => self.say(place, renew),
-                    Err(_) => return Over::Stream,
+                place = sender.reserve(), if has_outgoing => match place {
+                    Ok(place) => self.send_message(place, renew),
+                    Err(_) => return StreamEnd::Broken,
                 },
                 Some(answer) = self.answers.1.recv() => {
                     // A stream that is full has more important things to say.
-                    let _ = say.try_send(v1::AgentMessage { kind: Some(answer) });
+                    let _ = sender.try_send(v1::AgentMessage { kind: Some(answer) });
                 }
-                Some(report) = self.reports.recv(), if self.pending.len() < MOST_PENDING => self.pending.push(report),
+                Some(report) = self.reports.recv(), if self.pending.len() < MAX_PENDING_REPORTS => self.pending.push(report),
                 () = at(renew_at), if !renew => {}
                 () = at(self.lease.overdue_at()) => {
                     tracing::debug!(agent = %self.agent, "the leader does not respond");
                     self.endpoints.avoid_current();
-                    return Over::Stream;
+                    return StreamEnd::Broken;
                 }
             }
         }
     }
 
-    fn say(&mut self, place: mpsc::Permit<'_, v1::AgentMessage>, renew: bool) {
+    fn send_message(&mut self, place: mpsc::Permit<'_, v1::AgentMessage>, renew: bool) {
         let now = Instant::now();
         let kind = if renew {
-            let kept = self.sessions.ended_logs(self.asked_about.as_ref(), ASKED_ABOUT);
-            self.asked_about = kept.last().cloned();
-            let named = |(session, generation): Named| v1::KeptSession { session: session.0, generation: generation.0 };
+            let kept = self.sessions.ended_logs(self.last_queried.as_ref(), SESSIONS_PER_RENEWAL);
+            self.last_queried = kept.last().cloned();
+            let named =
+                |(session, generation): SessionKey| v1::KeptSession { session: session.0, generation: generation.0 };
             let kept = kept.into_iter().map(named).collect();
-            Some(Say::Renew(v1::Renew { number: self.lease.renew(Moment::now()), kept, load: self.measure_load() }))
+            Some(AgentMessageKind::Renew(v1::Renew {
+                number: self.lease.renew(Moment::now()),
+                kept,
+                load: self.measure_load(),
+            }))
         } else {
-            self.pending.send_next(now.into_std()).map(Say::Command)
+            self.pending.send_next(now.into_std()).map(AgentMessageKind::Command)
         };
         if kind.is_some() {
             place.send(v1::AgentMessage { kind });
         }
     }
 
-    async fn hear(&mut self, message: v1::NodeMessage) -> Option<Over> {
+    async fn handle_message(&mut self, message: v1::NodeMessage) -> Option<StreamEnd> {
         match message.kind {
-            Some(Hear::Granted(granted)) => {
+            Some(NodeMessageKind::Granted(granted)) => {
                 self.lease.granted(granted.number, granted.ttl_ms, Instant::now());
-                self.led_by(NodeId(granted.node_id));
+                self.set_leader(NodeId(granted.node_id));
                 self.held = Some(self.instance);
                 // Those that run go on while all orders come, which may be many. Those that are stopped wait for them.
-                if !self.sessions.said().suspended {
-                    self.prolong();
+                if !self.sessions.mode().suspended {
+                    self.extend_keeper_lease();
                 }
                 if !granted.members.is_empty() {
                     self.endpoints.set_members(&granted.members);
                     self.client.learn_members(&granted.members);
-                    self.belonging.set_members(granted.members);
+                    self.identity.set_members(granted.members);
                 }
                 for v1::KeptSession { session, generation } in granted.forgotten {
                     self.sessions.archive().forget((SessionId(session), Generation(generation)));
                 }
                 if granted.number > 0 {
-                    self.endpoints.all_is_well();
-                    if self.roll_call.is_none() {
-                        self.go_on().await;
+                    self.endpoints.reset_backoff();
+                    if self.initial_sync.is_none() {
+                        self.resume().await;
                     }
                 } else {
-                    self.belonging.settle(&granted.cluster).await;
+                    self.identity.adopt(&granted.cluster).await;
                     if let Some(blobs) = &self.blobs {
-                        blobs.belong_to(&granted.cluster);
+                        blobs.set_cluster(&granted.cluster);
                     }
-                    self.roll_call = Some(RollCall {
+                    self.initial_sync = Some(InitialSync {
                         missing: granted.outstanding,
-                        standing: HashMap::new(),
+                        active: HashMap::new(),
                         settled: granted.settled,
                     });
-                    self.call_roll().await;
+                    self.finish_initial_sync().await;
                 }
             }
-            Some(Hear::Begun(begun)) => self.begun.extend(begun.order),
-            Some(Hear::Order(order)) => {
-                self.begun.extend(order.order);
-                match decode_order(&v1::AgentOrder { order: std::mem::take(&mut self.begun), ..order }) {
+            Some(NodeMessageKind::Begun(partial)) => self.partial.extend(partial.order),
+            Some(NodeMessageKind::Order(order)) => {
+                self.partial.extend(order.order);
+                match decode_order(&v1::AgentOrder { order: std::mem::take(&mut self.partial), ..order }) {
                     Ok(order) => self.order(order).await,
                     Err(error) => tracing::error!(%error, "cannot decode a directive"),
                 }
             }
-            Some(Hear::Reply(reply)) => self.answered(&reply).await,
-            Some(Hear::Dismissed(dismissed)) => {
+            Some(NodeMessageKind::Reply(reply)) => self.answered(&reply).await,
+            Some(NodeMessageKind::Dismissed(dismissed)) => {
                 return Some(match dismissed.superseded_by {
-                    Some(newer) => Over::Superseded(newer.address),
-                    None if dismissed.disk_is_older => Over::OlderDisk,
-                    None => Over::Dismissed(dismissed.reason),
+                    Some(newer) => StreamEnd::Superseded(newer.address),
+                    None if dismissed.disk_is_older => StreamEnd::StaleDisk,
+                    None => StreamEnd::Dismissed(dismissed.reason),
                 });
             }
-            Some(Hear::Assignment(duty)) => {
-                self.sessions.tell_all(Said { draining: duty.draining, ..self.sessions.said() }).await;
+            Some(NodeMessageKind::Assignment(duty)) => {
+                self.sessions.set_mode(AgentMode { draining: duty.draining, ..self.sessions.mode() }).await;
             }
-            Some(Hear::Describe(describe)) => self.describe(describe),
-            Some(Hear::AskLogs(asked)) => self.read_logs(asked),
+            Some(NodeMessageKind::Describe(describe)) => self.describe(describe),
+            Some(NodeMessageKind::AskLogs(asked)) => self.read_logs(asked),
             None => tracing::debug!("a message of an unknown kind is ignored"),
         }
         None
@@ -430,41 +435,41 @@ impl Link {
     /// Somebody wants to know how the roles of a session are getting on. The session answers when it comes to it.
     fn describe(&self, describe: v1::Describe) {
         let number = describe.number;
-        let (sessions, said) = (self.sessions.clone(), self.answers.0.clone());
+        let (sessions, sender) = (self.sessions.clone(), self.answers.0.clone());
         tokio::spawn(async move {
             let roles = sessions.describe(describe).await;
             // Whoever asked does not wait for long.
-            let _ = said.try_send(Say::Description(v1::Description { number, roles }));
+            let _ = sender.try_send(AgentMessageKind::Description(v1::Description { number, roles }));
         });
     }
 
     /// Somebody wants to know what workers said. The answer comes from the disk, if it comes.
     fn read_logs(&self, asked: v1::AskLogs) {
         let v1::AskLogs { number, session, generation, from } = asked;
-        let (archive, said) = (self.sessions.archive().clone(), self.answers.0.clone());
+        let (archive, sender) = (self.sessions.archive().clone(), self.answers.0.clone());
         tokio::spawn(async move {
             let read = archive.read((SessionId(session), Generation(generation)), from);
             if let Ok(processes) = timeout(LOG_READ_TIMEOUT, read).await {
                 // As above.
-                let _ = said.try_send(Say::Logs(v1::Logs { number, processes }));
+                let _ = sender.try_send(AgentMessageKind::Logs(v1::Logs { number, processes }));
             }
         });
     }
 
     async fn order(&mut self, order: Order) {
-        if let Some(roll_call) = &mut self.roll_call {
-            roll_call.missing = roll_call.missing.saturating_sub(1);
-            roll_call.standing.insert(order.session.clone(), order.generation);
+        if let Some(initial_sync) = &mut self.initial_sync {
+            initial_sync.missing = initial_sync.missing.saturating_sub(1);
+            initial_sync.active.insert(order.session.clone(), order.generation);
         }
         self.sessions.order(order).await;
-        self.call_roll().await;
+        self.finish_initial_sync().await;
     }
 
-    /// Once every standing order has come: what has none is over.
-    async fn call_roll(&mut self) {
-        if let Some(roll_call) = self.roll_call.take_if(|roll_call| roll_call.missing == 0) {
-            self.sessions.keep(&roll_call.standing, roll_call.settled).await;
-            self.go_on().await;
+    /// Once every outstanding directive has arrived, stops the sessions that received none.
+    async fn finish_initial_sync(&mut self) {
+        if let Some(initial_sync) = self.initial_sync.take_if(|initial_sync| initial_sync.missing == 0) {
+            self.sessions.keep(&initial_sync.active, initial_sync.settled).await;
+            self.resume().await;
         }
     }
 
@@ -484,33 +489,34 @@ impl Link {
             _ => None,
         };
         if let Some(rejection) = &refusal {
-            self.tell_refusal(&report, rejection);
+            self.log_rejection(&report, rejection);
         }
         match (report.answer, refusal) {
-            (Wanted::Stored(position), _) => {
+            (ReplyHandling::Stored(position), _) => {
                 let reply = answer;
-                self.sessions.tell(&session, Control::Answer { role, incarnation, position, reply }).await;
+                self.sessions.send_control(&session, Control::Answer { role, incarnation, position, reply }).await;
             }
-            (Wanted::IfRefused, Some(rejection)) if !rejection.is_stale() => {
-                self.sessions.tell(&session, Control::Refused { role, incarnation, rejection }).await;
+            (ReplyHandling::IfRefused, Some(rejection)) if !rejection.is_stale() => {
+                self.sessions.send_control(&session, Control::Refused { role, incarnation, rejection }).await;
             }
-            (Wanted::ToLeave, _) => {
-                self.sessions.tell(&session, Control::MayLeave { role, incarnation, reply: answer }).await;
+            (ReplyHandling::ToLeave, _) => {
+                self.sessions.send_control(&session, Control::MayLeave { role, incarnation, reply: answer }).await;
             }
-            (Wanted::Output(number), _) => {
+            (ReplyHandling::Output(number), _) => {
                 self.sessions
-                    .tell(&session, Control::OutputAnswered { role, incarnation, number, reply: answer })
+                    .send_control(&session, Control::OutputAnswered { role, incarnation, number, reply: answer })
                     .await;
             }
-            (Wanted::Step, _) => {
-                self.sessions.tell(&session, Control::Stepped { role, incarnation, reply: answer }).await;
+            (ReplyHandling::Step, _) => {
+                self.sessions.send_control(&session, Control::StepReply { role, incarnation, reply: answer }).await;
             }
-            (Wanted::IfRefused | Wanted::Never, _) => {}
+            (ReplyHandling::IfRefused | ReplyHandling::Never, _) => {}
         }
     }
 
-    /// That the world went on while a report was under way is nothing to tell; any other refusal is.
-    fn tell_refusal(&self, report: &Report, rejection: &Rejection) {
+    /// A report that became stale in flight is logged only at debug level. Any other rejection is a warning and a local
+    /// event.
+    fn log_rejection(&self, report: &Report, rejection: &Rejection) {
         let (session, role) = (&report.session, report.role.0);
         if rejection.is_stale() {
             tracing::debug!(%session, role, %rejection, "a report came too late");
@@ -520,9 +526,9 @@ impl Link {
         (self.hook)(&LocalEvent::ReportRefused { session: session.clone(), reason: rejection.to_string() });
     }
 
-    fn led_by(&self, node: NodeId) {
-        let news = self.leader.send_if_modified(|leader| leader.replace(node) != Some(node));
-        if news {
+    fn set_leader(&self, node: NodeId) {
+        let changed = self.leader.send_if_modified(|leader| leader.replace(node) != Some(node));
+        if changed {
             (self.hook)(&LocalEvent::LeaderChanged { node });
         }
     }

@@ -6,8 +6,8 @@ use rekindle_statemachine::ids::StoreId;
 
 use crate::store::writer::Store;
 
-/// Of more roles nothing is said: the cluster believes then that all is there.
-const MOST_ROLES: usize = 20_000;
+/// With more roles no positions are reported, and the cluster assumes that the disk is complete.
+const MAX_REPORTED_ROLES: usize = 20_000;
 
 #[derive(Debug)]
 pub(super) struct OwnStore {
@@ -29,7 +29,7 @@ impl OwnStore {
     pub(super) async fn reached(&self) -> Option<v1::OnDisk> {
         // A store that has failed takes the agent down.
         let reached = self.store.as_ref()?.reached().await.ok()?;
-        (reached.len() <= MOST_ROLES).then(|| disk::to_wire(reached))
+        (reached.len() <= MAX_REPORTED_ROLES).then(|| disk::to_wire(reached))
     }
 
     /// Gives up all that is there.

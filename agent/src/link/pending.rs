@@ -70,7 +70,7 @@ mod tests {
     use rekindle_protocol::history::History;
     use rekindle_protocol::image::RoleId;
     use rekindle_protocol::recovery::policy::FailureKind;
-    use rekindle_session::Wanted;
+    use rekindle_session::ReplyHandling;
     use rekindle_statemachine::command::Command;
     use rekindle_statemachine::command::FailureCause;
     use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
@@ -89,9 +89,9 @@ mod tests {
             cause: FailureCause::Signalled { signal: 9 },
             history: History::default(),
             age_ms: 0,
-            last_words: String::new(),
+            stderr_tail: String::new(),
         };
-        let (since, answer) = (Some(since), Wanted::IfRefused);
+        let (since, answer) = (Some(since), ReplyHandling::IfRefused);
         Report { session, generation, role, incarnation, command, since, answer }
     }
 

@@ -23,29 +23,29 @@ use rekindle_statemachine::ids::Incarnation;
 use tokio::sync::oneshot;
 
 use self::line::millis;
-use self::logs::{Logs, Room};
+use self::logs::{Capacity, Logs};
 use self::medium::Medium;
-use crate::channel::carrier::Named;
+use crate::channel::carrier::SessionKey;
 use rekindle_session::Limits;
 
-/// What may wait for the disk.
-const QUEUE_BYTES: usize = 4 << 20;
+/// Maximum size of the lines that wait for the disk.
+const MAX_QUEUE_BYTES: usize = 4 << 20;
 
 /// One process of a role.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Process {
-    pub(crate) session: Arc<Named>,
+    pub(crate) session: Arc<SessionKey>,
     pub(crate) role: RoleId,
     pub(crate) incarnation: Incarnation,
 }
 
 impl Process {
-    fn all_of(session: &Arc<Named>) -> RangeInclusive<Process> {
+    fn all_of(session: &Arc<SessionKey>) -> RangeInclusive<Process> {
         let at = |role, incarnation| Process { session: Arc::clone(session), role, incarnation };
         at(RoleId(0), Incarnation(0))..=at(RoleId(u16::MAX), Incarnation(u64::MAX))
     }
 
-    fn all_in(session: &Arc<Named>, role: RoleId) -> RangeInclusive<Process> {
+    fn all_in(session: &Arc<SessionKey>, role: RoleId) -> RangeInclusive<Process> {
         let at = |incarnation| Process { session: Arc::clone(session), role, incarnation };
         at(Incarnation(0))..=at(Incarnation(u64::MAX))
     }
@@ -54,11 +54,11 @@ impl Process {
 /// A handle on what is kept. The thread behind it ends when every clone is gone.
 #[derive(Clone, Debug)]
 pub(crate) struct Archive {
-    shared: Arc<EndsOnDrop>,
+    shared: Arc<CloseOnDrop>,
 }
 
 #[derive(Debug)]
-struct EndsOnDrop(Arc<Shared>);
+struct CloseOnDrop(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -70,7 +70,7 @@ struct Shared {
 struct Queue {
     batch: Batch,
     /// Sessions of which something is kept.
-    sessions: BTreeSet<Arc<Named>>,
+    sessions: BTreeSet<Arc<SessionKey>>,
     closed: bool,
 }
 
@@ -89,8 +89,8 @@ enum Job {
     Begin { process: Process, role: String },
     Line { process: Process, at: SystemTime, text: String },
     End { process: Process },
-    Read { session: Arc<Named>, from: Vec<v1::LogPlace>, answer: oneshot::Sender<Vec<v1::ProcessLog>> },
-    Forget { session: Arc<Named> },
+    Read { session: Arc<SessionKey>, from: Vec<v1::LogPlace>, answer: oneshot::Sender<Vec<v1::ProcessLog>> },
+    Forget { session: Arc<SessionKey> },
 }
 
 impl Archive {
@@ -99,17 +99,17 @@ impl Archive {
     pub(crate) fn start(folder: Option<&Path>, limits: &Limits) -> io::Result<(Self, oneshot::Receiver<()>)> {
         let (medium, total) = match folder {
             Some(folder) => {
-                rekindle_files::own_folder(folder, &[], Links::Refused)?;
-                (Medium::Folder(folder.to_owned()), limits.kept_logs_bytes)
+                rekindle_files::ensure_private_dir(folder, &[], Links::Refused)?;
+                (Medium::Directory(folder.to_owned()), limits.kept_logs_bytes)
             }
             None => (Medium::Memory(HashMap::new()), limits.kept_logs_memory_bytes),
         };
-        let room = Room { role: limits.kept_log_bytes, total, exited: limits.kept_logs };
+        let capacity = Capacity { role: limits.kept_log_bytes, total, exited: limits.kept_logs };
         let shared = Arc::<Shared>::default();
-        let archive = Archive { shared: Arc::new(EndsOnDrop(Arc::clone(&shared))) };
+        let archive = Archive { shared: Arc::new(CloseOnDrop(Arc::clone(&shared))) };
         let (ends, ended) = oneshot::channel();
         let run = move || {
-            shared.run(medium, room);
+            shared.run(medium, capacity);
             // Nobody may wait for it.
             let _ = ends.send(());
         };
@@ -119,7 +119,7 @@ impl Archive {
 
     /// A process of a role was started.
     pub(crate) fn begin(&self, process: Process, role: &str) {
-        self.shared.0.tell(|queue| {
+        self.shared.0.update_queue(|queue| {
             queue.sessions.insert(Arc::clone(&process.session));
             queue.batch.jobs.push(Job::Begin { process, role: role.to_owned() });
         });
@@ -127,10 +127,10 @@ impl Archive {
 
     /// It says something.
     pub(crate) fn keep(&self, process: Process, text: &str) {
-        self.shared.0.tell(|queue| {
+        self.shared.0.update_queue(|queue| {
             let batch = &mut queue.batch;
             // Once one was dropped the next ones are too, until the gap is noted: so it is in the right place.
-            if !batch.dropped.is_empty() || batch.bytes + text.len() > QUEUE_BYTES {
+            if !batch.dropped.is_empty() || batch.bytes + text.len() > MAX_QUEUE_BYTES {
                 *batch.dropped.entry(process).or_default() += 1;
                 return;
             }
@@ -141,23 +141,23 @@ impl Archive {
 
     /// It says nothing more.
     pub(crate) fn end(&self, process: Process) {
-        self.shared.0.tell(|queue| queue.batch.jobs.push(Job::End { process }));
+        self.shared.0.update_queue(|queue| queue.batch.jobs.push(Job::End { process }));
     }
 
     /// Lines of processes of a session from these places on, as many as one answer holds; without places, which processes
     /// there are.
-    pub(crate) async fn read(&self, session: Named, from: Vec<v1::LogPlace>) -> Vec<v1::ProcessLog> {
+    pub(crate) async fn read(&self, session: SessionKey, from: Vec<v1::LogPlace>) -> Vec<v1::ProcessLog> {
         let (answer, answered) = oneshot::channel();
         let session = Arc::new(session);
-        self.shared.0.tell(|queue| queue.batch.jobs.push(Job::Read { session, from, answer }));
+        self.shared.0.update_queue(|queue| queue.batch.jobs.push(Job::Read { session, from, answer }));
         // The thread ends after the last handle.
         answered.await.unwrap_or_default()
     }
 
     /// Forgets what was said in a session.
-    pub(crate) fn forget(&self, session: Named) {
+    pub(crate) fn forget(&self, session: SessionKey) {
         let session = Arc::new(session);
-        self.shared.0.tell(|queue| {
+        self.shared.0.update_queue(|queue| {
             queue.sessions.remove(&session);
             queue.batch.jobs.push(Job::Forget { session });
         });
@@ -166,22 +166,22 @@ impl Archive {
     /// Some of the sessions of which something is kept: the next `wanted` ones after `last`, in a circle.
     pub(crate) fn sessions_after(
         &self,
-        last: Option<&Named>,
+        last: Option<&SessionKey>,
         count: usize,
-        wanted: impl Fn(&Named) -> bool,
-    ) -> Vec<Named> {
+        wanted: impl Fn(&SessionKey) -> bool,
+    ) -> Vec<SessionKey> {
         let queue = self.shared.0.queue();
         let later =
-            queue.sessions.range::<Named, _>((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
-        let earlier = last.map(|last| queue.sessions.range::<Named, _>(..=last));
+            queue.sessions.range::<SessionKey, _>((last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        let earlier = last.map(|last| queue.sessions.range::<SessionKey, _>(..=last));
         let circle = later.chain(earlier.into_iter().flatten()).map(|session| &**session);
         circle.filter(|session| wanted(session)).take(count).cloned().collect()
     }
 }
 
-impl Drop for EndsOnDrop {
+impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        self.0.tell(|queue| queue.closed = true);
+        self.0.update_queue(|queue| queue.closed = true);
     }
 }
 
@@ -190,17 +190,17 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tell(&self, what: impl FnOnce(&mut Queue)) {
+    fn update_queue(&self, what: impl FnOnce(&mut Queue)) {
         what(&mut self.queue());
         self.more.notify_one();
     }
 
     /// Until every handle is gone and everything is done.
-    fn run(&self, medium: Medium, room: Room) {
-        let mut logs = Logs::open(medium, room);
+    fn run(&self, medium: Medium, capacity: Capacity) {
+        let mut logs = Logs::open(medium, capacity);
         self.queue().sessions.extend(logs.sessions().cloned());
         while let Some(batch) = self.next() {
-            batch.carry_out(&mut logs);
+            batch.execute(&mut logs);
         }
     }
 
@@ -216,9 +216,9 @@ impl Batch {
         self.jobs.is_empty() && self.dropped.is_empty()
     }
 
-    fn carry_out(self, logs: &mut Logs) {
+    fn execute(self, logs: &mut Logs) {
         for job in self.jobs {
-            job.carry_out(logs);
+            job.execute(logs);
         }
         for (process, lines) in self.dropped {
             logs.skip(&process, lines);
@@ -228,7 +228,7 @@ impl Batch {
 }
 
 impl Job {
-    fn carry_out(self, logs: &mut Logs) {
+    fn execute(self, logs: &mut Logs) {
         match self {
             Job::Begin { process, role } => logs.begin(&process, &role),
             Job::Line { process, at, text } => logs.add(&process, millis(at), &text),
@@ -247,11 +247,11 @@ mod tests {
 
     use super::*;
 
-    fn named(session: &str, generation: u64) -> Named {
+    fn named(session: &str, generation: u64) -> SessionKey {
         (SessionId(session.to_owned()), Generation(generation))
     }
 
-    fn process(session: Named) -> Process {
+    fn process(session: SessionKey) -> Process {
         Process { session: Arc::new(session), role: RoleId(0), incarnation: Incarnation(1) }
     }
 
@@ -259,21 +259,22 @@ mod tests {
     fn who_speaks_does_not_wait_for_the_disk_and_what_is_dropped_is_missing() {
         // Nobody empties the queue.
         let shared = Arc::<Shared>::default();
-        let archive = Archive { shared: Arc::new(EndsOnDrop(Arc::clone(&shared))) };
+        let archive = Archive { shared: Arc::new(CloseOnDrop(Arc::clone(&shared))) };
         let process = process(named("s", 7));
         archive.begin(process.clone(), "Buyer");
         let said = 10_000;
         for number in 0..said {
             archive.keep(process.clone(), &format!("{number:01000}"));
         }
-        assert!(shared.queue().batch.bytes <= QUEUE_BYTES + 2_000);
+        assert!(shared.queue().batch.bytes <= MAX_QUEUE_BYTES + 2_000);
 
         drop(archive);
-        let mut logs = Logs::open(Medium::Memory(HashMap::new()), Room { role: 64 << 20, total: 1 << 30, exited: 1 });
+        let mut logs =
+            Logs::open(Medium::Memory(HashMap::new()), Capacity { role: 64 << 20, total: 1 << 30, exited: 1 });
         let batch = shared.next().expect("there is something to do");
         let kept = batch.jobs.len() as u64 - 1;
         assert!(kept > 1_000 && kept < said, "{kept}");
-        batch.carry_out(&mut logs);
+        batch.execute(&mut logs);
         assert!(shared.next().is_none(), "it is closed");
         let log = logs.read(&process.session, &[]).remove(0);
         assert_eq!((log.first, log.next), (1, said + 1));
@@ -289,7 +290,7 @@ mod tests {
         for session in &sessions {
             archive.begin(process(session.clone()), "Buyer");
         }
-        let after = |last: Option<&Named>| archive.sessions_after(last, 2, |_| true);
+        let after = |last: Option<&SessionKey>| archive.sessions_after(last, 2, |_| true);
         assert_eq!(after(None), sessions[..2]);
         assert_eq!(after(Some(&sessions[1])), [sessions[2].clone(), sessions[0].clone()]);
         assert_eq!(archive.sessions_after(Some(&sessions[2]), 9, |session| session.0.0 == "a"), sessions[..2]);

@@ -14,9 +14,9 @@ use rekindle_statemachine::printable::printable;
 use tokio::time::Instant;
 
 use self::archive::{Archive, Process};
-use self::rate_limit::Allowance;
+use self::rate_limit::LogRateLimiter;
 use self::secrets::Secrets;
-use crate::channel::carrier::Named;
+use crate::channel::carrier::SessionKey;
 use rekindle_session::Limits;
 
 /// One line of a worker's log, without its line break.
@@ -48,34 +48,34 @@ pub fn tracing_sink() -> LogSink {
     })
 }
 
-/// Who speaks: one process of a role.
+/// The process of a role that a log line comes from.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Speaker<'a> {
+pub(crate) struct LogSource<'a> {
     pub(crate) role: RoleId,
     /// Of the role.
     pub(crate) name: &'a str,
     pub(crate) incarnation: Incarnation,
 }
 
-/// What the roles of one session say, on its way to the sink and to what is kept; bounded for each role, whichever process
-/// of it speaks.
-pub(crate) struct Words {
-    session: Arc<Named>,
+/// Passes the logs of one session's roles to the sink and the archive. Each role has one rate limit for all its
+/// processes.
+pub(crate) struct SessionLogs {
+    session: Arc<SessionKey>,
     sink: LogSink,
     archive: Archive,
     longest_line: usize,
     burst: u64,
     per_second: u64,
-    roles: Mutex<HashMap<String, Allowance>>,
+    roles: Mutex<HashMap<String, LogRateLimiter>>,
     secrets: Mutex<Secrets>,
 }
 
-impl Words {
-    pub(crate) fn new(session: Named, sink: LogSink, archive: Archive, limits: &Limits) -> Self {
+impl SessionLogs {
+    pub(crate) fn new(session: SessionKey, sink: LogSink, archive: Archive, limits: &Limits) -> Self {
         let (burst, per_second) = (limits.log_burst_bytes, limits.log_bytes_per_second);
         let (roles, secrets) = (Mutex::default(), Mutex::default());
         let (session, longest_line) = (Arc::new(session), limits.log_line_bytes);
-        Words { session, sink, archive, longest_line, burst, per_second, roles, secrets }
+        SessionLogs { session, sink, archive, longest_line, burst, per_second, roles, secrets }
     }
 
     /// A role was given these values, which nobody is to read in a log.
@@ -83,60 +83,60 @@ impl Words {
         self.secrets.lock().unwrap_or_else(PoisonError::into_inner).set(role, values);
     }
 
-    /// A line of a role without its secrets.
-    pub(crate) fn without_secrets(&self, role: &str, text: &str) -> String {
+    /// Returns a role's line with its secrets masked.
+    pub(crate) fn redact(&self, role: &str, text: &str) -> String {
         self.secrets.lock().unwrap_or_else(PoisonError::into_inner).hide(role, text)
     }
 
     /// A process was started.
-    pub(crate) fn begin(&self, speaker: Speaker<'_>) {
-        self.archive.begin(self.process(speaker), speaker.name);
+    pub(crate) fn begin(&self, log_source: LogSource<'_>) {
+        self.archive.begin(self.process(log_source), log_source.name);
     }
 
-    /// One line of a process.
-    pub(crate) fn say(&self, speaker: Speaker<'_>, text: &str) {
+    /// Logs one line of a process.
+    pub(crate) fn write_line(&self, log_source: LogSource<'_>, text: &str) {
         let now = Instant::now();
-        self.with(speaker.name, now, |allowance| allowance.take(text, now, |text| self.pass(speaker, text)));
+        self.with(log_source.name, now, |limiter| limiter.take(text, now, |text| self.emit(log_source, text)));
     }
 
     /// A text for the log, of one line or several.
-    pub(crate) fn log(&self, speaker: Speaker<'_>, text: &str) {
+    pub(crate) fn log(&self, log_source: LogSource<'_>, text: &str) {
         let mut lines = LogLines::new(self.longest_line);
-        let say = |text: &str| self.say(speaker, &self.without_secrets(speaker.name, text));
-        lines.push(text.as_bytes(), say);
-        lines.finish(say);
+        let write_line = |text: &str| self.write_line(log_source, &self.redact(log_source.name, text));
+        lines.push(text.as_bytes(), write_line);
+        lines.finish(write_line);
     }
 
     /// The standard error of a process is at its end.
-    pub(crate) fn pause(&self, speaker: Speaker<'_>) {
-        self.with(speaker.name, Instant::now(), |allowance| {
-            allowance.tell(&mut |text: &str| self.pass(speaker, text));
+    pub(crate) fn pause(&self, log_source: LogSource<'_>) {
+        self.with(log_source.name, Instant::now(), |limiter| {
+            limiter.report_dropped(&mut |text: &str| self.emit(log_source, text));
         });
     }
 
     /// A process says nothing more, in no way.
-    pub(crate) fn end(&self, speaker: Speaker<'_>) {
-        self.archive.end(self.process(speaker));
+    pub(crate) fn end(&self, log_source: LogSource<'_>) {
+        self.archive.end(self.process(log_source));
     }
 
-    fn with(&self, role: &str, now: Instant, what: impl FnOnce(&mut Allowance)) {
+    fn with(&self, role: &str, now: Instant, what: impl FnOnce(&mut LogRateLimiter)) {
         let mut roles = self.roles.lock().unwrap_or_else(PoisonError::into_inner);
         if !roles.contains_key(role) {
-            roles.insert(role.to_owned(), Allowance::new(self.burst, self.per_second, now));
+            roles.insert(role.to_owned(), LogRateLimiter::new(self.burst, self.per_second, now));
         }
-        if let Some(allowance) = roles.get_mut(role) {
-            what(allowance);
+        if let Some(limiter) = roles.get_mut(role) {
+            what(limiter);
         }
     }
 
-    fn pass(&self, speaker: Speaker<'_>, text: &str) {
-        let Speaker { name: role, incarnation, .. } = speaker;
+    fn emit(&self, log_source: LogSource<'_>, text: &str) {
+        let LogSource { name: role, incarnation, .. } = log_source;
         (self.sink)(&WorkerLog { session: &self.session.0, role, incarnation, text });
-        self.archive.keep(self.process(speaker), text);
+        self.archive.keep(self.process(log_source), text);
     }
 
-    fn process(&self, speaker: Speaker<'_>) -> Process {
-        let Speaker { role, incarnation, .. } = speaker;
+    fn process(&self, log_source: LogSource<'_>) -> Process {
+        let LogSource { role, incarnation, .. } = log_source;
         Process { session: Arc::clone(&self.session), role, incarnation }
     }
 }

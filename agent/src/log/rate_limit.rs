@@ -9,31 +9,31 @@ use std::collections::VecDeque;
 
 use tokio::time::Instant;
 
-/// Newest lines that are kept of what is left out.
-const NEWEST_LINES: usize = 10;
-/// Most of a line that is kept.
-const NEWEST_CHARS: usize = 200;
+/// Number of the most recently dropped lines that are kept.
+const MAX_TAIL_LINES: usize = 10;
+/// Characters that are kept of each such line.
+const MAX_TAIL_CHARS: usize = 200;
 
-/// Sizes in bytes.
+/// A token bucket for log lines. Sizes are in bytes.
 #[derive(Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct LogRateLimiter {
     burst: u64,
     per_second: u64,
     left: u64,
     filled_at: Instant,
-    missing: Missing,
+    dropped: DroppedLines,
 }
 
 #[derive(Debug, Default)]
-struct Missing {
+struct DroppedLines {
     lines: u64,
     bytes: u64,
     newest: VecDeque<String>,
 }
 
-impl Allowance {
+impl LogRateLimiter {
     pub(crate) fn new(burst: u64, per_second: u64, now: Instant) -> Self {
-        Allowance { burst, per_second, left: burst, filled_at: now, missing: Missing::default() }
+        LogRateLimiter { burst, per_second, left: burst, filled_at: now, dropped: DroppedLines::default() }
     }
 
     /// Gives to `out` what goes to the log now that the role says `line`.
@@ -42,19 +42,19 @@ impl Allowance {
         // Its place in the log costs something too, or empty lines would be free.
         let cost = line.len() as u64 + 16;
         // Once something is missing, a tenth must be free again: else every second line would be about the ones missing.
-        let enough = if self.missing.lines > 0 { (self.burst / 10).max(cost) } else { cost };
+        let enough = if self.dropped.lines > 0 { (self.burst / 10).max(cost) } else { cost };
         if self.left < enough {
-            self.missing.add(line);
+            self.dropped.add(line);
             return;
         }
         self.left -= cost;
-        self.tell(&mut out);
+        self.report_dropped(&mut out);
         out(line);
     }
 
-    /// Says what is missing, if anything is.
-    pub(super) fn tell(&mut self, out: &mut impl FnMut(&str)) {
-        let Missing { lines, bytes, newest } = std::mem::take(&mut self.missing);
+    /// Emits a summary of the dropped lines, if there are any.
+    pub(super) fn report_dropped(&mut self, out: &mut impl FnMut(&str)) {
+        let DroppedLines { lines, bytes, newest } = std::mem::take(&mut self.dropped);
         if lines == 0 {
             return;
         }
@@ -75,14 +75,14 @@ impl Allowance {
     }
 }
 
-impl Missing {
+impl DroppedLines {
     fn add(&mut self, line: &str) {
         self.lines += 1;
         self.bytes += line.len() as u64;
-        if self.newest.len() == NEWEST_LINES {
+        if self.newest.len() == MAX_TAIL_LINES {
             self.newest.pop_front();
         }
-        self.newest.push_back(line.chars().take(NEWEST_CHARS).collect());
+        self.newest.push_back(line.chars().take(MAX_TAIL_CHARS).collect());
     }
 }
 
@@ -95,16 +95,16 @@ mod tests {
     #[test]
     fn a_flood_is_cut_counted_and_its_end_is_kept() {
         let start = Instant::now();
-        let mut allowance = Allowance::new(10_000, 1_000, start);
+        let mut limiter = LogRateLimiter::new(10_000, 1_000, start);
         let mut log = Vec::new();
         let flood = 100_000;
         for number in 0..flood {
-            allowance.take(&format!("line {number}"), start, |line| log.push(line.to_owned()));
+            limiter.take(&format!("line {number}"), start, |line| log.push(line.to_owned()));
         }
         let bytes: usize = log.iter().map(String::len).sum();
         assert!(bytes < 13_000, "{bytes}");
         let passed = log.iter().filter(|line| line.starts_with("line")).count() as u64;
-        allowance.tell(&mut |line| log.push(line.to_owned()));
+        limiter.report_dropped(&mut |line| log.push(line.to_owned()));
         assert_eq!(log.last().map(String::as_str), Some("line 99999"));
         assert!(log.iter().any(|line| line.starts_with(&format!("… {} lines", flood - passed))), "{:?}", log.last());
     }
@@ -112,17 +112,17 @@ mod tests {
     #[test]
     fn after_a_pause_everything_is_let_through_again() {
         let start = Instant::now();
-        let mut allowance = Allowance::new(1_000, 1_000, start);
+        let mut limiter = LogRateLimiter::new(1_000, 1_000, start);
         let mut log = Vec::new();
         for _ in 0..100 {
-            allowance.take("a line of the flood", start, |line| log.push(line.to_owned()));
+            limiter.take("a line of the flood", start, |line| log.push(line.to_owned()));
         }
         log.clear();
-        allowance.take("after", start + Duration::from_secs(1), |line| log.push(line.to_owned()));
+        limiter.take("after", start + Duration::from_secs(1), |line| log.push(line.to_owned()));
         assert!(log[0].starts_with("… ") && log[0].contains("were dropped"), "{log:?}");
         assert_eq!(log.last().map(String::as_str), Some("after"));
         log.clear();
-        allowance.take("and on", start + Duration::from_secs(1), |line| log.push(line.to_owned()));
+        limiter.take("and on", start + Duration::from_secs(1), |line| log.push(line.to_owned()));
         assert_eq!(log, ["and on"]);
     }
 }

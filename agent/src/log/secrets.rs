@@ -7,15 +7,15 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use rekindle_session::worker_api::STARTS_VALUE;
+use rekindle_session::worker_api::JSON_VALUE_STARTS;
 use rekindle_statemachine::printable::printable;
 
-/// What stands in the place of a secret.
-const HIDDEN: &str = "***";
-/// Shorter parts of a value may stand anywhere.
-const SHORTEST_PART: usize = 6;
-/// What stands for something else in a URL (RFC 3986, section 2.3).
-const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// Replaces a secret.
+const MASK: &str = "***";
+/// Shorter fragments of a secret are not masked.
+const MIN_FRAGMENT_BYTES: usize = 6;
+/// The characters that are percent-encoded in a URL (RFC 3986, section 2.3).
+const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[derive(Default)]
 pub(super) struct Secrets {
@@ -29,8 +29,8 @@ impl Secrets {
         let whole = values.iter().map(String::as_str).filter(|value| !value.is_empty());
         // A value of several lines, such as a key, is written line by line. Beside the worker API only the beginning is quoted.
         let lines = values.iter().flat_map(|value| value.lines());
-        let beginnings = values.iter().filter_map(|value| value.split(STARTS_VALUE).next());
-        let parts = lines.chain(beginnings).filter(|part| part.trim().len() >= SHORTEST_PART);
+        let beginnings = values.iter().filter_map(|value| value.split(JSON_VALUE_STARTS).next());
+        let parts = lines.chain(beginnings).filter(|part| part.trim().len() >= MIN_FRAGMENT_BYTES);
         let written: BTreeSet<String> = whole.chain(parts).flat_map(spellings).collect();
         let mut written: Vec<String> = written.into_iter().collect();
         written.sort_by_key(|value| Reverse(value.len()));
@@ -41,14 +41,14 @@ impl Secrets {
     pub(super) fn hide(&self, role: &str, line: &str) -> String {
         let mut line = line.to_owned();
         for secret in self.written.get(role).into_iter().flatten() {
-            line = line.replace(secret.as_str(), HIDDEN);
+            line = line.replace(secret.as_str(), MASK);
         }
         for secret in self.written.get(role).into_iter().flatten() {
             if let Some(rest) = rest_after_end_of(secret, &line) {
-                line = format!("{HIDDEN}{}", &line[rest..]);
+                line = format!("{MASK}{}", &line[rest..]);
             }
             if let Some(end) = end_before_beginning_of(secret, &line) {
-                line = format!("{}{HIDDEN}", &line[..end]);
+                line = format!("{}{MASK}", &line[..end]);
             }
         }
         line
@@ -67,19 +67,19 @@ fn spellings(value: &str) -> [String; 4] {
         }
         out
     });
-    [printable(value).into_owned(), json, ascii, utf8_percent_encode(value, ENCODED).to_string()]
+    [printable(value).into_owned(), json, ascii, utf8_percent_encode(value, URL_ENCODED).to_string()]
 }
 
 /// Where a line goes on that begins with the end of a secret, whose beginning is on the line before.
 fn rest_after_end_of(secret: &str, line: &str) -> Option<usize> {
-    let ends = secret.char_indices().map(|(at, _)| &secret[at..]).take_while(|end| end.len() >= SHORTEST_PART);
+    let ends = secret.char_indices().map(|(at, _)| &secret[at..]).take_while(|end| end.len() >= MIN_FRAGMENT_BYTES);
     ends.filter(|end| line.starts_with(end)).map(str::len).next()
 }
 
 /// Where a line ends but for the beginning of a secret, whose end is on the next line.
 fn end_before_beginning_of(secret: &str, line: &str) -> Option<usize> {
     let beginnings = secret.char_indices().rev().map(|(at, _)| &secret[..at]);
-    let mut beginnings = beginnings.take_while(|beginning| beginning.len() >= SHORTEST_PART);
+    let mut beginnings = beginnings.take_while(|beginning| beginning.len() >= MIN_FRAGMENT_BYTES);
     beginnings.find(|beginning| line.ends_with(beginning)).map(|beginning| line.len() - beginning.len())
 }
 

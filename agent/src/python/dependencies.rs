@@ -9,7 +9,7 @@ use super::{Variables, variable};
 
 /// With the value `0`, in the environment of an app or an agent, nothing is installed.
 pub const INSTALL_VARIABLE: &str = "REKINDLE_INSTALL_DEPENDENCIES";
-const FILE_BYTES: u64 = 32 << 20;
+const MAX_FILE_BYTES: u64 = 32 << 20;
 const ARCHIVE_SUFFIXES: [&str; 3] = [".whl", ".tar.gz", ".zip"];
 /// Options of a requirements file whose argument may be a path.
 const PATH_OPTIONS: [&str; 8] = ["--requirement", "--constraint", "--editable", "--find-links", "-r", "-c", "-e", "-f"];
@@ -41,7 +41,8 @@ impl Dependencies {
         if variable(INSTALL_VARIABLE, variables).is_some_and(|value| value == "0") {
             return Ok(None);
         }
-        let read = |name: &str| match rekindle_files::read_text(&directory.join(name), FILE_BYTES, Links::Followed) {
+        let read = |name: &str| match rekindle_files::read_text(&directory.join(name), MAX_FILE_BYTES, Links::Followed)
+        {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             text => text.map(Some).map_err(|error| io::Error::other(format!("cannot read {name}: {error}"))),
         };

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use rekindle_keeper::lookup::Places;
+use rekindle_keeper::lookup::SearchPath;
 use tempfile::NamedTempFile;
 
 use super::dependencies::{Dependencies, Source};
 use super::{Interpreter, Variables, package, variable};
 use crate::cache::Cache;
 
-const TIMEOUT: Duration = Duration::from_secs(60 * 60);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// Lines of an installer's output that are part of its error.
 const TAIL_LINES: usize = 12;
 /// What `rekindle.Client` imports.
@@ -61,7 +61,7 @@ impl Interpreter {
 /// Beside this binary, in `PATH`, or beside the interpreter.
 fn find_uv(python: &Path, variables: &Variables) -> Option<PathBuf> {
     let path = variable("PATH", variables).unwrap_or_default();
-    Places::new(python.parent()?, Some(path.as_ref())).find("uv").ok()
+    SearchPath::new(python.parent()?, Some(path.as_ref())).find("uv").ok()
 }
 
 fn sync(directory: &Path) -> io::Result<()> {
@@ -149,7 +149,7 @@ impl Installer<'_> {
         std::thread::spawn(move || {
             BufReader::new(reader).split(b'\n').map_while(Result::ok).try_for_each(|it| sender.send(it))
         });
-        let (deadline, mut tail) = (Instant::now() + TIMEOUT, Vec::new());
+        let (deadline, mut tail) = (Instant::now() + INSTALL_TIMEOUT, Vec::new());
         for line in std::iter::from_fn(|| lines.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok()) {
             let line = String::from_utf8_lossy(&line).trim_end().to_owned();
             (self.progress)(&line);
@@ -158,7 +158,7 @@ impl Installer<'_> {
         }
         if Instant::now() >= deadline {
             killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL)?;
-            tail.push(format!("it did not finish within {}", humantime::format_duration(TIMEOUT)));
+            tail.push(format!("it did not finish within {}", humantime::format_duration(INSTALL_TIMEOUT)));
         }
         if child.wait()?.success() {
             return Ok(());

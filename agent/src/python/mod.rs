@@ -27,17 +27,17 @@ const METADATA: (&str, &str) = (
     concat!("Metadata-Version: 2.1\nName: rekindle\nVersion: ", env!("CARGO_PKG_VERSION"), "\n"),
 );
 /// Imports nothing that the app's directory could shadow.
-const PROBE: &str = "\
+const PROBE_SCRIPT: &str = "\
 import sys
 sys.path = [entry for entry in sys.path if entry]
 import importlib.util
 spec = importlib.util.find_spec('rekindle')
 base = getattr(sys, '_base_executable', sys.executable)
 print('', base, sys.version_info[0], sys.version_info[1], int(bool(spec and spec.origin)), sep='\\n')";
-const OLDEST: (u32, u32) = (3, 10);
+const MIN_PYTHON_VERSION: (u32, u32) = (3, 10);
 
 /// Registers the files of the `rekindle` package. The binary embeds them, so that an edit of the package recompiles no library.
-pub fn carry(package: Files) {
+pub fn register_package(package: Files) {
     PACKAGE.get_or_init(|| package);
 }
 
@@ -58,7 +58,7 @@ impl Interpreter {
     /// Runs `program` once to find out what it has.
     pub fn probe(program: &Path, variables: &Variables, cache: &Cache) -> io::Result<Self> {
         let name = program.display();
-        let output = Command::new(program).args(["-c", PROBE]).envs(variables).stdin(Stdio::null()).output();
+        let output = Command::new(program).args(["-c", PROBE_SCRIPT]).envs(variables).stdin(Stdio::null()).output();
         let output = output.map_err(|error| io::Error::new(error.kind(), format!("cannot run {name}: {error}")))?;
         let printed = String::from_utf8_lossy(&output.stdout);
         // `sitecustomize` may print before the probe does.
@@ -68,7 +68,7 @@ impl Interpreter {
             return Err(io::Error::other(format!("{name} is not a working Python 3: {}", stderr.trim())));
         };
         let version = (major.parse().unwrap_or_default(), minor.parse().unwrap_or_default());
-        if version < OLDEST {
+        if version < MIN_PYTHON_VERSION {
             return Err(io::Error::other(format!("{name} is Python {major}.{minor}, and apps need 3.10 or later")));
         }
         let package = (has_package != "1").then(|| package(cache)).transpose()?;

@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::store::{Change, KeptRole, Withheld};
-use rekindle_session::{Effect, Lacking, Launch, Report, Session, Source};
+use rekindle_session::store::{Change, PendingSync, StoredRole};
+use rekindle_session::{ArrivingRole, Effect, Launch, Report, Session, Source};
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::Incarnation;
@@ -24,55 +24,55 @@ use rekindle_statemachine::spec::RoleSpec;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::routes::Ways;
+use super::routes::SessionRoutes;
 use super::shutdown::Shutdown;
-use crate::channel::carrier::{Named, Way};
-use crate::channel::handover::{answer as said, answered, fetch, parcel};
-use crate::channel::mac::Seals;
+use crate::channel::carrier::{CarrierHandle, SessionKey};
+use crate::channel::handover::{answer as encode_ack, answered, fetch, parcel};
+use crate::channel::mac::MacKey;
 use crate::inbox::{Control, Input};
 use crate::local_event::LocalEvent;
-use crate::log::{Speaker, Words};
+use crate::log::{LogSource, SessionLogs};
 use crate::session::host::Host;
-use crate::worker::{Standbys, Surroundings, Worker};
+use crate::worker::{Standbys, Worker, WorkerContext};
 
-/// Inputs that are taken at once before effects are carried out.
-const BATCH: usize = 64;
-/// How long the end of killed processes is waited for. A process in uninterruptible sleep dies later.
-const LAST_WAIT: Duration = Duration::from_secs(2);
+/// Maximum number of inputs that are handled before their effects are applied.
+const MAX_INPUT_BATCH: usize = 64;
+/// How long to wait for killed processes to exit. A process in uninterruptible sleep dies later.
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Before a process that could not be started is started again; twice as long each time.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+/// Delay before a failed process start is retried. It doubles each time.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// Whoever comes so late to an appointment was stopped, or had no processor: its workers too, maybe.
 const SUSPEND_THRESHOLD: Duration = Duration::from_secs(1);
 
 pub(crate) struct Actor {
     session: Session,
     host: Arc<Host>,
-    seals: Seals,
+    mac_key: MacKey,
     controls: mpsc::Receiver<Control>,
     inputs: mpsc::Receiver<Input>,
-    surroundings: Surroundings,
+    ctx: WorkerContext,
     workers: HashMap<RoleId, Worker>,
     standbys: Standbys,
     /// Wait for the role's earlier process to be gone.
     launches: HashMap<RoleId, Launch>,
     reports: VecDeque<Report>,
-    ways: HashMap<String, Way>,
+    carrier_handles: HashMap<String, CarrierHandle>,
     /// Answers to other agents that wait for what they promise to be on disk.
-    answers: Withheld<(oneshot::Sender<Vec<v1::Acknowledgement>>, Vec<v1::Acknowledgement>)>,
+    answers: PendingSync<(oneshot::Sender<Vec<v1::Acknowledgement>>, Vec<v1::Acknowledgement>)>,
     /// To be put on disk, and the number of the last one.
     changes: (Vec<Change>, u64),
     /// Under way to the disk: the number of the last change, and who tells.
     writing: Option<(u64, oneshot::Receiver<()>)>,
     /// An order that waits for what its roles have left elsewhere, and those for which that is missing.
-    awaiting: Option<(Order, Vec<Lacking>)>,
+    awaiting: Option<(Order, Vec<ArrivingRole>)>,
     /// Who wants the messages of a role whose process here has not ended yet.
-    handovers: Vec<(RoleId, Incarnation, oneshot::Sender<KeptRole>)>,
-    /// What is told once no process of its role can act any more.
-    farewells: Vec<Report>,
-    /// Processes that are gone, and whose last lines may not have gone to the log yet.
-    silent: Vec<(RoleId, Incarnation)>,
+    handovers: Vec<(RoleId, Incarnation, oneshot::Sender<StoredRole>)>,
+    /// Reports that are sent once no process of their role can act any more.
+    exit_reports: Vec<Report>,
+    /// Processes that have exited, and whose last lines may not have reached the log yet.
+    unflushed_logs: Vec<(RoleId, Incarnation)>,
     /// How many roles may still leave, once they are to.
     leaving: watch::Sender<Option<usize>>,
     over: bool,
@@ -84,47 +84,48 @@ impl Actor {
     pub(crate) fn new(
         session: Session,
         host: Arc<Host>,
-        seals: Seals,
+        mac_key: MacKey,
         controls: mpsc::Receiver<Control>,
         inputs: mpsc::Receiver<Input>,
         mailbox: mpsc::Sender<Input>,
         leaving: watch::Sender<Option<usize>>,
     ) -> Self {
-        let named = session.name();
-        let words = Words::new(named.clone(), Arc::clone(&host.log), host.archive.clone(), &host.setup.limits);
-        let surroundings = Surroundings {
-            session: named.0,
-            generation: named.1,
+        let session_key = session.name();
+        let logs =
+            SessionLogs::new(session_key.clone(), Arc::clone(&host.log), host.archive.clone(), &host.setup.limits);
+        let ctx = WorkerContext {
+            session: session_key.0,
+            generation: session_key.1,
             inputs: mailbox,
-            words: Arc::new(words),
+            logs: Arc::new(logs),
             limits: session.limits().clone(),
             blobs: host.blobs.clone(),
             keeper: host.keeper.clone(),
             records: host.records.clone(),
-            sayings: Arc::clone(&host.sayings),
+            signal_socket: Arc::clone(&host.signal_socket),
             versions: host.versions.clone(),
             tasks: host.workers.clone(),
-            free: CancellationToken::new(),
+            may_start: CancellationToken::new(),
         };
         Actor {
             session,
             host,
-            seals,
+            mac_key,
             controls,
             inputs,
-            surroundings,
+            ctx,
             workers: HashMap::new(),
             standbys: Standbys::default(),
             launches: HashMap::new(),
             reports: VecDeque::new(),
-            ways: HashMap::new(),
-            answers: Withheld::default(),
+            carrier_handles: HashMap::new(),
+            answers: PendingSync::default(),
             changes: (Vec::new(), 0),
             writing: None,
             awaiting: None,
             handovers: Vec::new(),
-            farewells: Vec::new(),
-            silent: Vec::new(),
+            exit_reports: Vec::new(),
+            unflushed_logs: Vec::new(),
             leaving,
             over: false,
             last: Vec::new(),
@@ -132,8 +133,8 @@ impl Actor {
     }
 
     /// To be cancelled once no worker is left of the session that had the name before.
-    pub(crate) fn free(&self) -> CancellationToken {
-        self.surroundings.free.clone()
+    pub(crate) fn may_start(&self) -> CancellationToken {
+        self.ctx.may_start.clone()
     }
 
     /// Runs until the session ends or `stop`; every process of it is gone then. Gives the revision of the last order, and how the
@@ -141,8 +142,8 @@ impl Actor {
     pub(crate) async fn run(mut self, stop: Shutdown) -> (u64, Vec<v1::RoleNow>) {
         let reports = self.host.reports.clone();
         let recalled = tokio::select! {
-            recalled = self.recall() => recalled,
-            () = stop.said() => false,
+            recalled = self.load_stored() => recalled,
+            () = stop.requested() => false,
         };
         if !recalled {
             return (self.session.revision(), Vec::new());
@@ -151,7 +152,7 @@ impl Actor {
             let deadline = self.session.next_deadline();
             tokio::select! {
                 biased;
-                () = stop.said() => break,
+                () = stop.requested() => break,
                 control = self.controls.recv() => match control {
                     Some(control) => self.control(control),
                     None => break,
@@ -169,41 +170,41 @@ impl Actor {
                 () = sleep_until(deadline) => {
                     let now = Instant::now();
                     if deadline.is_some_and(|deadline| now.duration_since(deadline) > SUSPEND_THRESHOLD) {
-                        self.session.excuse(now);
+                        self.session.reset_timeouts(now);
                     }
                     self.session.on_time(now);
                 }
             }
-            self.carry_out();
+            self.apply_effects();
         }
         self.stop(if self.over { Some("the session is over") } else { stop.why() }, &stop).await;
         if self.over
             && let Some(store) = self.host.store.as_ref().filter(|_| self.session.is_durable())
         {
-            store.forget(self.named());
+            store.forget(self.session_key());
         }
         if self.over
             && let Some(blobs) = &self.host.blobs
         {
-            blobs.forget(self.named());
+            blobs.forget(self.session_key());
         }
         (self.session.revision(), self.last)
     }
 
     /// Takes over what an earlier process of this agent had; whether there is a disk that answers, if one is needed.
-    async fn recall(&mut self) -> bool {
+    async fn load_stored(&mut self) -> bool {
         if !self.session.is_durable() {
             return true;
         }
         let Some(store) = &self.host.store else {
-            tracing::error!(session = %self.surroundings.session, "a durable session was assigned to an agent without a data directory");
+            tracing::error!(session = %self.ctx.session, "a durable session was assigned to an agent without a data directory");
             return false;
         };
-        let loaded = store.load(self.named()).await;
-        loaded.map(|kept| self.session.recall(kept)).is_ok()
+        let loaded = store.load(self.session_key()).await;
+        loaded.map(|kept| self.session.load_stored(kept)).is_ok()
     }
 
-    fn named(&self) -> Named {
+    fn session_key(&self) -> SessionKey {
         self.session.name()
     }
 
@@ -220,14 +221,14 @@ impl Actor {
         }
     }
 
-    /// Puts on disk what is to be there, unless something is under way.
-    fn write_down(&mut self) {
+    /// Writes the pending changes to disk, unless a write is in flight.
+    fn flush_changes(&mut self) {
         if self.writing.is_none()
             && !self.changes.0.is_empty()
             && let Some(store) = &self.host.store
         {
             let changes = std::mem::take(&mut self.changes.0);
-            self.writing = Some((self.changes.1, store.keep(self.named(), changes)));
+            self.writing = Some((self.changes.1, store.keep(self.session_key(), changes)));
         }
     }
 
@@ -242,7 +243,9 @@ impl Actor {
                 self.order(*order, now);
             }
             Control::MayLeave { role, incarnation, reply } => self.session.may_leave(role, incarnation, &reply, now),
-            Control::Stepped { role, incarnation, reply } => self.session.stepped(role, incarnation, reply, now),
+            Control::StepReply { role, incarnation, reply } => {
+                self.session.step_answered(role, incarnation, reply, now);
+            }
             Control::OutputAnswered { role, incarnation, number, reply } => {
                 self.session.output_answered(role, incarnation, number, &reply, now);
             }
@@ -259,51 +262,57 @@ impl Actor {
 
     /// Carries an order out, once everything is here that its roles have left elsewhere.
     fn order(&mut self, order: Order, now: Instant) {
-        let lacking = self.session.lacks(&order);
-        if lacking.is_empty() {
-            return self.obey(order, now);
+        let arriving = self.session.arriving_roles(&order);
+        if arriving.is_empty() {
+            return self.apply_order(order, now);
         }
         if self.awaiting.as_ref().is_some_and(|(awaiting, _)| awaiting.revision == order.revision) {
             return;
         }
-        for Lacking { role, incarnation, former, .. } in &lacking {
+        for ArrivingRole { role, incarnation, former, .. } in &arriving {
             let (role, incarnation, address) = (*role, *incarnation, former.address.clone());
             let grace = self.session.grace(role);
-            let asked =
-                fetch(self.host.carriers.approach(), address, self.named(), (role, grace), incarnation, self.seals);
-            let inputs = self.surroundings.inputs.clone();
+            let asked = fetch(
+                self.host.carriers.dialer(),
+                address,
+                self.session_key(),
+                (role, grace),
+                incarnation,
+                self.mac_key,
+            );
+            let inputs = self.ctx.inputs.clone();
             self.host.tasks.spawn(async move {
-                let belongings = tokio::select! {
-                    belongings = asked => belongings,
+                let role_data = tokio::select! {
+                    role_data = asked => role_data,
                     () = inputs.closed() => return,
                 };
                 // The session may have ended meanwhile.
-                drop(inputs.send(Input::Brought { role, incarnation, belongings }).await);
+                drop(inputs.send(Input::HandoverReceived { role, incarnation, role_data }).await);
             });
         }
-        self.awaiting = Some((order, lacking));
+        self.awaiting = Some((order, arriving));
     }
 
-    fn obey(&mut self, order: Order, now: Instant) {
+    fn apply_order(&mut self, order: Order, now: Instant) {
         self.awaiting = None;
-        self.session.obey(order, now);
+        self.session.apply_order(order, now);
         let session = &self.session;
-        self.ways.retain(|address, _| session.involves(address));
+        self.carrier_handles.retain(|address, _| session.involves(address));
     }
 
-    fn brought(&mut self, role: RoleId, incarnation: Incarnation, belongings: Option<KeptRole>, now: Instant) {
-        let Some((_, lacking)) = &mut self.awaiting else { return };
-        let Some(at) = lacking.iter().position(|it| (it.role, it.incarnation) == (role, incarnation)) else { return };
-        let missing = lacking.swap_remove(at);
-        let complete = lacking.is_empty();
-        let Some(belongings) = belongings else {
+    fn on_handover(&mut self, role: RoleId, incarnation: Incarnation, role_data: Option<StoredRole>, now: Instant) {
+        let Some((_, arriving)) = &mut self.awaiting else { return };
+        let Some(at) = arriving.iter().position(|it| (it.role, it.incarnation) == (role, incarnation)) else { return };
+        let missing = arriving.swap_remove(at);
+        let complete = arriving.is_empty();
+        let Some(role_data) = role_data else {
             // Nobody has said that the former process is gone: the order is not carried out.
             self.awaiting = None;
-            return self.session.bereft(missing);
+            return self.session.handover_failed(missing);
         };
-        self.session.bring(role, belongings);
+        self.session.accept_handover(role, role_data);
         if complete && let Some((order, _)) = self.awaiting.take() {
-            self.obey(order, now);
+            self.apply_order(order, now);
         }
     }
 
@@ -311,16 +320,16 @@ impl Actor {
     fn hand_over(&mut self) {
         let workers = &self.workers;
         for (role, next, answer) in self.handovers.extract_if(.., |(role, ..)| !workers.contains_key(role)) {
-            if let Some(belongings) = self.session.part_with(role, next) {
+            if let Some(role_data) = self.session.start_handover(role, next) {
                 // Who asked may have gone; it asks again.
-                let _ = answer.send(belongings);
+                let _ = answer.send(role_data);
             }
         }
     }
 
     fn inputs(&mut self, first: Input) {
         self.input(first);
-        for _ in 1..BATCH {
+        for _ in 1..MAX_INPUT_BATCH {
             match self.inputs.try_recv() {
                 Ok(input) => self.input(input),
                 Err(_) => return,
@@ -332,20 +341,23 @@ impl Actor {
         let now = Instant::now();
         match input {
             Input::Started { role, incarnation, pid, unlimited } => {
-                self.tell(|session, name| LocalEvent::WorkerStarted { session, role: name, incarnation, pid }, role);
+                self.emit_event(
+                    |session, name| LocalEvent::WorkerStarted { session, role: name, incarnation, pid },
+                    role,
+                );
                 if let Some(worker) = self.workers.get_mut(&role).filter(|worker| worker.incarnation() == incarnation) {
-                    worker.runs_as(pid);
+                    worker.set_pid(pid);
                 }
                 self.session.started(role, incarnation, now);
                 self.session.unlimited(role, incarnation, &unlimited);
             }
-            Input::CannotStart { mut launch, obstacle } => {
+            Input::CannotStart { mut launch, spawn_error } => {
                 self.workers.remove(&launch.role);
                 launch.failures += 1;
                 if self.launches.contains_key(&launch.role) {
                     self.launch_waiting(launch.role);
-                } else if self.session.cannot_start(&launch, &obstacle.message, obstacle.lasts) {
-                    launch.delay = (FIRST_PAUSE * 2u32.saturating_pow(launch.failures - 1)).min(LONGEST_PAUSE);
+                } else if self.session.cannot_start(&launch, &spawn_error.message, spawn_error.is_permanent) {
+                    launch.delay = (INITIAL_BACKOFF * 2u32.saturating_pow(launch.failures - 1)).min(MAX_BACKOFF);
                     self.launch(*launch);
                 }
                 self.hand_over();
@@ -374,30 +386,32 @@ impl Actor {
             }
             Input::HandOver { role, next, answer } => {
                 // Its process is stopped if it still runs.
-                if self.session.part_with(role, next).is_some() {
+                if self.session.start_handover(role, next).is_some() {
                     self.handovers.push((role, next, answer));
                     self.hand_over();
                 }
             }
-            Input::Brought { role, incarnation, belongings } => self.brought(role, incarnation, belongings, now),
+            Input::HandoverReceived { role, incarnation, role_data } => {
+                self.on_handover(role, incarnation, role_data, now);
+            }
             Input::Lines { role, incarnation, lines } => self.session.lines(role, incarnation, lines, now),
-            Input::Deaf { role, incarnation } => self.session.deaf(role, incarnation, now),
-            Input::Closed { role, incarnation } => self.session.closed(role, incarnation, now),
+            Input::StdinClosed { role, incarnation } => self.session.stdin_closed(role, incarnation, now),
+            Input::StdoutClosed { role, incarnation } => self.session.closed(role, incarnation, now),
             Input::Written { role, incarnation, lines } => self.session.written(role, incarnation, lines, now),
-            Input::Exited { role, incarnation, exit, last_words } => {
+            Input::Exited { role, incarnation, exit, stderr_tail } => {
                 self.workers.remove(&role);
-                self.silent.push((role, incarnation));
+                self.unflushed_logs.push((role, incarnation));
                 self.launch_waiting(role);
-                self.session.exited(role, incarnation, exit, &last_words, now);
+                self.session.exited(role, incarnation, exit, &stderr_tail, now);
                 self.hand_over();
             }
             Input::Incoming { envelopes, answer } => {
-                let (count, session) = (envelopes.len(), self.named());
+                let (count, session) = (envelopes.len(), self.session_key());
                 let parcels: Vec<_> = envelopes.into_iter().filter_map(parcel).collect();
                 if parcels.len() < count {
                     tracing::error!(session = %session.0, "rejected a message whose payload is not JSON");
                 }
-                let answers = self.session.incoming(parcels, now).into_iter().map(|it| said(&session, it));
+                let answers = self.session.incoming(parcels, now).into_iter().map(|it| encode_ack(&session, it));
                 self.answers.push(self.session.asked(), (answer, answers.collect()));
                 self.answer();
             }
@@ -410,19 +424,20 @@ impl Actor {
         }
     }
 
-    fn carry_out(&mut self) {
-        let mut wire = Ways { open: &mut self.ways, host: &self.host, around: &self.surroundings, seals: self.seals };
+    fn apply_effects(&mut self) {
+        let mut wire =
+            SessionRoutes { open: &mut self.carrier_handles, host: &self.host, ctx: &self.ctx, mac_key: self.mac_key };
         self.session.pump(&mut wire, Instant::now());
         for effect in self.session.take_effects() {
             self.perform(effect);
         }
         self.standbys.retain(|role| self.session.hosts(role));
         let acts = |role: &RoleId| self.workers.get(role).is_some_and(Worker::can_act);
-        self.reports.extend(self.farewells.extract_if(.., |report| !acts(&report.role)));
-        for (role, incarnation) in std::mem::take(&mut self.silent) {
-            self.surroundings.words.end(self.speaker(role, incarnation));
+        self.reports.extend(self.exit_reports.extract_if(.., |report| !acts(&report.role)));
+        for (role, incarnation) in std::mem::take(&mut self.unflushed_logs) {
+            self.ctx.logs.end(self.log_source(role, incarnation));
         }
-        self.write_down();
+        self.flush_changes();
         if let fenced @ 1.. = self.session.take_fenced() {
             self.host.fenced.fetch_add(fenced, Ordering::Relaxed);
         }
@@ -449,7 +464,7 @@ impl Actor {
             }
             Effect::Crash { role, incarnation, events } => {
                 let leader = *self.host.leader.borrow();
-                self.tell(
+                self.emit_event(
                     |session, name| LocalEvent::WorkerCrashedByFault {
                         session,
                         role: name,
@@ -474,28 +489,28 @@ impl Actor {
                 }
             }
             Effect::Save { role, name, source } => self.save(role, name, source),
-            Effect::Tidy { role, tidy } => {
+            Effect::BlobCleanup { role, blob_cleanup } => {
                 if let Some(blobs) = &self.host.blobs {
-                    blobs.tidy(&self.named(), role, tidy);
+                    blobs.blob_cleanup(&self.session_key(), role, blob_cleanup);
                 }
             }
             Effect::Log { role, incarnation, text } => {
-                self.surroundings.words.log(self.speaker(role, incarnation), &text);
+                self.ctx.logs.log(self.log_source(role, incarnation), &text);
             }
             Effect::Warn { role, text } => {
-                tracing::warn!(session = %self.surroundings.session, role = self.session.role_name(role), "{text}");
+                tracing::warn!(session = %self.ctx.session, role = self.session.role_name(role), "{text}");
             }
             Effect::Fault { role, text } => {
-                tracing::error!(session = %self.surroundings.session, role = self.session.role_name(role), "{text}");
+                tracing::error!(session = %self.ctx.session, role = self.session.role_name(role), "{text}");
             }
             Effect::Report(mut report) => {
-                if let AgentReport::ReportFailure { last_words, .. } = &mut report.command {
-                    let name = self.speaker(report.role, report.incarnation).name;
-                    *last_words = self.surroundings.words.without_secrets(name, last_words);
+                if let AgentReport::ReportFailure { stderr_tail, .. } = &mut report.command {
+                    let name = self.log_source(report.role, report.incarnation).name;
+                    *stderr_tail = self.ctx.logs.redact(name, stderr_tail);
                 }
                 self.reports.push_back(*report);
             }
-            Effect::ReportOnceGone(report) => self.farewells.push(*report),
+            Effect::ReportOnceGone(report) => self.exit_reports.push(*report),
             Effect::Keep { changes, last } => {
                 self.changes.0.extend(changes);
                 self.changes.1 = last;
@@ -506,11 +521,11 @@ impl Actor {
 
     fn save(&self, role: RoleId, name: BlobName, source: Source) {
         let Some(blobs) = self.host.blobs.clone() else { return };
-        let (session, limit) = (self.named(), self.session.spec().sizes.checkpoint_bytes);
-        let inputs = self.surroundings.inputs.clone();
+        let (session, limit) = (self.session_key(), self.session.spec().sizes.checkpoint_bytes);
+        let inputs = self.ctx.inputs.clone();
         self.host.tasks.spawn(async move {
             let outcome = tokio::select! {
-                outcome = blobs.save_patiently(&session, role, name, &source, limit) => outcome,
+                outcome = blobs.save_with_retries(&session, role, name, &source, limit) => outcome,
                 () = inputs.closed() => return,
             };
             // The session may have ended meanwhile.
@@ -518,8 +533,8 @@ impl Actor {
         });
     }
 
-    fn speaker(&self, role: RoleId, incarnation: Incarnation) -> Speaker<'_> {
-        Speaker { role, name: self.session.role_name(role), incarnation }
+    fn log_source(&self, role: RoleId, incarnation: Incarnation) -> LogSource<'_> {
+        LogSource { role, name: self.session.role_name(role), incarnation }
     }
 
     fn worker(&self, role: RoleId, incarnation: Incarnation) -> Option<&Worker> {
@@ -535,17 +550,21 @@ impl Actor {
     fn launch(&mut self, launch: Launch) {
         let role = launch.role;
         let count = self.session.spec().roles.get(role.index()).map_or(0, RoleSpec::standby);
-        let standby = self.standbys.take(&launch, count, &self.surroundings);
-        self.workers.insert(role, Worker::start(launch, standby, self.surroundings.clone()));
+        let standby = self.standbys.take(&launch, count, &self.ctx);
+        self.workers.insert(role, Worker::start(launch, standby, self.ctx.clone()));
     }
 
-    fn tell(&self, event: impl FnOnce(rekindle_statemachine::ids::SessionId, String) -> LocalEvent, role: RoleId) {
-        (self.host.hook)(&event(self.surroundings.session.clone(), self.session.role_name(role).to_owned()));
+    fn emit_event(
+        &self,
+        event: impl FnOnce(rekindle_statemachine::ids::SessionId, String) -> LocalEvent,
+        role: RoleId,
+    ) {
+        (self.host.hook)(&event(self.ctx.session.clone(), self.session.role_name(role).to_owned()));
     }
 
     /// Stops every process of the session and waits until they are gone. Whoever is told why has its time to end; the others
     /// are killed. So is everybody as soon as there is a hurry.
-    async fn stop(&mut self, why: Option<&str>, farewell: &Shutdown) {
+    async fn stop(&mut self, why: Option<&str>, shutdown: &Shutdown) {
         self.standbys.retain(|_| false);
         let gone: Vec<CancellationToken> = self.workers.values().map(Worker::gone).collect();
         let grace = self.workers.values().map(Worker::grace).max().filter(|_| why.is_some()).unwrap_or_default();
@@ -555,7 +574,7 @@ impl Actor {
                 None => worker.kill(),
             }
         }
-        farewell.heed();
+        shutdown.acknowledge();
         // Nobody listens any more, and nobody is to wait for that.
         self.inputs.close();
         self.controls.close();
@@ -569,18 +588,18 @@ impl Actor {
             let mut both = std::pin::pin!(async { tokio::join!(all_gone, drained) });
             tokio::select! {
                 _ = &mut both => true,
-                () = tokio::time::sleep(grace + LAST_WAIT) => false,
-                () = farewell.hurried() => {
+                () = tokio::time::sleep(grace + KILL_TIMEOUT) => false,
+                () = shutdown.forced() => {
                     self.workers.values().for_each(Worker::kill);
-                    tokio::time::timeout(LAST_WAIT, both).await.is_ok()
+                    tokio::time::timeout(KILL_TIMEOUT, both).await.is_ok()
                 }
             }
         };
         if !all_gone {
-            tracing::error!(session = %self.surroundings.session, "a killed worker has not exited: it is blocked in the kernel");
+            tracing::error!(session = %self.ctx.session, "a killed worker has not exited: it is blocked in the kernel");
         }
         for (role, worker) in &self.workers {
-            self.surroundings.words.end(self.speaker(*role, worker.incarnation()));
+            self.ctx.logs.end(self.log_source(*role, worker.incarnation()));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 
 use futures::stream::{self, Stream, StreamExt};
-use rekindle_net::log_throttle::Complaints;
+use rekindle_net::log_throttle::LogThrottle;
 use rekindle_proto::v1;
 use rekindle_proto::v1::channels_server::Channels;
 use rekindle_protocol::image::RoleId;
@@ -15,24 +15,24 @@ use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::channel::acks::{PAUSE, gather};
-use crate::channel::carrier::Named;
+use crate::channel::acks::{ACK_DELAY, coalesce};
+use crate::channel::carrier::SessionKey;
 use crate::channel::handover::pack;
-use crate::channel::mac::Seals;
+use crate::channel::mac::MacKey;
 use crate::inbox::Input;
 use crate::session::registry::Sessions;
 
-const BATCH: usize = 128;
+const MAX_BATCH_MESSAGES: usize = 128;
 
-/// Batches of one stream whose answers are awaited. A session may answer only once its messages are on disk; those after
-/// them come into the same sync.
-const UNDER_WAY: usize = 32;
+/// Batches of one stream whose acknowledgements are pending. A session may acknowledge messages only once they are on
+/// disk, and later batches share the same sync.
+const MAX_IN_FLIGHT_BATCHES: usize = 32;
 
 /// Serves [`v1::channels_server::Channels`].
 #[derive(Clone)]
 pub(crate) struct ChannelService {
     sessions: Sessions,
-    complaints: Complaints,
+    log_throttle: LogThrottle,
 }
 
 /// A message that no agent of its session wrote.
@@ -40,12 +40,12 @@ struct Forged;
 
 impl ChannelService {
     pub(crate) fn new(sessions: Sessions) -> Self {
-        ChannelService { sessions, complaints: Complaints::default() }
+        ChannelService { sessions, log_throttle: LogThrottle::default() }
     }
 
     /// Hands a batch over in its order; each channel of it is answered once per run of messages of one session. What comes
     /// after a forged message is not looked at.
-    async fn take(&self, batch: Vec<v1::Envelope>, peer: Option<SocketAddr>) -> (Vec<Answer>, Option<Status>) {
+    async fn take(&self, batch: Vec<v1::Envelope>, peer: Option<SocketAddr>) -> (Vec<PendingAck>, Option<Status>) {
         let mut answers = Vec::new();
         let mut rest = batch.into_iter().peekable();
         while let Some(first) = rest.next() {
@@ -55,7 +55,7 @@ impl ChannelService {
             while let Some(next) = rest.next_if(same) {
                 run.push(next);
             }
-            match self.hand_on(&session, run).await {
+            match self.deliver(&session, run).await {
                 Ok(answer) => answers.push(answer),
                 Err(Forged) => return (answers, Some(self.refuse(&session, peer))),
             }
@@ -63,45 +63,45 @@ impl ChannelService {
         (answers, None)
     }
 
-    fn refuse(&self, (session, _): &Named, peer: Option<SocketAddr>) -> Status {
-        if self.complaints.is_due("message") {
+    fn refuse(&self, (session, _): &SessionKey, peer: Option<SocketAddr>) -> Status {
+        if self.log_throttle.is_due("message") {
             let peer = peer.map_or_else(|| "somebody".to_owned(), |address| address.to_string());
             tracing::warn!(peer, %session, "rejected a message: it is not authenticated with its session's secret");
         }
         Status::unauthenticated(format!("the message is not authenticated with the secret of session `{session}`"))
     }
 
-    async fn hand_on(&self, session: &Named, envelopes: Vec<v1::Envelope>) -> Result<Answer, Forged> {
+    async fn deliver(&self, session: &SessionKey, envelopes: Vec<v1::Envelope>) -> Result<PendingAck, Forged> {
         let channels = envelopes.iter().map(|envelope| (envelope.from, envelope.to)).collect();
         let (answer, answered) = oneshot::channel();
-        let mut seals = None;
+        let mut mac_key = None;
         if let Some((inputs, known)) = self.sessions.find(session) {
-            if !envelopes.iter().all(|envelope| known.hold(envelope)) {
+            if !envelopes.iter().all(|envelope| known.verify(envelope)) {
                 return Err(Forged);
             }
             // A session that has just ended drops it, which answers too.
             drop(inputs.send(Input::Incoming { envelopes, answer }).await);
-            seals = Some(known);
+            mac_key = Some(known);
         }
-        Ok(Answer { session: session.clone(), channels, seals, answered })
+        Ok(PendingAck { session: session.clone(), channels, mac_key, answered })
     }
 }
 
-/// What is to be said to a run of messages.
-struct Answer {
-    session: Named,
+/// The pending acknowledgements for a run of messages.
+struct PendingAck {
+    session: SessionKey,
     channels: BTreeSet<(u32, u32)>,
     /// Of the session, if it is here.
-    seals: Option<Seals>,
+    mac_key: Option<MacKey>,
     answered: oneshot::Receiver<Vec<v1::Acknowledgement>>,
 }
 
-impl Answer {
+impl PendingAck {
     async fn get(self) -> Vec<v1::Acknowledgement> {
-        let Answer { session, channels, seals, answered } = self;
-        if let (Ok(mut answers), Some(seals)) = (answered.await, seals) {
+        let PendingAck { session, channels, mac_key, answered } = self;
+        if let (Ok(mut answers), Some(mac_key)) = (answered.await, mac_key) {
             for answer in &mut answers {
-                seals.set(answer);
+                mac_key.sign(answer);
             }
             return answers;
         }
@@ -126,16 +126,16 @@ impl Channels for ChannelService {
         let request = request.into_inner();
         let session = (SessionId(request.session.clone()), Generation(request.generation));
         let missing = || Status::not_found("this agent has no data of this role");
-        let (inputs, seals) = self.sessions.find(&session).ok_or_else(missing)?;
-        if !seals.hold(&request) {
+        let (inputs, mac_key) = self.sessions.find(&session).ok_or_else(missing)?;
+        if !mac_key.verify(&request) {
             return Err(self.refuse(&session, peer));
         }
         let role = u16::try_from(request.role).map(RoleId).map_err(|_| missing())?;
         let (answer, answered) = oneshot::channel();
         // A session that has just ended drops it, which answers too.
         drop(inputs.send(Input::HandOver { role, next: Incarnation(request.incarnation), answer }).await);
-        let belongings = answered.await.map_err(|_| missing())?;
-        let envelopes: Vec<_> = pack(&session, role, &belongings, seals).into_iter().map(Ok).collect();
+        let role_data = answered.await.map_err(|_| missing())?;
+        let envelopes: Vec<_> = pack(&session, role, &role_data, mac_key).into_iter().map(Ok).collect();
         Ok(Response::new(stream::iter(envelopes)))
     }
 
@@ -144,7 +144,7 @@ impl Channels for ChannelService {
     /// Driven by whoever reads the answers: a peer that does not read them is not read from.
     async fn carry(&self, request: Request<Streaming<v1::Envelope>>) -> Result<Response<Self::CarryStream>, Status> {
         let (service, peer) = (self.clone(), request.remote_addr());
-        let batches = request.into_inner().ready_chunks(BATCH).then(move |batch| {
+        let batches = request.into_inner().ready_chunks(MAX_BATCH_MESSAGES).then(move |batch| {
             let service = service.clone();
             async move {
                 let (mut envelopes, mut broken) = (Vec::new(), None);
@@ -159,12 +159,12 @@ impl Channels for ChannelService {
             }
         });
         let answers = batches.map(|(answers, broken)| async move {
-            let mut said = Vec::new();
+            let mut acks = Vec::new();
             for answer in answers {
-                said.extend(answer.get().await.into_iter().map(Ok));
+                acks.extend(answer.get().await.into_iter().map(Ok));
             }
-            stream::iter(said.into_iter().chain(broken.map(Err)).collect::<Vec<_>>())
+            stream::iter(acks.into_iter().chain(broken.map(Err)).collect::<Vec<_>>())
         });
-        Ok(Response::new(gather(Box::pin(answers.buffered(UNDER_WAY).flatten()), PAUSE)))
+        Ok(Response::new(coalesce(Box::pin(answers.buffered(MAX_IN_FLIGHT_BATCHES).flatten()), ACK_DELAY)))
     }
 }

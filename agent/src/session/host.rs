@@ -17,20 +17,20 @@ use crate::log::archive::Archive;
 use crate::store::writer::Store;
 use crate::worker::Versions;
 use crate::worker::keeper::Keeper;
-use crate::worker::orphans::Records;
+use crate::worker::orphans::WorkerRecords;
 
 /// What all parts of an agent share.
 pub(crate) struct Host {
     pub(crate) setup: Setup,
-    /// The socket at which workers are told what people have them say.
-    pub(crate) sayings: Arc<str>,
+    /// Name of the socket from which the workers of external roles fetch their signals.
+    pub(crate) signal_socket: Arc<str>,
     pub(crate) log: LogSink,
     /// What workers said here.
     pub(crate) archive: Archive,
     pub(crate) hook: EventHook,
     /// Messages that were dropped as they came, because a recovery had undone them.
     pub(crate) fenced: AtomicU64,
-    pub(crate) records: Option<Records>,
+    pub(crate) records: Option<WorkerRecords>,
     pub(crate) carriers: Carriers,
     pub(crate) keeper: Keeper,
     pub(crate) apps: Apps,

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use futures::future::join_all;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::{Report, Session, Wanted};
+use rekindle_session::{ReplyHandling, Report, Session};
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::{Generation, RecoveryNumber, SessionId};
@@ -22,8 +22,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::apps::Apps;
-use crate::channel::carrier::Named;
-use crate::channel::mac::Seals;
+use crate::channel::carrier::SessionKey;
+use crate::channel::mac::MacKey;
 use crate::inbox::{Control, Input};
 use crate::log::archive::Archive;
 use crate::session::actor::Actor;
@@ -31,12 +31,12 @@ use crate::session::host::Host;
 use crate::session::shutdown::Shutdown;
 use crate::store::writer::Store;
 
-const CONTROLS: usize = 64;
-const INPUTS: usize = 256;
+const CONTROL_QUEUE_CAPACITY: usize = 64;
+const INPUT_QUEUE_CAPACITY: usize = 256;
 /// Ended sessions that are remembered, so that a late order is recognised.
 const MAX_ENDED_SESSIONS: usize = 1024;
-/// Ended sessions of which it is remembered what their roles did last.
-const DESCRIBED: usize = 16;
+/// Number of ended sessions whose final role statuses are kept.
+const MAX_FINAL_STATUSES: usize = 16;
 
 /// A handle on all sessions.
 #[derive(Clone)]
@@ -51,9 +51,9 @@ impl std::fmt::Debug for Sessions {
     }
 }
 
-/// All sessions of an agent together.
+/// Totals over all sessions of an agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct AgentStats {
     /// Roles that it runs.
     pub roles: u64,
     /// Of the messages that are kept for them.
@@ -64,9 +64,9 @@ pub struct Figures {
     pub disagreements: u64,
 }
 
-/// What holds for all sessions of this agent.
+/// Flags that apply to all sessions of this agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct AgentMode {
     /// Roles are to leave where they can: the cluster says so.
     pub(crate) draining: bool,
     /// The same, because this agent is to end.
@@ -75,7 +75,7 @@ pub(crate) struct Said {
     pub(crate) suspended: bool,
 }
 
-impl Said {
+impl AgentMode {
     async fn to(self, controls: &mpsc::Sender<Control>) {
         // A session that has just ended needs to know nothing.
         drop(controls.send(Control::Suspend(self.suspended)).await);
@@ -84,7 +84,7 @@ impl Said {
 
     /// The same for a session that has just begun, and has room for it.
     fn begin(self, controls: &mpsc::Sender<Control>) {
-        if self != Said::default() {
+        if self != AgentMode::default() {
             drop(controls.try_send(Control::Suspend(self.suspended)));
             drop(controls.try_send(Control::Drain(self.draining || self.ending)));
         }
@@ -93,13 +93,13 @@ impl Said {
 
 #[derive(Default)]
 struct Table {
-    said: Said,
+    mode: AgentMode,
     running: HashMap<SessionId, Running>,
     /// Sessions that were stopped, and whose processes may not be gone yet.
     stopped: HashMap<SessionId, Stopped>,
-    ended: VecDeque<(Named, u64)>,
+    ended: VecDeque<(SessionKey, u64)>,
     /// How the roles of sessions stood that ended last, for who looks at them.
-    last: VecDeque<(Named, Vec<v1::RoleNow>)>,
+    last: VecDeque<(SessionKey, Vec<v1::RoleNow>)>,
 }
 
 struct Stopped {
@@ -109,7 +109,7 @@ struct Stopped {
 
 struct Running {
     generation: Generation,
-    seals: Seals,
+    mac_key: MacKey,
     controls: mpsc::Sender<Control>,
     inputs: mpsc::Sender<Input>,
     stop: Shutdown,
@@ -124,10 +124,10 @@ impl Sessions {
     }
 
     /// Where inputs of a session go, and what proves that they are meant for it.
-    pub(crate) fn find(&self, (session, generation): &Named) -> Option<(mpsc::Sender<Input>, Seals)> {
+    pub(crate) fn find(&self, (session, generation): &SessionKey) -> Option<(mpsc::Sender<Input>, MacKey)> {
         let table = self.table();
         let running = table.running.get(session).filter(|running| running.generation == *generation)?;
-        Some((running.inputs.clone(), running.seals))
+        Some((running.inputs.clone(), running.mac_key))
     }
 
     /// Hands an order to its session, which begins here with its first `Restore`.
@@ -139,12 +139,12 @@ impl Sessions {
             let mut table = self.table();
             let replaced: Vec<_> = table.running.extract_if(earlier).collect();
             for (session, running) in replaced {
-                running.stop.gently("the session has ended");
+                running.stop.request_graceful("the session has ended");
                 table.retire(session, running);
             }
         }
         let Some(controls) = self.session_for(&order) else {
-            self.look_on_disk(&order);
+            self.handle_from_disk(&order);
             tracing::debug!(session = %order.session, revision = order.revision, "received a directive for an unknown session");
             return;
         };
@@ -152,8 +152,8 @@ impl Sessions {
         drop(controls.send(Control::Order(Box::new(order))).await);
     }
 
-    /// Hands the answer to a report, or what to make of it, to the session that made the report.
-    pub(crate) async fn tell(&self, (session, generation): &Named, control: Control) {
+    /// Passes the reply to a report, or its consequence, to the session that sent the report.
+    pub(crate) async fn send_control(&self, (session, generation): &SessionKey, control: Control) {
         let controls = {
             let table = self.table();
             let running = table.running.get(session).filter(|running| running.generation == *generation);
@@ -176,7 +176,7 @@ impl Sessions {
             std::mem::take(&mut table.stopped)
         };
         for Stopped { stop, .. } in stopped.values() {
-            stop.at_once();
+            stop.force();
         }
         self.apps().clear().await;
         for (session, Stopped { task, .. }) in stopped {
@@ -188,7 +188,7 @@ impl Sessions {
     pub(crate) async fn dismiss(&self, why: &'static str) {
         let running = std::mem::take(&mut self.table().running);
         for running in running.values() {
-            running.stop.gently(why);
+            running.stop.request_graceful(why);
         }
         for (session, running) in running {
             gone(&session, running.task).await;
@@ -205,8 +205,8 @@ impl Sessions {
         answered.await.unwrap_or_default()
     }
 
-    /// Asks every session.
-    pub(crate) async fn figures(&self) -> Figures {
+    /// Queries every session.
+    pub(crate) async fn stats(&self) -> AgentStats {
         let describe = |(session, running): (&SessionId, &Running)| v1::Describe {
             session: session.0.clone(),
             generation: running.generation.0,
@@ -216,14 +216,14 @@ impl Sessions {
         let roles = join_all(questions.into_iter().map(|asked| self.describe(asked))).await.concat();
         let kept_bytes = roles.iter().map(|role| role.kept_bytes).sum();
         let (fenced, disagreements) = (self.host.fenced.load(Ordering::Relaxed), self.host.apps.disagreements());
-        Figures { roles: roles.len() as u64, kept_bytes, fenced, disagreements }
+        AgentStats { roles: roles.len() as u64, kept_bytes, fenced, disagreements }
     }
 
     /// How the roles stood of a session that has ended, if it is remembered.
-    fn last_of(&self, session: &Named, events: u32) -> Vec<v1::RoleNow> {
+    fn last_of(&self, session: &SessionKey, events: u32) -> Vec<v1::RoleNow> {
         let mut roles = {
             let table = self.table();
-            let known = table.last.iter().rev().find(|(named, _)| named == session);
+            let known = table.last.iter().rev().find(|(session_key, _)| session_key == session);
             known.map(|(_, roles)| roles.clone()).unwrap_or_default()
         };
         for role in &mut roles {
@@ -248,34 +248,34 @@ impl Sessions {
     }
 
     /// Some sessions that do not run here, and of which something is kept that workers said: the next ones after `last`.
-    pub(crate) fn ended_logs(&self, last: Option<&Named>, count: usize) -> Vec<Named> {
+    pub(crate) fn ended_logs(&self, last: Option<&SessionKey>, count: usize) -> Vec<SessionKey> {
         let table = self.table();
-        let runs = |(session, generation): &Named| {
+        let runs = |(session, generation): &SessionKey| {
             table.running.get(session).is_some_and(|running| running.generation == *generation)
         };
         self.host.archive.sessions_after(last, count, |session| !runs(session))
     }
 
-    /// Tells every session something, those too that begin later.
-    pub(crate) async fn tell_all(&self, said: Said) {
-        self.apps().set_draining(said.draining || said.ending);
+    /// Sends the mode to every session, including those that start later.
+    pub(crate) async fn set_mode(&self, mode: AgentMode) {
+        self.apps().set_draining(mode.draining || mode.ending);
         let controls: Vec<_> = {
             let mut table = self.table();
-            table.said = said;
+            table.mode = mode;
             table.running.values().map(|running| running.controls.clone()).collect()
         };
         for controls in controls {
-            said.to(&controls).await;
+            mode.to(&controls).await;
         }
     }
 
-    /// What every session was told last.
-    pub(crate) fn said(&self) -> Said {
-        self.table().said
+    /// The mode that was last sent to the sessions.
+    pub(crate) fn mode(&self) -> AgentMode {
+        self.table().mode
     }
 
     /// Waits until no role can leave any more.
-    pub(crate) async fn departed(&self) {
+    pub(crate) async fn wait_drained(&self) {
         self.apps().drained().await;
         loop {
             // A session that has ended has no roles here.
@@ -286,22 +286,23 @@ impl Sessions {
         }
     }
 
-    /// An order for a session that only the disk knows.
-    fn look_on_disk(&self, order: &Order) {
+    /// Handles a directive for a session that exists only on disk.
+    fn handle_from_disk(&self, order: &Order) {
         let Some(store) = &self.host.store else { return };
         let session = (order.session.clone(), order.generation);
         match &order.goal {
-            Goal::Freeze { recovery, roles } => self.tell_positions(store, session, *recovery, roles.clone()),
+            Goal::Freeze { recovery, roles } => self.report_positions(store, session, *recovery, roles.clone()),
             Goal::End => store.forget(session),
             Goal::Restore(_) | Goal::Run => {}
         }
     }
 
-    /// An agent that was killed is asked how far its roles got, before it is told to go on with them: its disk knows.
-    fn tell_positions(
+    /// Reports the positions of roles from the disk. After a crash, the leader asks for them before it tells the agent
+    /// to resume the roles.
+    fn report_positions(
         &self,
         store: &Store,
-        (session, generation): Named,
+        (session, generation): SessionKey,
         recovery: RecoveryNumber,
         roles: Vec<RoleId>,
     ) {
@@ -323,7 +324,7 @@ impl Sessions {
                     recovery,
                     history,
                 };
-                let answer = Wanted::Never;
+                let answer = ReplyHandling::Never;
                 let report = Report { session, generation, role, incarnation, command, since: None, answer };
                 // The link is gone only when the agent ends.
                 drop(reports.send(report).await);
@@ -333,22 +334,22 @@ impl Sessions {
 
     /// Stops every session but these, and forgets all others, what is on disk of them too. Their processes are told to end before
     /// this returns.
-    pub(crate) async fn keep(&self, standing: &HashMap<SessionId, Generation>, settled: bool) {
+    pub(crate) async fn keep(&self, active: &HashMap<SessionId, Generation>, settled: bool) {
         let over: Vec<Shutdown> = {
             let mut table = self.table();
-            table.ended.retain(|((session, _), _)| standing.contains_key(session));
-            let over: Vec<_> = table.running.extract_if(|session, _| !standing.contains_key(session)).collect();
-            let farewells = over.iter().map(|(_, running)| running.stop.clone()).collect();
+            table.ended.retain(|((session, _), _)| active.contains_key(session));
+            let over: Vec<_> = table.running.extract_if(|session, _| !active.contains_key(session)).collect();
+            let shutdowns = over.iter().map(|(_, running)| running.stop.clone()).collect();
             for (session, running) in over {
                 table.stop(session, running);
             }
-            farewells
+            shutdowns
         };
-        for farewell in over {
-            farewell.heeded().await;
+        for shutdown in over {
+            shutdown.acknowledged().await;
         }
         if let Some(store) = self.host.store.as_ref().filter(|_| settled) {
-            store.retain(standing.clone());
+            store.retain(active.clone());
         }
     }
 
@@ -359,42 +360,42 @@ impl Sessions {
             return (running.generation == order.generation).then(|| running.controls.clone());
         }
         let Goal::Restore(restore) = &order.goal else { return None };
-        let ended = |((session, generation), revision): &(Named, u64)| {
+        let ended = |((session, generation), revision): &(SessionKey, u64)| {
             *session == order.session && (*generation, *revision) >= (order.generation, order.revision)
         };
         if table.ended.iter().any(ended) {
             return None;
         }
         let session = Session::new(self.host.setup.clone(), order.session.clone(), order.generation, restore);
-        let (controls, controlled) = mpsc::channel(CONTROLS);
-        let (inputs, input) = mpsc::channel(INPUTS);
+        let (controls, controlled) = mpsc::channel(CONTROL_QUEUE_CAPACITY);
+        let (inputs, input) = mpsc::channel(INPUT_QUEUE_CAPACITY);
         let stop = Shutdown::default();
         let (leave, leaving) = watch::channel(None);
-        let seals = Seals::new(restore.secret);
-        let actor = Actor::new(session, Arc::clone(&self.host), seals, controlled, input, inputs.clone(), leave);
+        let mac_key = MacKey::new(restore.secret);
+        let actor = Actor::new(session, Arc::clone(&self.host), mac_key, controlled, input, inputs.clone(), leave);
         let generation = order.generation;
-        let (sessions, named, stopped) = (self.clone(), (order.session.clone(), generation), stop.clone());
-        let (earlier, free) = (table.stopped.remove(&order.session), actor.free());
+        let (sessions, session_key, stopped) = (self.clone(), (order.session.clone(), generation), stop.clone());
+        let (earlier, may_start) = (table.stopped.remove(&order.session), actor.may_start());
         let task = self.host.tasks.spawn(async move {
-            let _heeded = stopped.heed_when_dropped();
+            let _ack_guard = stopped.acknowledge_on_drop();
             let before = async {
                 if let Some(earlier) = earlier {
-                    earlier.gone(&named.0, stopped.hurried()).await;
+                    earlier.gone(&session_key.0, stopped.forced()).await;
                 }
-                free.cancel();
+                may_start.cancel();
             };
             let ((revision, last), ()) = tokio::join!(actor.run(stopped.clone()), before);
             // A session that was cleared away is out of the table already.
             let mut table = sessions.table();
-            if !stopped.is_said() {
-                table.end(named, revision, last);
+            if !stopped.is_requested() {
+                table.end(session_key, revision, last);
             }
         });
         table.running.insert(
             order.session.clone(),
-            Running { generation, seals, controls: controls.clone(), inputs, stop, leaving, task },
+            Running { generation, mac_key, controls: controls.clone(), inputs, stop, leaving, task },
         );
-        table.said.begin(&controls);
+        table.mode.begin(&controls);
         Some(controls)
     }
 
@@ -412,12 +413,12 @@ async fn gone(session: &SessionId, task: JoinHandle<()>) {
 
 impl Stopped {
     /// Waits until no process of it is left. None has time to end any more once there is a hurry.
-    async fn gone(self, session: &SessionId, hurried: impl Future<Output = ()>) {
+    async fn gone(self, session: &SessionId, forced: impl Future<Output = ()>) {
         let mut gone = pin!(gone(session, self.task));
         tokio::select! {
             () = &mut gone => {}
-            () = hurried => {
-                self.stop.at_once();
+            () = forced => {
+                self.stop.force();
                 gone.await;
             }
         }
@@ -427,7 +428,7 @@ impl Stopped {
 impl Table {
     /// Has every worker of a session killed.
     fn stop(&mut self, session: SessionId, running: Running) {
-        running.stop.at_once();
+        running.stop.force();
         self.retire(session, running);
     }
 
@@ -438,15 +439,15 @@ impl Table {
         self.stopped.insert(session, Stopped { stop, task });
     }
 
-    fn end(&mut self, named: Named, revision: u64, last: Vec<v1::RoleNow>) {
-        if self.running.get(&named.0).is_some_and(|running| running.generation == named.1) {
-            self.running.remove(&named.0);
+    fn end(&mut self, session_key: SessionKey, revision: u64, last: Vec<v1::RoleNow>) {
+        if self.running.get(&session_key.0).is_some_and(|running| running.generation == session_key.1) {
+            self.running.remove(&session_key.0);
         }
-        self.last.push_back((named.clone(), last));
-        if self.last.len() > DESCRIBED {
+        self.last.push_back((session_key.clone(), last));
+        if self.last.len() > MAX_FINAL_STATUSES {
             self.last.pop_front();
         }
-        self.ended.push_back((named, revision));
+        self.ended.push_back((session_key, revision));
         if self.ended.len() > MAX_ENDED_SESSIONS {
             self.ended.pop_front();
         }

@@ -2,37 +2,37 @@
 
 use std::collections::HashMap;
 
-use rekindle_session::{Parcel, Route, Wire};
+use rekindle_session::{Route, RoutedMessage, Wire};
 
-use crate::channel::carrier::Way;
+use crate::channel::carrier::CarrierHandle;
 use crate::channel::handover::envelope;
-use crate::channel::mac::Seals;
+use crate::channel::mac::MacKey;
 use crate::session::host::Host;
-use crate::worker::Surroundings;
+use crate::worker::WorkerContext;
 
-pub(super) struct Ways<'a> {
-    pub(super) open: &'a mut HashMap<String, Way>,
+pub(super) struct SessionRoutes<'a> {
+    pub(super) open: &'a mut HashMap<String, CarrierHandle>,
     pub(super) host: &'a Host,
-    pub(super) around: &'a Surroundings,
-    pub(super) seals: Seals,
+    pub(super) ctx: &'a WorkerContext,
+    pub(super) mac_key: MacKey,
 }
 
-impl Wire for Ways<'_> {
+impl Wire for SessionRoutes<'_> {
     fn route(&mut self, address: &str) -> Option<Route> {
         if address.is_empty() {
             return None;
         }
         if !self.open.contains_key(address) {
-            let session = (self.around.session.clone(), self.around.generation);
-            let way = self.host.carriers.attach(address, &session, self.seals, self.around.inputs.clone());
-            self.open.insert(address.to_owned(), way);
+            let session = (self.ctx.session.clone(), self.ctx.generation);
+            let handle = self.host.carriers.attach(address, &session, self.mac_key, self.ctx.inputs.clone());
+            self.open.insert(address.to_owned(), handle);
         }
         self.open.get(address)?.route()
     }
 
-    fn transmit(&mut self, address: &str, route: Route, parcel: Parcel) -> bool {
-        let session = (self.around.session.clone(), self.around.generation);
+    fn transmit(&mut self, address: &str, route: Route, parcel: RoutedMessage) -> bool {
+        let session = (self.ctx.session.clone(), self.ctx.generation);
         let envelope = envelope(&session, parcel.from, parcel.to, &parcel.message);
-        self.open.get(address).is_some_and(|way| way.transmit(route, envelope))
+        self.open.get(address).is_some_and(|handle| handle.transmit(route, envelope))
     }
 }

@@ -6,52 +6,52 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shutdown {
-    said: CancellationToken,
-    hurried: CancellationToken,
-    heeded: CancellationToken,
+    requested: CancellationToken,
+    forced: CancellationToken,
+    acknowledged: CancellationToken,
     why: Arc<OnceLock<&'static str>>,
 }
 
 impl Shutdown {
-    /// Its workers have time to end, and are told why.
-    pub(crate) fn gently(&self, why: &'static str) {
+    /// Gives the session's workers their grace period, and tells them why.
+    pub(crate) fn request_graceful(&self, why: &'static str) {
         self.why.get_or_init(|| why);
-        self.said.cancel();
+        self.requested.cancel();
     }
 
-    /// Its workers are killed, also those that have been given time to end.
-    pub(crate) fn at_once(&self) {
-        self.said.cancel();
-        self.hurried.cancel();
+    /// Kills the session's workers, including those in their grace period.
+    pub(crate) fn force(&self) {
+        self.requested.cancel();
+        self.forced.cancel();
     }
 
-    /// Completes when nobody has time to end any more.
-    pub(crate) async fn hurried(&self) {
-        self.hurried.cancelled().await;
+    /// Completes when the shutdown is forced.
+    pub(crate) async fn forced(&self) {
+        self.forced.cancelled().await;
     }
 
-    pub(crate) fn is_said(&self) -> bool {
-        self.said.is_cancelled()
+    pub(crate) fn is_requested(&self) -> bool {
+        self.requested.is_cancelled()
     }
 
-    /// Completes when it is said.
-    pub(crate) async fn said(&self) {
-        self.said.cancelled().await;
+    /// Completes when the shutdown is requested.
+    pub(crate) async fn requested(&self) {
+        self.requested.cancelled().await;
     }
 
-    /// Every process of the session is told to end.
-    pub(crate) fn heed(&self) {
-        self.heeded.cancel();
+    /// Records that every process of the session has been told to stop.
+    pub(crate) fn acknowledge(&self) {
+        self.acknowledged.cancel();
     }
 
-    /// The same, at the latest when the guard is dropped.
-    pub(crate) fn heed_when_dropped(&self) -> DropGuard {
-        self.heeded.clone().drop_guard()
+    /// Acknowledges the shutdown when the guard is dropped, at the latest.
+    pub(crate) fn acknowledge_on_drop(&self) -> DropGuard {
+        self.acknowledged.clone().drop_guard()
     }
 
-    /// Completes when every process is told.
-    pub(crate) async fn heeded(&self) {
-        self.heeded.cancelled().await;
+    /// Completes when every process has been told to stop.
+    pub(crate) async fn acknowledged(&self) {
+        self.acknowledged.cancelled().await;
     }
 
     /// Why, if there is time to tell.

@@ -7,23 +7,23 @@ use std::path::Path;
 use rand::random_range;
 use rekindle_files::open_despite_torn_log;
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_session::store::{Change, Kept, events};
-use rekindle_statemachine::agents::{OnDisk, Reached};
+use rekindle_session::store::{Change, StoredSession, events};
+use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::ids::StoreId;
 use rocksdb::{
     DB, DBRecoveryMode, Direction as Order, ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
 };
 
 use super::floors::Floors;
-use super::keys::{self, Head, IDENTITY, Subject};
-use crate::channel::carrier::Named;
+use super::keys::{self, Head, IDENTITY_KEY, RecordKind};
+use crate::channel::carrier::SessionKey;
 
-/// What is written since the last table file. Little of it is read again, and most is deleted before long.
-const WRITE_BUFFER: usize = 32 << 20;
-const WRITE_AHEAD_LOG: u64 = 128 << 20;
-/// It keeps this many of the logs that it writes for people.
-const INFO_LOGS: usize = 4;
-const INFO_LOG_SIZE: usize = 1 << 20;
+/// Size of the memtable. Little of its data is read again, and most is soon deleted.
+const WRITE_BUFFER_BYTES: usize = 32 << 20;
+const MAX_WAL_BYTES: u64 = 128 << 20;
+/// Number of diagnostic log files that the database keeps.
+const MAX_INFO_LOGS: usize = 4;
+const MAX_INFO_LOG_BYTES: usize = 1 << 20;
 /// Every read sorts the range tombstones in the write buffer. Each recovery and each finished session adds some.
 const FLUSH_AT_TOMBSTONES: &str = "memtable_max_range_deletions=512";
 /// Longer runs of records are deleted with one range tombstone.
@@ -53,20 +53,20 @@ impl Disk {
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_paranoid_checks(true);
-        options.set_max_total_wal_size(WRITE_AHEAD_LOG);
-        options.set_write_buffer_size(WRITE_BUFFER);
-        options.set_keep_log_file_num(INFO_LOGS);
-        options.set_max_log_file_size(INFO_LOG_SIZE);
+        options.set_max_total_wal_size(MAX_WAL_BYTES);
+        options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+        options.set_keep_log_file_num(MAX_INFO_LOGS);
+        options.set_max_log_file_size(MAX_INFO_LOG_BYTES);
         let is_corruption = |error: &rocksdb::Error| error.kind() == ErrorKind::Corruption;
         let db = open_despite_torn_log(folder, || DB::open(&options, folder), is_corruption)
             .map_err(|error| error.to_string())?;
-        let known = db.get(IDENTITY).map_err(|error| error.to_string())?;
+        let known = db.get(IDENTITY_KEY).map_err(|error| error.to_string())?;
         let id = if let Some(bytes) = known {
             keys::decode(&bytes).ok_or("its identity cannot be read")?
         } else {
             let id = new_id();
             let mut batch = WriteBatch::default();
-            batch.put(IDENTITY, keys::encode(&id));
+            batch.put(IDENTITY_KEY, keys::encode(&id));
             write(&db, batch)?;
             id
         };
@@ -83,22 +83,22 @@ impl Disk {
         let id = new_id();
         let mut batch = WriteBatch::default();
         // The identity is before every session.
-        batch.delete_range(vec![1], keys::END.to_vec());
-        batch.put(IDENTITY, keys::encode(&id));
+        batch.delete_range(vec![1], keys::END_KEY.to_vec());
+        batch.put(IDENTITY_KEY, keys::encode(&id));
         write(&self.db, batch)?;
         self.id = id;
         Ok(id)
     }
 
     /// How far every role got.
-    pub(crate) fn reached(&self) -> Result<OnDisk, String> {
-        let mut found = OnDisk::new();
+    pub(crate) fn reached(&self) -> Result<DiskProgress, String> {
+        let mut found = DiskProgress::new();
         for session in self.sessions()? {
-            let end = keys::after(keys::of_session(&session));
-            let mut from = keys::of_session(&session);
+            let end = keys::after(keys::session_prefix(&session));
+            let mut from = keys::session_prefix(&session);
             while let Some((key, _)) = self.first(&from, Order::Forward)?.filter(|(key, _)| **key < *end) {
-                let role = keys::parse(&key[keys::of_session(&session).len()..]).ok_or("a key cannot be read")?.0;
-                from = keys::after(keys::of_role(&session, role));
+                let role = keys::parse(&key[keys::session_prefix(&session).len()..]).ok_or("a key cannot be read")?.0;
+                from = keys::after(keys::role_prefix(&session, role));
                 if let Some(reached) = self.reached_by(&session, role)? {
                     found.insert((session.0.clone(), session.1, role), reached);
                 }
@@ -108,15 +108,15 @@ impl Disk {
     }
 
     /// `None` if only messages are kept of the role.
-    fn reached_by(&self, session: &Named, role: RoleId) -> Result<Option<Reached>, String> {
-        let head = self.db.get(keys::key(session, role, Subject::Head, 0)).map_err(|error| error.to_string())?;
+    fn reached_by(&self, session: &SessionKey, role: RoleId) -> Result<Option<RoleProgress>, String> {
+        let head = self.db.get(keys::key(session, role, RecordKind::Head, 0)).map_err(|error| error.to_string())?;
         let Some(head) = head else { return Ok(None) };
         let Head { incarnation, base } = keys::decode(&head).ok_or("a record of a role cannot be read")?;
-        let (first, last) = [0, u64::MAX].map(|index| keys::key(session, role, Subject::Event, index)).into();
+        let (first, last) = [0, u64::MAX].map(|index| keys::key(session, role, RecordKind::Event, index)).into();
         let event = self.first(&last, Order::Reverse)?.filter(|(key, _)| **key >= *first);
-        let event = event.and_then(|(key, _)| keys::parse(&key[keys::of_session(session).len()..]));
+        let event = event.and_then(|(key, _)| keys::parse(&key[keys::session_prefix(session).len()..]));
         let position = event.map_or(0, |(_, _, index)| index + 1).max(base.position);
-        Ok(Some(Reached { incarnation, position }))
+        Ok(Some(RoleProgress { incarnation, position }))
     }
 
     /// The record at this key, or the next one in this direction.
@@ -135,11 +135,11 @@ impl Disk {
     }
 
     /// All that is kept of a session.
-    pub(crate) fn load(&self, session: &Named) -> Result<Kept, String> {
-        let prefix = keys::of_session(session);
+    pub(crate) fn load(&self, session: &SessionKey) -> Result<StoredSession, String> {
+        let prefix = keys::session_prefix(session);
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(keys::after(prefix.clone()));
-        let mut kept = Kept::default();
+        let mut kept = StoredSession::default();
         for record in self.db.iterator_opt(IteratorMode::From(&prefix, Order::Forward), options) {
             let (key, value) = record.map_err(|error| error.to_string())?;
             read(&mut kept, &key[prefix.len()..], &value)
@@ -149,7 +149,7 @@ impl Disk {
     }
 
     /// The sessions of which anything is kept.
-    pub(crate) fn sessions(&self) -> Result<Vec<Named>, String> {
+    pub(crate) fn sessions(&self) -> Result<Vec<SessionKey>, String> {
         let mut found = Vec::new();
         let mut from = vec![1];
         loop {
@@ -157,7 +157,7 @@ impl Disk {
             let Some(record) = records.next() else { return Ok(found) };
             let (key, _) = record.map_err(|error| error.to_string())?;
             let session = keys::session_of(&key).ok_or("a key cannot be read")?;
-            from = keys::after(keys::of_session(&session));
+            from = keys::after(keys::session_prefix(&session));
             found.push(session);
         }
     }
@@ -174,15 +174,15 @@ fn write(db: &DB, batch: WriteBatch) -> Result<(), String> {
     db.write_opt(batch, &options).map_err(|error| error.to_string())
 }
 
-fn read(kept: &mut Kept, rest: &[u8], value: &[u8]) -> Option<()> {
+fn read(kept: &mut StoredSession, rest: &[u8], value: &[u8]) -> Option<()> {
     let (role, subject, index) = keys::parse(rest)?;
     let role = kept.roles.entry(role).or_default();
     match subject {
-        Subject::Head => Head { incarnation: role.incarnation, base: role.base } = keys::decode(value)?,
-        Subject::Event => {
+        RecordKind::Head => Head { incarnation: role.incarnation, base: role.base } = keys::decode(value)?,
+        RecordKind::Event => {
             role.events.insert(index, keys::decode(value)?);
         }
-        Subject::Message(direction, peer) => {
+        RecordKind::Message(direction, peer) => {
             let message = keys::decode_message(index, value)?;
             role.messages.entry((direction, peer)).or_default().insert(index, message.into());
         }
@@ -202,60 +202,60 @@ impl Batch {
     }
 
     /// Nothing of the session is needed any more.
-    pub(crate) fn forget(&mut self, session: &Named) {
-        self.delete_all(&keys::of_session(session));
+    pub(crate) fn forget(&mut self, session: &SessionKey) {
+        self.delete_all(&keys::session_prefix(session));
     }
 
     /// Adds a change.
-    pub(crate) fn add(&mut self, session: &Named, change: &Change) {
+    pub(crate) fn add(&mut self, session: &SessionKey, change: &Change) {
         match change {
             Change::Begin { role, incarnation, history } => {
                 self.head(session, *role, &Head { incarnation: *incarnation, base: history.base.clone() });
-                self.delete(session, *role, Subject::Event, 0..=u64::MAX);
+                self.delete(session, *role, RecordKind::Event, 0..=u64::MAX);
                 for (position, event) in events(history) {
-                    self.put(session, *role, Subject::Event, position, &keys::encode_event(event));
+                    self.put(session, *role, RecordKind::Event, position, &keys::encode_event(event));
                 }
             }
             Change::Event { role, position, event } => {
-                self.put(session, *role, Subject::Event, *position, &keys::encode_event(*event));
+                self.put(session, *role, RecordKind::Event, *position, &keys::encode_event(*event));
             }
             Change::Message { role, peer, direction, message } => {
                 self.put(
                     session,
                     *role,
-                    Subject::Message(*direction, *peer),
+                    RecordKind::Message(*direction, *peer),
                     message.index,
                     &keys::encode_message(message),
                 );
             }
             Change::Undo { role, peer, direction, last } => {
-                self.delete(session, *role, Subject::Message(*direction, *peer), last + 1..=u64::MAX);
+                self.delete(session, *role, RecordKind::Message(*direction, *peer), last + 1..=u64::MAX);
             }
             Change::Forget { role, incarnation, base } => {
                 self.head(session, *role, &Head { incarnation: *incarnation, base: base.clone() });
                 if let Some(last) = base.position.checked_sub(1) {
-                    self.delete_up_to(session, *role, Subject::Event, last);
+                    self.delete_up_to(session, *role, RecordKind::Event, last);
                 }
                 for (counts, direction) in [(&base.sent, Direction::Send), (&base.received, Direction::Receive)] {
                     for (peer, last) in counts.iter() {
-                        self.delete_up_to(session, *role, Subject::Message(direction, peer), last);
+                        self.delete_up_to(session, *role, RecordKind::Message(direction, peer), last);
                     }
                 }
             }
-            Change::Leave { role } => self.delete_all(&keys::of_role(session, *role)),
+            Change::Leave { role } => self.delete_all(&keys::role_prefix(session, *role)),
         }
     }
 
-    fn head(&mut self, session: &Named, role: RoleId, head: &Head) {
-        self.writes.put(keys::key(session, role, Subject::Head, 0), keys::encode(head));
+    fn head(&mut self, session: &SessionKey, role: RoleId, head: &Head) {
+        self.writes.put(keys::key(session, role, RecordKind::Head, 0), keys::encode(head));
     }
 
-    fn put(&mut self, session: &Named, role: RoleId, subject: Subject, index: u64, value: &[u8]) {
+    fn put(&mut self, session: &SessionKey, role: RoleId, subject: RecordKind, index: u64, value: &[u8]) {
         self.floors.written(&keys::key(session, role, subject, 0), index);
         self.writes.put(keys::key(session, role, subject, index), value);
     }
 
-    fn delete_up_to(&mut self, session: &Named, role: RoleId, subject: Subject, last: u64) {
+    fn delete_up_to(&mut self, session: &SessionKey, role: RoleId, subject: RecordKind, last: u64) {
         let indices = self.floors.raise(keys::key(session, role, subject, 0), last);
         if last.saturating_sub(*indices.start()) < MAX_SINGLE_DELETES {
             indices.for_each(|index| self.writes.delete(keys::key(session, role, subject, index)));
@@ -270,7 +270,13 @@ impl Batch {
         self.writes.delete_range(prefix, &end);
     }
 
-    fn delete(&mut self, session: &Named, role: RoleId, subject: Subject, indices: std::ops::RangeInclusive<u64>) {
+    fn delete(
+        &mut self,
+        session: &SessionKey,
+        role: RoleId,
+        subject: RecordKind,
+        indices: std::ops::RangeInclusive<u64>,
+    ) {
         let key = |index: &u64| keys::key(session, role, subject, *index);
         self.writes.delete_range(key(indices.start()), keys::after(key(indices.end())));
     }

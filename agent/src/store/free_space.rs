@@ -7,55 +7,55 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rekindle_files::{Volume, volume};
 
-/// What is left to the database for its own work: a sixteenth of the disk, and no more than this.
-const MOST_LEFT: u64 = 128 << 20;
+/// A sixteenth of the disk, up to this size, is reserved for the database's own work.
+const MAX_RESERVE_BYTES: u64 = 128 << 20;
 
-type Look = Box<dyn Fn() -> io::Result<Volume> + Send>;
+type VolumeProbe = Box<dyn Fn() -> io::Result<Volume> + Send>;
 
 /// How much room there is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Space {
     Enough,
-    /// Only for the database's own work.
-    Short,
+    /// Only the reserve for the database's own work is left.
+    Low,
     /// Somebody else has taken that, too.
     Exhausted,
 }
 
-pub(crate) struct Room {
-    look: Look,
-    /// What the last look has found.
-    pub(super) short: Arc<AtomicBool>,
+pub(crate) struct SpaceMonitor {
+    probe: VolumeProbe,
+    /// The result of the last probe.
+    pub(super) is_low: Arc<AtomicBool>,
 }
 
-impl Room {
-    /// On the file system that a folder is on.
-    pub(crate) fn beside(folder: PathBuf) -> Self {
-        Room::by(Box::new(move || volume(&folder)))
+impl SpaceMonitor {
+    /// Monitors the file system that contains the directory.
+    pub(crate) fn for_directory(folder: PathBuf) -> Self {
+        SpaceMonitor::with_probe(Box::new(move || volume(&folder)))
     }
 
-    pub(super) fn by(look: Look) -> Self {
-        Room { look, short: Arc::default() }
+    pub(super) fn with_probe(probe: VolumeProbe) -> Self {
+        SpaceMonitor { probe, is_low: Arc::default() }
     }
 
-    /// An error if the folder is gone: what is written then is on no disk.
-    pub(super) fn look(&self) -> Result<Space, String> {
-        let Volume { total, free } = (self.look)().map_err(|error| format!("the message directory: {error}"))?;
-        let (left, was) = ((total / 16).min(MOST_LEFT), self.short.load(Ordering::Relaxed));
+    /// Measures the free space. Fails if the directory is gone, because later writes would reach no disk.
+    pub(super) fn probe(&self) -> Result<Space, String> {
+        let Volume { total, free } = (self.probe)().map_err(|error| format!("the message directory: {error}"))?;
+        let (left, was) = ((total / 16).min(MAX_RESERVE_BYTES), self.is_low.load(Ordering::Relaxed));
         // A quarter more, so that it does not go to and fro.
         let needed = left + left / 4;
-        let short = free < if was { needed } else { left };
-        match (was, short) {
+        let is_low = free < if was { needed } else { left };
+        match (was, is_low) {
             (false, true) => {
                 tracing::warn!(free, needed, "the disk is nearly full: durable sessions wait for free space");
             }
             (true, false) => tracing::warn!(free, "the disk has free space again"),
             (false, false) | (true, true) => {}
         }
-        self.short.store(short, Ordering::Relaxed);
-        Ok(match short {
+        self.is_low.store(is_low, Ordering::Relaxed);
+        Ok(match is_low {
             false => Space::Enough,
-            true if free >= left / 4 => Space::Short,
+            true if free >= left / 4 => Space::Low,
             true => Space::Exhausted,
         })
     }

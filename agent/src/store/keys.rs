@@ -11,17 +11,17 @@ use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::channel::carrier::Named;
+use crate::channel::carrier::SessionKey;
 
-/// Where the identity is.
-pub(super) const IDENTITY: &[u8] = &[0];
+/// The key of the store's identity.
+pub(super) const IDENTITY_KEY: &[u8] = &[0];
 
 /// After the keys of every session: no name is that long.
-pub(super) const END: &[u8] = &[u8::MAX; 2];
+pub(super) const END_KEY: &[u8] = &[u8::MAX; 2];
 
-/// What a record of a role is about.
+/// The kind of a role's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Subject {
+pub(super) enum RecordKind {
     /// Its process, and where its known events begin.
     Head,
     /// The event after `index` others.
@@ -30,14 +30,14 @@ pub(super) enum Subject {
     Message(Direction, RoleId),
 }
 
-/// What stands under [`Subject::Head`].
+/// What stands under [`RecordKind::Head`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Head {
     pub(super) incarnation: Incarnation,
     pub(super) base: Base,
 }
 
-/// What stands under [`Subject::Message`].
+/// What stands under [`RecordKind::Message`].
 #[derive(Debug, Serialize, Deserialize)]
 struct Record<'a> {
     incarnation: Incarnation,
@@ -46,8 +46,8 @@ struct Record<'a> {
     payload: &'a str,
 }
 
-/// What all keys of a session begin with.
-pub(super) fn of_session((session, generation): &Named) -> Vec<u8> {
+/// The common prefix of a session's keys.
+pub(super) fn session_prefix((session, generation): &SessionKey) -> Vec<u8> {
     let mut key = Vec::with_capacity(session.0.len() + 23);
     // The cluster allows 64 bytes.
     key.push(u8::try_from(session.0.len()).unwrap_or(u8::MAX));
@@ -56,21 +56,21 @@ pub(super) fn of_session((session, generation): &Named) -> Vec<u8> {
     key
 }
 
-/// What all keys of a role begin with.
-pub(super) fn of_role(session: &Named, role: RoleId) -> Vec<u8> {
-    let mut key = of_session(session);
+/// The common prefix of a role's keys.
+pub(super) fn role_prefix(session: &SessionKey, role: RoleId) -> Vec<u8> {
+    let mut key = session_prefix(session);
     key.extend(role.0.to_be_bytes());
     key
 }
 
 /// One key.
-pub(super) fn key(session: &Named, role: RoleId, subject: Subject, index: u64) -> Vec<u8> {
-    let mut key = of_role(session, role);
+pub(super) fn key(session: &SessionKey, role: RoleId, subject: RecordKind, index: u64) -> Vec<u8> {
+    let mut key = role_prefix(session, role);
     let (kind, peer) = match subject {
-        Subject::Head => (0, RoleId(0)),
-        Subject::Event => (1, RoleId(0)),
-        Subject::Message(Direction::Receive, peer) => (2, peer),
-        Subject::Message(Direction::Send, peer) => (3, peer),
+        RecordKind::Head => (0, RoleId(0)),
+        RecordKind::Event => (1, RoleId(0)),
+        RecordKind::Message(Direction::Receive, peer) => (2, peer),
+        RecordKind::Message(Direction::Send, peer) => (3, peer),
     };
     key.push(kind);
     key.extend(peer.0.to_be_bytes());
@@ -90,7 +90,7 @@ pub(super) fn after(mut prefix: Vec<u8>) -> Vec<u8> {
 }
 
 /// The session that a key is about.
-pub(super) fn session_of(key: &[u8]) -> Option<Named> {
+pub(super) fn session_of(key: &[u8]) -> Option<SessionKey> {
     let (length, rest) = key.split_first()?;
     let (name, rest) = rest.split_at_checked(usize::from(*length))?;
     let generation = u64::from_be_bytes(*rest.first_chunk()?);
@@ -98,17 +98,17 @@ pub(super) fn session_of(key: &[u8]) -> Option<Named> {
 }
 
 /// Role, subject and index of a key, after the part that names its session.
-pub(super) fn parse(rest: &[u8]) -> Option<(RoleId, Subject, u64)> {
+pub(super) fn parse(rest: &[u8]) -> Option<(RoleId, RecordKind, u64)> {
     let (role, rest) = rest.split_first_chunk()?;
     let (kind, rest) = rest.split_first()?;
     let (peer, rest) = rest.split_first_chunk()?;
     let (index, []) = rest.split_first_chunk()? else { return None };
     let peer = RoleId(u16::from_be_bytes(*peer));
     let subject = match kind {
-        0 => Subject::Head,
-        1 => Subject::Event,
-        2 => Subject::Message(Direction::Receive, peer),
-        3 => Subject::Message(Direction::Send, peer),
+        0 => RecordKind::Head,
+        1 => RecordKind::Event,
+        2 => RecordKind::Message(Direction::Receive, peer),
+        3 => RecordKind::Message(Direction::Send, peer),
         _ => return None,
     };
     Some((RoleId(u16::from_be_bytes(*role)), subject, u64::from_be_bytes(*index)))

@@ -11,16 +11,16 @@ use proptest::prelude::*;
 use rekindle_protocol::history::{Base, History};
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_session::Message;
-use rekindle_session::store::{Change, Kept};
-use rekindle_statemachine::agents::{OnDisk, Reached};
+use rekindle_session::store::{Change, StoredSession};
+use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId, StoreId};
 use serde_json::value::RawValue;
 
 use super::disk::{Batch, Disk};
-use super::free_space::Room;
-use super::keys::{self, Head, Subject};
+use super::free_space::SpaceMonitor;
+use super::keys::{self, Head, RecordKind};
 use super::writer::Store;
-use crate::channel::carrier::Named;
+use crate::channel::carrier::SessionKey;
 
 #[path = "../../../proto/src/payload/tests/recorded.rs"]
 mod recorded;
@@ -33,10 +33,10 @@ fn what_earlier_releases_wrote_is_read() {
     let key_of = |subject, index| keys::key(&session, RoleId(1), subject, index);
     let value = |bytes: &[u8], key: &[u8]| bytes.strip_suffix(key).map(<[u8]>::to_vec);
     let event = (7, Some(9));
-    recorded::check("event", &event, &record(Subject::Event, 300, keys::encode_event(event)), |bytes| {
-        keys::decode(&value(bytes, &key_of(Subject::Event, 300))?)
+    recorded::check("event", &event, &record(RecordKind::Event, 300, keys::encode_event(event)), |bytes| {
+        keys::decode(&value(bytes, &key_of(RecordKind::Event, 300))?)
     });
-    let subject = Subject::Message(Direction::Send, RoleId(2));
+    let subject = RecordKind::Message(Direction::Send, RoleId(2));
     let sent = message(3, 5);
     let (label, payload) = (sent.label.clone(), sent.payload.get().to_owned());
     let parts = (sent.incarnation, sent.border, label, payload);
@@ -47,17 +47,17 @@ fn what_earlier_releases_wrote_is_read() {
     let counts = || [(RoleId(2), 4)].into_iter().collect();
     let base = Base { position: 4, state: None, sent: counts(), received: counts(), border: 1 };
     let head = Head { incarnation: Incarnation(3), base: base.clone() };
-    recorded::check("head", &(head.incarnation, base), &record(Subject::Head, 0, keys::encode(&head)), |bytes| {
-        let Head { incarnation, base } = keys::decode(&value(bytes, &key_of(Subject::Head, 0))?)?;
+    recorded::check("head", &(head.incarnation, base), &record(RecordKind::Head, 0, keys::encode(&head)), |bytes| {
+        let Head { incarnation, base } = keys::decode(&value(bytes, &key_of(RecordKind::Head, 0))?)?;
         Some((incarnation, base))
     });
     let id = StoreId(1 << 40);
-    recorded::check("identity", &id, &[keys::encode(&id), keys::IDENTITY.to_vec()].concat(), |bytes| {
-        keys::decode(&value(bytes, keys::IDENTITY)?)
+    recorded::check("identity", &id, &[keys::encode(&id), keys::IDENTITY_KEY.to_vec()].concat(), |bytes| {
+        keys::decode(&value(bytes, keys::IDENTITY_KEY)?)
     });
 }
 
-fn session(name: &str, generation: u64) -> Named {
+fn session(name: &str, generation: u64) -> SessionKey {
     (SessionId(name.to_owned()), Generation(generation))
 }
 
@@ -100,7 +100,7 @@ fn change() -> impl Strategy<Value = Change> {
 }
 
 /// As text; channels without messages are none.
-fn shown(mut kept: Kept) -> String {
+fn shown(mut kept: StoredSession) -> String {
     for role in kept.roles.values_mut() {
         role.messages.retain(|_, messages| !messages.is_empty());
     }
@@ -110,7 +110,7 @@ fn shown(mut kept: Kept) -> String {
     format!("{kept:#?}")
 }
 
-fn write(disk: &Disk, session: &Named, changes: &[Change]) {
+fn write(disk: &Disk, session: &SessionKey, changes: &[Change]) {
     let mut batch = Batch::default();
     for change in changes {
         batch.add(session, change);
@@ -125,7 +125,7 @@ proptest! {
     fn the_disk_has_what_the_changes_say(batches in prop::collection::vec(prop::collection::vec(change(), 1..12), 1..12)) {
         let folder = tempfile::tempdir().expect("a folder");
         let (one, other) = (session("s", 7), session("s", 8));
-        let mut kept = Kept::default();
+        let mut kept = StoredSession::default();
         let disk = Disk::open(folder.path()).expect("a new store");
         write(&disk, &other, &batches[0]);
         let mut reused = Batch::default();
@@ -144,17 +144,17 @@ proptest! {
         let mut batch = Batch::default();
         batch.forget(&one);
         disk.write(&mut batch).expect("written");
-        prop_assert_eq!(shown(disk.load(&one).expect("readable")), shown(Kept::default()));
+        prop_assert_eq!(shown(disk.load(&one).expect("readable")), shown(StoredSession::default()));
         prop_assert!(!disk.sessions().expect("readable").contains(&one));
     }
 }
 
 /// What the cluster is told of a disk: how far each role got.
-fn reached(kept: &Kept, session: &Named) -> OnDisk {
+fn reached(kept: &StoredSession, session: &SessionKey) -> DiskProgress {
     let roles = kept.roles.iter().filter(|(_, role)| role.incarnation.0 > 0);
     let reached = roles.map(|(id, role)| {
         let position = role.history().position();
-        ((session.0.clone(), session.1, *id), Reached { incarnation: role.incarnation, position })
+        ((session.0.clone(), session.1, *id), RoleProgress { incarnation: role.incarnation, position })
     });
     reached.collect()
 }
@@ -170,7 +170,7 @@ fn the_disk_says_how_far_roles_got_and_begins_anew_as_another_one() {
         history: History { steps: steps.to_vec(), ..History::default() },
     };
     let event = |position| Change::Event { role: RoleId(1), position, event: (0, None) };
-    let (mut first, mut second) = (Kept::default(), Kept::default());
+    let (mut first, mut second) = (StoredSession::default(), StoredSession::default());
     for change in [begin(0, 3, &[0, 1]), begin(1, 1, &[]), event(0), event(1), event(2)] {
         first.apply(&change);
         write(&disk, &one, &[change]);
@@ -188,11 +188,11 @@ fn the_disk_says_how_far_roles_got_and_begins_anew_as_another_one() {
     let disk = Disk::open(folder.path()).expect("the same store");
     assert_eq!(
         (disk.id(), disk.reached().expect("readable"), disk.sessions().expect("readable")),
-        (id, OnDisk::new(), vec![])
+        (id, DiskProgress::new(), vec![])
     );
 }
 
-const FOLDER: &str = "REKINDLE_TEST_STORE";
+const DIRECTORY_VARIABLE: &str = "REKINDLE_TEST_STORE";
 
 /// Writes until it is killed, and says how far it got.
 fn writes_for_ever(folder: &Path) -> ! {
@@ -216,7 +216,7 @@ fn writes_for_ever(folder: &Path) -> ! {
 
 #[test]
 fn what_was_synced_is_there_after_kill_9_and_with_a_torn_end() {
-    if let Some(folder) = std::env::var_os(FOLDER) {
+    if let Some(folder) = std::env::var_os(DIRECTORY_VARIABLE) {
         writes_for_ever(Path::new(&folder));
     }
     let folder = tempfile::tempdir().expect("a folder");
@@ -225,7 +225,7 @@ fn what_was_synced_is_there_after_kill_9_and_with_a_torn_end() {
         let test = "store::tests::what_was_synced_is_there_after_kill_9_and_with_a_torn_end";
         let mut writer = Command::new(std::env::current_exe().expect("this test"))
             .args([test, "--exact", "--nocapture"])
-            .env(FOLDER, folder.path())
+            .env(DIRECTORY_VARIABLE, folder.path())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()
@@ -266,9 +266,10 @@ fn tear(folder: &Path, zeros: usize) {
 fn without_room_changes_wait_and_the_agent_does_not() {
     let (folder, free) = (tempfile::tempdir().expect("a folder"), Arc::new(AtomicU64::new(99)));
     let left = Arc::clone(&free);
-    let room =
-        Room::by(Box::new(move || Ok(rekindle_files::Volume { total: 1_600, free: left.load(Ordering::Relaxed) })));
-    let (store, writer) = Store::open(folder.path(), room, |error| panic!("{error}")).expect("a store");
+    let space_monitor = SpaceMonitor::with_probe(Box::new(move || {
+        Ok(rekindle_files::Volume { total: 1_600, free: left.load(Ordering::Relaxed) })
+    }));
+    let (store, writer) = Store::open(folder.path(), space_monitor, |error| panic!("{error}")).expect("a store");
     let begin = |name| {
         let change = Change::Begin { role: RoleId(0), incarnation: Incarnation(1), history: History::default() };
         store.keep(session(name, 1), vec![change])
@@ -277,12 +278,12 @@ fn without_room_changes_wait_and_the_agent_does_not() {
     let mut synced = begin("first");
     for short in [99, 124] {
         free.store(short, Ordering::Relaxed);
-        assert_eq!((roles(), store.waits_for_room()), (0, true), "{short} bytes");
+        assert_eq!((roles(), store.waits_for_space()), (0, true), "{short} bytes");
         synced.try_recv().expect_err("nobody is told");
     }
     free.store(125, Ordering::Relaxed);
     synced.blocking_recv().expect("it is written");
-    assert_eq!((roles(), store.waits_for_room()), (1, false));
+    assert_eq!((roles(), store.waits_for_space()), (1, false));
     free.store(0, Ordering::Relaxed);
     let (forgotten, loaded, synced) = (begin("first"), begin("second"), begin("third"));
     store.forget(session("first", 1));
@@ -298,8 +299,9 @@ fn without_room_changes_wait_and_the_agent_does_not() {
 #[test]
 fn nothing_is_acknowledged_once_the_folder_is_gone() {
     let (folder, (fail, failed)) = (tempfile::tempdir().expect("a folder"), std::sync::mpsc::channel());
-    let room = Room::beside(folder.path().to_owned());
-    let (store, _writer) = Store::open(folder.path(), room, move |error| drop(fail.send(error))).expect("a store");
+    let space_monitor = SpaceMonitor::for_directory(folder.path().to_owned());
+    let (store, _writer) =
+        Store::open(folder.path(), space_monitor, move |error| drop(fail.send(error))).expect("a store");
     folder.close().expect("removed");
     let synced = store.keep(session("s", 1), vec![Change::Leave { role: RoleId(0) }]);
     synced.blocking_recv().expect_err("nobody is told");

@@ -18,17 +18,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use rekindle_session::store::{Change, Kept};
-use rekindle_statemachine::agents::OnDisk;
+use rekindle_session::store::{Change, StoredSession};
+use rekindle_statemachine::agents::DiskProgress;
 use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 use tokio::sync::oneshot;
 
 use super::disk::{Batch, Disk};
-use super::free_space::{Room, Space};
-use crate::channel::carrier::Named;
+use super::free_space::{Space, SpaceMonitor};
+use crate::channel::carrier::SessionKey;
 
-/// A batch takes no more than this.
-const BATCH_BYTES: usize = 8 << 20;
+/// A batch is written when it reaches this size.
+const MAX_BATCH_BYTES: usize = 8 << 20;
 /// How often it looks whether there is room again.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -37,25 +37,25 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Store {
     jobs: Sender<Job>,
     id: StoreId,
-    short: Arc<AtomicBool>,
+    is_low: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
 enum Job {
-    Keep { session: Named, changes: Vec<Change>, done: oneshot::Sender<()> },
-    Load { session: Named, kept: oneshot::Sender<Kept> },
-    Forget { session: Named },
-    Retain { standing: HashMap<SessionId, Generation> },
-    Reached { told: oneshot::Sender<OnDisk> },
-    StartOver { told: oneshot::Sender<StoreId> },
+    Keep { session: SessionKey, changes: Vec<Change>, done: oneshot::Sender<()> },
+    Load { session: SessionKey, kept: oneshot::Sender<StoredSession> },
+    Forget { session: SessionKey },
+    Retain { active: HashMap<SessionId, Generation> },
+    Reached { reply: oneshot::Sender<DiskProgress> },
+    StartOver { reply: oneshot::Sender<StoreId> },
 }
 
 impl Job {
     /// Whether earlier changes of a session are of no use after it. Who loads a session goes on without those of who had it before.
-    fn outdates(&self, of: &Named) -> bool {
+    fn outdates(&self, of: &SessionKey) -> bool {
         match self {
             Job::Forget { session } | Job::Load { session, .. } => session == of,
-            Job::Retain { standing } => standing.get(&of.0) != Some(&of.1),
+            Job::Retain { active } => active.get(&of.0) != Some(&of.1),
             Job::StartOver { .. } => true,
             Job::Keep { .. } | Job::Reached { .. } => false,
         }
@@ -66,19 +66,19 @@ impl Store {
     /// Opens the store in `folder`. Should it fail later, `failed` is told why, once.
     pub(crate) fn open(
         folder: &Path,
-        room: Room,
+        space_monitor: SpaceMonitor,
         failed: impl FnOnce(String) + Send + 'static,
     ) -> Result<(Self, JoinHandle<()>), String> {
         let mut disk = Disk::open(folder)?;
-        let (id, short) = (disk.id(), Arc::clone(&room.short));
+        let (id, is_low) = (disk.id(), Arc::clone(&space_monitor.is_low));
         let (jobs, queue) = channel();
         let writer = move || {
-            if let Err(error) = run(&mut disk, &room, &queue) {
+            if let Err(error) = run(&mut disk, &space_monitor, &queue) {
                 failed(error);
             }
         };
         let thread = thread::Builder::new().name("message-writer".to_owned()).spawn(writer);
-        Ok((Store { jobs, id, short }, thread.map_err(|error| error.to_string())?))
+        Ok((Store { jobs, id, is_low }, thread.map_err(|error| error.to_string())?))
     }
 
     /// Which store it was when it was opened.
@@ -86,56 +86,56 @@ impl Store {
         self.id
     }
 
-    /// Whether it waits for room on the disk.
-    pub(crate) fn waits_for_room(&self) -> bool {
-        self.short.load(Ordering::Relaxed)
+    /// Whether the writer waits for free disk space.
+    pub(crate) fn waits_for_space(&self) -> bool {
+        self.is_low.load(Ordering::Relaxed)
     }
 
     /// Writes changes of a session. Answered once they are synced; never, if the store has failed.
-    pub(crate) fn keep(&self, session: Named, changes: Vec<Change>) -> oneshot::Receiver<()> {
+    pub(crate) fn keep(&self, session: SessionKey, changes: Vec<Change>) -> oneshot::Receiver<()> {
         let (done, synced) = oneshot::channel();
-        self.give(Job::Keep { session, changes, done });
+        self.submit(Job::Keep { session, changes, done });
         synced
     }
 
     /// What is kept of a session. Not answered if the store has failed.
-    pub(crate) fn load(&self, session: Named) -> oneshot::Receiver<Kept> {
+    pub(crate) fn load(&self, session: SessionKey) -> oneshot::Receiver<StoredSession> {
         let (kept, loaded) = oneshot::channel();
-        self.give(Job::Load { session, kept });
+        self.submit(Job::Load { session, kept });
         loaded
     }
 
     /// A session is over.
-    pub(crate) fn forget(&self, session: Named) {
-        self.give(Job::Forget { session });
+    pub(crate) fn forget(&self, session: SessionKey) {
+        self.submit(Job::Forget { session });
     }
 
     /// Every session but these is over.
-    pub(crate) fn retain(&self, standing: HashMap<SessionId, Generation>) {
-        self.give(Job::Retain { standing });
+    pub(crate) fn retain(&self, active: HashMap<SessionId, Generation>) {
+        self.submit(Job::Retain { active });
     }
 
     /// How far every role got of which something is kept. Not answered if the store has failed.
-    pub(crate) fn reached(&self) -> oneshot::Receiver<OnDisk> {
-        let (told, reached) = oneshot::channel();
-        self.give(Job::Reached { told });
+    pub(crate) fn reached(&self) -> oneshot::Receiver<DiskProgress> {
+        let (reply, reached) = oneshot::channel();
+        self.submit(Job::Reached { reply });
         reached
     }
 
     /// Gives up all that is kept, and says which store it is from now on. Not answered if it has failed.
     pub(crate) fn start_over(&self) -> oneshot::Receiver<StoreId> {
-        let (told, id) = oneshot::channel();
-        self.give(Job::StartOver { told });
+        let (reply, id) = oneshot::channel();
+        self.submit(Job::StartOver { reply });
         id
     }
 
-    fn give(&self, job: Job) {
+    fn submit(&self, job: Job) {
         // A store that has failed takes the agent down with it; whoever waits for an answer sees that none comes.
         drop(self.jobs.send(job));
     }
 }
 
-fn run(disk: &mut Disk, room: &Room, queue: &Receiver<Job>) -> Result<(), String> {
+fn run(disk: &mut Disk, space_monitor: &SpaceMonitor, queue: &Receiver<Job>) -> Result<(), String> {
     // Changes for which there is no room.
     let mut waiting = Vec::new();
     let batch = &mut Batch::default();
@@ -147,9 +147,9 @@ fn run(disk: &mut Disk, room: &Room, queue: &Receiver<Job>) -> Result<(), String
             return Ok(());
         }
         let jobs: Vec<Job> = first.into_iter().chain(queue.try_iter()).collect();
-        let space = room.look()?;
+        let space = space_monitor.probe()?;
         if space == Space::Enough {
-            carry_out(disk, batch, waiting.drain(..).chain(jobs))?;
+            execute(disk, batch, waiting.drain(..).chain(jobs))?;
             continue;
         }
         for job in jobs {
@@ -168,28 +168,28 @@ fn overtake(disk: &mut Disk, batch: &mut Batch, job: Job, waiting: &mut Vec<Job>
     let is_outdated = |earlier: &mut Job| matches!(earlier, Job::Keep { session, .. } if job.outdates(session));
     let outdated: Vec<Job> = waiting.extract_if(.., is_outdated).collect();
     let sessions = disk.sessions()?.len();
-    carry_out(disk, batch, [job].into_iter())?;
+    execute(disk, batch, [job].into_iter())?;
     for earlier in outdated {
         if let (Job::Keep { done, .. }, true) = (earlier, deletes) {
             // The disk is as if they had been written first. A session that has ended needs no answer.
             let _ = done.send(());
         }
     }
-    if space == Space::Short && disk.sessions()?.len() < sessions {
+    if space == Space::Low && disk.sessions()?.len() < sessions {
         disk.compact();
     }
     Ok(())
 }
 
-fn carry_out(disk: &mut Disk, batch: &mut Batch, jobs: impl Iterator<Item = Job>) -> Result<(), String> {
+fn execute(disk: &mut Disk, batch: &mut Batch, jobs: impl Iterator<Item = Job>) -> Result<(), String> {
     let mut done = Vec::new();
     for job in jobs {
         match job {
-            Job::Keep { session, changes, done: told } => {
+            Job::Keep { session, changes, done: reply } => {
                 for change in &changes {
                     batch.add(&session, change);
                 }
-                done.push(told);
+                done.push(reply);
             }
             Job::Forget { session } => batch.forget(&session),
             Job::Load { session, kept } => {
@@ -197,25 +197,25 @@ fn carry_out(disk: &mut Disk, batch: &mut Batch, jobs: impl Iterator<Item = Job>
                 // Whoever asked may have gone.
                 drop(kept.send(disk.load(&session)?));
             }
-            Job::Reached { told } => {
+            Job::Reached { reply } => {
                 flush(disk, batch, &mut done)?;
                 // As above.
-                drop(told.send(disk.reached()?));
+                drop(reply.send(disk.reached()?));
             }
-            Job::StartOver { told } => {
+            Job::StartOver { reply } => {
                 flush(disk, batch, &mut done)?;
                 *batch = Batch::default();
                 // As above.
-                let _ = told.send(disk.start_over()?);
+                let _ = reply.send(disk.start_over()?);
             }
-            Job::Retain { standing } => {
+            Job::Retain { active } => {
                 flush(disk, batch, &mut done)?;
                 let over = disk.sessions()?.into_iter();
-                over.filter(|(name, generation)| standing.get(name) != Some(generation))
+                over.filter(|(name, generation)| active.get(name) != Some(generation))
                     .for_each(|session| batch.forget(&session));
             }
         }
-        if batch.size() >= BATCH_BYTES {
+        if batch.size() >= MAX_BATCH_BYTES {
             flush(disk, batch, &mut done)?;
         }
     }
@@ -227,9 +227,9 @@ fn flush(disk: &Disk, batch: &mut Batch, done: &mut Vec<oneshot::Sender<()>>) ->
     if !batch.is_empty() {
         disk.write(batch)?;
     }
-    for told in done.drain(..) {
+    for reply in done.drain(..) {
         // A session that has ended needs no answer.
-        let _ = told.send(());
+        let _ = reply.send(());
     }
     Ok(())
 }

@@ -1,14 +1,14 @@
 //! How a worker ended, and what it took.
 
-use rekindle_keeper::messages::{End, Used};
+use rekindle_keeper::messages::{End, Usage};
 use rekindle_session::Exit;
-use rekindle_statemachine::command::cut_front;
+use rekindle_statemachine::command::truncate_front;
 
-/// What its keeper has said of the end of a process; `None` if that was killed first, and the process with it.
-pub(super) type Told = Option<(End, Used)>;
+/// The keeper's report of a process's exit. `None` if the keeper was killed first, and the process with it.
+pub(super) type ExitReport = Option<(End, Usage)>;
 
-pub(super) fn exit(told: Told) -> Exit {
-    match told {
+pub(super) fn exit(report: ExitReport) -> Exit {
+    match report {
         Some((End::Status(status), _)) => Exit::Status(status),
         Some((End::Signal(signal), _)) => Exit::Signal(signal),
         Some((End::OutOfMemory { .. }, _)) => Exit::OutOfMemory,
@@ -16,20 +16,20 @@ pub(super) fn exit(told: Told) -> Exit {
     }
 }
 
-/// The last words of a worker, with a line about what it took from its host.
-pub(super) fn account(words: String, told: Told) -> String {
-    if told.is_none() {
+/// Appends a line about the worker's resource usage to its stderr tail.
+pub(super) fn append_usage(stderr_tail: String, report: ExitReport) -> String {
+    if report.is_none() {
         let cause = "[killed because the keeper process on its host exited; the agent's log has details]";
-        return cut_front(format!("{words}\n{cause}").trim_start());
+        return truncate_front(format!("{stderr_tail}\n{cause}").trim_start());
     }
-    let Some((end, used)) = told.filter(|(_, used)| *used != Used::default()) else { return words };
+    let Some((end, used)) = report.filter(|(_, used)| *used != Usage::default()) else { return stderr_tail };
     let mut line =
         format!("[it used at most {} of memory and {} of CPU time", size(used.memory_bytes), time(used.cpu_ms));
     if let End::OutOfMemory { limit_bytes: Some(limit) } = end {
         line.push_str(&format!("; it was killed at its limit of {} of memory", size(limit)));
     }
     line.push(']');
-    cut_front(&if words.is_empty() { line } else { format!("{words}\n{line}") })
+    truncate_front(&if stderr_tail.is_empty() { line } else { format!("{stderr_tail}\n{line}") })
 }
 
 #[allow(clippy::cast_precision_loss, reason = "for people")]
@@ -49,18 +49,18 @@ mod tests {
 
     #[test]
     fn what_a_worker_took_comes_after_its_words() {
-        let used = Used { memory_bytes: 3 << 30, cpu_ms: 1_234 };
+        let used = Usage { memory_bytes: 3 << 30, cpu_ms: 1_234 };
         let took = "it used at most 3.0 GiB of memory and 1.2 s of CPU time";
-        assert_eq!(account("oh\nno".to_owned(), Some((End::Status(1), used))), format!("oh\nno\n[{took}]"));
+        assert_eq!(append_usage("oh\nno".to_owned(), Some((End::Status(1), used))), format!("oh\nno\n[{took}]"));
         let end = End::OutOfMemory { limit_bytes: Some(64 << 20) };
         let killed = "it was killed at its limit of 64 MiB of memory";
-        assert_eq!(account(String::new(), Some((end, used))), format!("[{took}; {killed}]"));
-        assert_eq!(account("oh".to_owned(), Some((End::Signal(9), Used::default()))), "oh");
+        assert_eq!(append_usage(String::new(), Some((end, used))), format!("[{took}; {killed}]"));
+        assert_eq!(append_usage("oh".to_owned(), Some((End::Signal(9), Usage::default()))), "oh");
     }
 
     #[test]
     fn it_is_there_however_much_a_worker_said() {
-        let used = Used { memory_bytes: 1, cpu_ms: 1 };
-        assert!(account("x".repeat(10_000), Some((End::Status(1), used))).ends_with("CPU time]"));
+        let used = Usage { memory_bytes: 1, cpu_ms: 1 };
+        assert!(append_usage("x".repeat(10_000), Some((End::Status(1), used))).ends_with("CPU time]"));
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{CHUNK, EXIT_AFTER_CLOSE};
+use super::{CHUNK_BYTES, EXIT_AFTER_CLOSE_TIMEOUT};
 use crate::inbox::Input;
 
 /// Writes to a worker's standard input.
@@ -18,27 +18,27 @@ pub(super) struct Writer {
     pub(super) incarnation: Incarnation,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) stdin: pipe::Sender,
-    /// After how many lines the session is told that they are written: some fewer than may be unread.
-    pub(super) tells_after: usize,
+    /// Number of written lines after which the session is notified: somewhat fewer than may be unread.
+    pub(super) report_after: usize,
 }
 
 impl Writer {
     /// Ends with the worker, or with its handle. A worker that has closed its input and asks for nothing just reads nothing any
     /// more.
     pub(super) async fn run(mut self, start: Vec<u8>, mut unread: mpsc::Receiver<Vec<u8>>, dead: CancellationToken) {
-        let (mut next, mut untold) = (Some(start), 0);
+        let (mut next, mut unreported) = (Some(start), 0);
         while let Some(mut text) = next.filter(|text| *text != END_OF_INPUT) {
-            untold += 1;
+            unreported += 1;
             let mut ends = false;
             let mut asked = worker_api::is_answer(&text);
-            while text.len() < CHUNK
+            while text.len() < CHUNK_BYTES
                 && let Ok(line) = unread.try_recv()
             {
                 ends = line == END_OF_INPUT;
                 if ends {
                     break;
                 }
-                untold += 1;
+                unreported += 1;
                 asked |= worker_api::is_answer(&line);
                 text.extend(line);
             }
@@ -48,7 +48,7 @@ impl Writer {
                     if let Err(error) = written {
                         tracing::debug!(%error, "a worker is not reading its input");
                         if asked {
-                            return self.outlive(&dead).await;
+                            return self.report_closed(&dead).await;
                         }
                     }
                 }
@@ -56,8 +56,8 @@ impl Writer {
             if ends {
                 return;
             }
-            if untold >= self.tells_after {
-                let lines = std::mem::take(&mut untold);
+            if unreported >= self.report_after {
+                let lines = std::mem::take(&mut unreported);
                 let written = Input::Written { role: self.role, incarnation: self.incarnation, lines };
                 if self.inputs.send(written).await.is_err() {
                     return;
@@ -70,11 +70,11 @@ impl Writer {
         }
     }
 
-    /// An answer cannot be written: mostly because the worker has just ended, but it may live on.
-    async fn outlive(self, dead: &CancellationToken) {
-        if timeout(EXIT_AFTER_CLOSE, dead.cancelled()).await.is_err() {
+    /// Called when a reply cannot be written. Usually the worker has just exited, but it may still be running.
+    async fn report_closed(self, dead: &CancellationToken) {
+        if timeout(EXIT_AFTER_CLOSE_TIMEOUT, dead.cancelled()).await.is_err() {
             // A session that is gone has no use for it either.
-            let _ = self.inputs.send(Input::Deaf { role: self.role, incarnation: self.incarnation }).await;
+            let _ = self.inputs.send(Input::StdinClosed { role: self.role, incarnation: self.incarnation }).await;
         }
     }
 }

@@ -17,20 +17,20 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use rekindle_keeper::Connection;
-use rekindle_keeper::messages::{End, Event, Obstacle, Order, Program, Used};
+use rekindle_keeper::messages::{End, Event, Order, Program, SpawnError, Usage};
 use rekindle_net::backoff::Backoff;
 use rekindle_net::secret::variables;
 use tokio::sync::oneshot;
 
 use crate::worker::descriptors;
 
-/// Before a keeper that ended is started again; longer each time that it cannot be.
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// Delay after a failed restart of the keeper. It grows with each failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// A process that runs.
+/// A running process.
 #[derive(Debug)]
-pub(crate) struct Begun {
+pub(crate) struct Spawned {
     pub(crate) pid: u32,
     /// Limits that this host cannot keep it to, each with the reason.
     pub(crate) unlimited: Vec<String>,
@@ -38,9 +38,9 @@ pub(crate) struct Begun {
 
 /// Ends the keeper when it is dropped.
 #[derive(Debug)]
-pub(crate) struct EndsOnDrop(pub(crate) Keeper);
+pub(crate) struct KeeperGuard(pub(crate) Keeper);
 
-impl Drop for EndsOnDrop {
+impl Drop for KeeperGuard {
     fn drop(&mut self) {
         self.0.end();
     }
@@ -74,8 +74,8 @@ struct Table {
 }
 
 impl Table {
-    /// A keeper that is gone has killed everything, and needs no orders.
-    fn give(&self, order: Queued) {
+    /// Queues a command for the keeper. A keeper that has exited has killed everything, and needs none.
+    fn enqueue(&self, order: Queued) {
         if let (Some(queue), Some(connection)) = (&self.queue, &self.connection) {
             drop(queue.send((Arc::clone(connection), order)));
         }
@@ -93,8 +93,8 @@ enum Queued {
 #[derive(Debug)]
 struct Process {
     name: String,
-    started: Option<oneshot::Sender<Result<Begun, Obstacle>>>,
-    ended: Option<oneshot::Sender<(End, Used)>>,
+    started: Option<oneshot::Sender<Result<Spawned, SpawnError>>>,
+    ended: Option<oneshot::Sender<(End, Usage)>>,
     hangs: Option<oneshot::Sender<u32>>,
 }
 
@@ -104,10 +104,10 @@ pub(crate) struct Launched<Input = OwnedFd> {
     pub(crate) stdout: OwnedFd,
     pub(crate) stderr: OwnedFd,
     /// Or why it does not run.
-    pub(crate) started: oneshot::Receiver<Result<Begun, Obstacle>>,
+    pub(crate) started: oneshot::Receiver<Result<Spawned, SpawnError>>,
     /// How it ended, and what it took; nothing that it started is left then. Nobody says it if its keeper was killed, and the process
     /// with it.
-    pub(crate) ended: oneshot::Receiver<(End, Used)>,
+    pub(crate) ended: oneshot::Receiver<(End, Usage)>,
     /// Told if it was killed and does not end: the id of a process that hangs.
     pub(crate) hangs: oneshot::Receiver<u32>,
 }
@@ -121,14 +121,16 @@ impl Keeper {
             Mutex::new(Table { connection: Some(Arc::clone(&connection)), queue: Some(queue), ..Table::default() });
         let (numbers, stopping) = (AtomicU64::new(1), AtomicBool::new(false));
         let keeper = Keeper(Arc::new(Shared { command, held, table, numbers, stopping }));
-        let (giving, hearing) = (keeper.clone(), keeper.clone());
-        let giving = std::thread::Builder::new().name("orders".to_owned()).spawn(move || giving.give(queued))?;
-        let hear = move || {
-            hearing.hear(connection);
+        let (writer, reader) = (keeper.clone(), keeper.clone());
+        let writer =
+            std::thread::Builder::new().name("orders".to_owned()).spawn(move || writer.write_orders(queued))?;
+        let read_events = move || {
+            reader.read_events(connection);
             // A panic in it has been reported by its hook.
-            drop(giving.join());
+            drop(writer.join());
         };
-        let thread = std::thread::Builder::new().name("keeper".to_owned()).spawn(hear).inspect_err(|_| keeper.end())?;
+        let thread =
+            std::thread::Builder::new().name("keeper".to_owned()).spawn(read_events).inspect_err(|_| keeper.end())?;
         Ok((keeper, thread))
     }
 
@@ -154,10 +156,10 @@ impl Keeper {
     ) -> io::Result<Launched<Input>> {
         let (our_output, their_output) = io::pipe()?;
         let (our_error, their_error) = io::pipe()?;
-        descriptors::leave_enough(&their_error)?;
-        let (born, started) = oneshot::channel();
-        let (dead, ended) = oneshot::channel();
-        let (stuck, hangs) = oneshot::channel();
+        descriptors::check_reserve(&their_error)?;
+        let (started_sender, started) = oneshot::channel();
+        let (ended_sender, ended) = oneshot::channel();
+        let (hangs_sender, hangs) = oneshot::channel();
         let mut table = self.table();
         if table.expected.remove(&number) == Some(true) {
             return Err(io::Error::other("it was stopped before it was started"));
@@ -166,28 +168,31 @@ impl Keeper {
             return Err(io::Error::other("the keeper of this host is being started"));
         }
         let name = program.name.clone();
-        table.processes.insert(number, Process { name, started: Some(born), ended: Some(dead), hangs: Some(stuck) });
-        table.give(Queued::Start(number, program, [their_input, their_output.into(), their_error.into()]));
+        table.processes.insert(
+            number,
+            Process { name, started: Some(started_sender), ended: Some(ended_sender), hangs: Some(hangs_sender) },
+        );
+        table.enqueue(Queued::Start(number, program, [their_input, their_output.into(), their_error.into()]));
         let (stdout, stderr) = (our_output.into(), our_error.into());
         Ok(Launched { stdin, stdout, stderr, started, ended, hangs })
     }
 
     /// Kills a process and all that it started. One that is not started yet never is.
     pub(crate) fn kill(&self, number: u64) {
-        self.tell(number, Order::Kill { number });
+        self.end_process(number, Order::Kill { number });
     }
 
     /// Asks a process and all that it started to end, and kills what is left after `grace`.
     pub(crate) fn stop(&self, number: u64, grace: Duration) {
-        self.tell(number, Order::Stop { number, grace_ms: millis(grace) });
+        self.end_process(number, Order::Stop { number, grace_ms: millis(grace) });
     }
 
-    fn tell(&self, number: u64, order: Order) {
+    fn end_process(&self, number: u64, order: Order) {
         let mut table = self.table();
         if table.processes.contains_key(&number) {
-            table.give(Queued::End(order));
+            table.enqueue(Queued::End(order));
         } else {
-            table.expected.entry(number).and_modify(|doomed| *doomed = true);
+            table.expected.entry(number).and_modify(|stop_requested| *stop_requested = true);
         }
     }
 
@@ -201,7 +206,7 @@ impl Keeper {
         let mut table = self.table();
         table.lease = Some(millis(until));
         if !std::mem::replace(&mut table.lease_is_queued, true) {
-            table.give(Queued::Lease);
+            table.enqueue(Queued::Lease);
         }
     }
 
@@ -226,12 +231,15 @@ impl Keeper {
         }
     }
 
-    fn give(&self, queued: mpsc::Receiver<(Arc<Connection>, Queued)>) {
+    fn write_orders(&self, queued: mpsc::Receiver<(Arc<Connection>, Queued)>) {
         for (connection, order) in queued {
             let order = match order {
                 Queued::Start(number, program, files) => {
                     if let Err(error) = connection.launch(number, program, &files) {
-                        self.take(Event::NotStarted { number, obstacle: Obstacle::passing(error.to_string()) });
+                        self.handle_event(Event::NotStarted {
+                            number,
+                            spawn_error: SpawnError::transient(error.to_string()),
+                        });
                     }
                     continue;
                 }
@@ -249,14 +257,14 @@ impl Keeper {
         }
     }
 
-    fn hear(&self, mut connection: Arc<Connection>) {
-        let mut backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+    fn read_events(&self, mut connection: Arc<Connection>) {
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             while let Some(event) = connection.next() {
                 backoff.reset();
-                self.take(event);
+                self.handle_event(event);
             }
-            self.bereave();
+            self.on_keeper_exit();
             if self.0.stopping.load(Ordering::Acquire) {
                 return;
             }
@@ -276,29 +284,29 @@ impl Keeper {
                 return;
             }
             table.connection = Some(Arc::clone(&connection));
-            table.give(Queued::Lease);
+            table.enqueue(Queued::Lease);
         }
     }
 
-    /// Whoever waits for one of these has gone if it does not listen.
-    fn take(&self, event: Event) {
+    /// A failed send means that the task that waited for the event is gone.
+    fn handle_event(&self, event: Event) {
         let mut table = self.table();
         match event {
             Event::Started { number, pid, unlimited } => {
                 let process = table.processes.get_mut(&number);
                 let waiting = process.and_then(|process| process.started.take());
-                drop(waiting.map(|started| started.send(Ok(Begun { pid, unlimited }))));
+                drop(waiting.map(|started| started.send(Ok(Spawned { pid, unlimited }))));
             }
-            Event::NotStarted { number, obstacle } => {
+            Event::NotStarted { number, spawn_error } => {
                 let process = table.processes.remove(&number);
-                drop(process.and_then(|process| process.started).map(|started| started.send(Err(obstacle))));
+                drop(process.and_then(|process| process.started).map(|started| started.send(Err(spawn_error))));
             }
             Event::Ended { number, end, used } => {
                 let Some(waiting) = table.processes.remove(&number).and_then(|process| process.ended) else { return };
                 // Nobody waits for a worker that was left.
                 let _ = waiting.send((end, used));
             }
-            Event::Lingers { number, pid } => {
+            Event::Hung { number, pid } => {
                 let Some(process) = table.processes.get_mut(&number) else { return };
                 tracing::warn!(role = process.name, pid, "a killed worker has not exited: it is blocked in the kernel");
                 if let Some(waiting) = process.hangs.take() {
@@ -309,15 +317,15 @@ impl Keeper {
         }
     }
 
-    /// The keeper is gone, and so is all that it had started.
-    fn bereave(&self) {
+    /// The keeper has exited, and so have all the processes that it started.
+    fn on_keeper_exit(&self) {
         let processes = {
             let mut table = self.table();
             table.connection = None;
             std::mem::take(&mut table.processes)
         };
         for process in processes.into_values() {
-            drop(process.started.map(|started| started.send(Err(Obstacle::passing("its keeper was killed")))));
+            drop(process.started.map(|started| started.send(Err(SpawnError::transient("its keeper was killed")))));
         }
     }
 

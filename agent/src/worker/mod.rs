@@ -22,11 +22,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use rekindle_files::Links;
-use rekindle_keeper::messages::{End, Limits as Allowance, Obstacle, Program, Used};
+use rekindle_keeper::messages::{End, Limits as ProcessLimits, Program, SpawnError, Usage};
 use rekindle_keeper::process_tree;
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_session::worker_api::SupervisorLine;
+use rekindle_session::worker_api::AgentLine;
 use rekindle_session::{Launch, Limits};
 use rekindle_statemachine::command::Version;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
@@ -40,26 +40,26 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::exit::{Told, account, exit};
+use self::exit::{ExitReport, append_usage, exit};
 use self::input::Writer;
-use self::keeper::{Begun, Keeper, Launched};
-use self::orphans::{Record, Records};
+use self::keeper::{Keeper, Launched, Spawned};
+use self::orphans::{Record, WorkerRecords};
 use self::output::Output;
 use self::standby::Standby;
 pub(crate) use self::standby::Standbys;
 use self::stderr::Stderr;
 pub(crate) use self::version::Versions;
-use crate::blobs::{Blobs, Fetched, NotFetched};
+use crate::blobs::{Blobs, FetchError, FetchedFile};
 use crate::blocking::blocking;
 use crate::inbox::Input;
-use crate::log::{Speaker, Words};
+use crate::log::{LogSource, SessionLogs};
 
-const CHUNK: usize = 64 << 10;
-/// No variable of a process is longer.
-const SECRET_BYTES: u64 = 128 << 10;
-/// A process that ends closes its output a moment before; its exit says more about its end than that. On a busy machine the moment
-/// may be long.
-const EXIT_AFTER_CLOSE: Duration = Duration::from_secs(5);
+const CHUNK_BYTES: usize = 64 << 10;
+/// The maximum length of an environment variable.
+const MAX_SECRET_BYTES: u64 = 128 << 10;
+/// An exiting process closes its output shortly before, and its exit status is more informative than that. On a busy
+/// machine the gap may be long.
+const EXIT_AFTER_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle on a worker process.
 #[derive(Debug)]
@@ -82,13 +82,13 @@ struct Process {
     number: u64,
     /// The number of the standby that runs in its place.
     adopted: OnceLock<u64>,
-    /// It is not to be started any more.
-    doomed: CancellationToken,
+    /// Cancelled when the process must no longer be started.
+    stop_requested: CancellationToken,
 }
 
 impl Process {
     fn new(keeper: Keeper) -> Self {
-        Process { number: keeper.number(), keeper, adopted: OnceLock::new(), doomed: CancellationToken::new() }
+        Process { number: keeper.number(), keeper, adopted: OnceLock::new(), stop_requested: CancellationToken::new() }
     }
 
     fn running_number(&self) -> u64 {
@@ -97,44 +97,44 @@ impl Process {
 
     fn adopt(&self, number: u64) {
         self.adopted.get_or_init(|| number);
-        if self.doomed.is_cancelled() {
+        if self.stop_requested.is_cancelled() {
             self.kill();
         }
     }
 
     fn kill(&self) {
-        self.doomed.cancel();
+        self.stop_requested.cancel();
         self.keeper.kill(self.running_number());
     }
 }
 
 /// What a worker's tasks need from their agent.
 #[derive(Clone)]
-pub(crate) struct Surroundings {
+pub(crate) struct WorkerContext {
     pub(crate) session: SessionId,
     /// Which session of that name.
     pub(crate) generation: Generation,
     pub(crate) inputs: mpsc::Sender<Input>,
-    pub(crate) words: Arc<Words>,
+    pub(crate) logs: Arc<SessionLogs>,
     /// Those of the session.
     pub(crate) limits: Limits,
     pub(crate) blobs: Option<Blobs>,
     pub(crate) keeper: Keeper,
-    pub(crate) records: Option<Records>,
-    pub(crate) sayings: Arc<str>,
+    pub(crate) records: Option<WorkerRecords>,
+    pub(crate) signal_socket: Arc<str>,
     pub(crate) versions: Versions,
     pub(crate) tasks: TaskTracker,
     /// Cancelled once the session may start workers.
-    pub(crate) free: CancellationToken,
+    pub(crate) may_start: CancellationToken,
 }
 
 impl Worker {
     /// Starts a process; what becomes of it comes as inputs of the session.
-    pub(crate) fn start(launch: Launch, standby: Option<Standby>, around: Surroundings) -> Self {
-        let process = Arc::new(Process::new(around.keeper.clone()));
-        let (lines, unread) = mpsc::channel(2 * around.limits.unread_lines);
+    pub(crate) fn start(launch: Launch, standby: Option<Standby>, ctx: WorkerContext) -> Self {
+        let process = Arc::new(Process::new(ctx.keeper.clone()));
+        let (lines, unread) = mpsc::channel(2 * ctx.limits.unread_lines);
         // One read may complete a line of any length.
-        let most = around.limits.read_ahead_bytes.max(around.limits.line_bytes + 2 * CHUNK);
+        let most = ctx.limits.read_ahead_bytes.max(ctx.limits.line_bytes + 2 * CHUNK_BYTES);
         let budget = Arc::new(Semaphore::new(most));
         let gone = CancellationToken::new();
         let worker = Worker {
@@ -147,10 +147,10 @@ impl Worker {
             budget: Arc::clone(&budget),
             gone: gone.clone(),
         };
-        let tasks = around.tasks.clone();
-        let attendant = Attendant { launch, around, process, budget };
+        let tasks = ctx.tasks.clone();
+        let task = WorkerTask { launch, ctx, process, budget };
         tasks.spawn(async move {
-            attendant.run(standby, unread).await;
+            task.run(standby, unread).await;
             gone.cancel();
         });
         worker
@@ -160,8 +160,7 @@ impl Worker {
         self.incarnation
     }
 
-    /// It was started, as this process.
-    pub(crate) fn runs_as(&mut self, pid: u32) {
+    pub(crate) fn set_pid(&mut self, pid: u32) {
         self.pid = Some(pid);
     }
 
@@ -191,8 +190,8 @@ impl Worker {
             return self.kill();
         }
         // One that does not read its lines is told by the signal.
-        let _ = self.lines.try_send(SupervisorLine::Stop { why }.to_bytes());
-        self.process.doomed.cancel();
+        let _ = self.lines.try_send(AgentLine::Stop { why }.to_bytes());
+        self.process.stop_requested.cancel();
         self.process.keeper.stop(self.process.running_number(), self.grace);
     }
 
@@ -225,14 +224,15 @@ impl Drop for Worker {
     }
 }
 
-struct Attendant {
+/// The task that starts one worker process and supervises it until it exits.
+struct WorkerTask {
     launch: Launch,
-    around: Surroundings,
+    ctx: WorkerContext,
     process: Arc<Process>,
     budget: Arc<Semaphore>,
 }
 
-impl Attendant {
+impl WorkerTask {
     async fn run(self, standby: Option<Standby>, unread: mpsc::Receiver<Vec<u8>>) {
         let ready = async {
             // Also a sleep of no time takes until the next tick of the timer, and a session waits for this process.
@@ -240,38 +240,43 @@ impl Attendant {
                 // Those that have lost the same thing do not come back together.
                 sleep(Backoff::new(self.launch.delay, self.launch.delay).next_wait()).await;
             }
-            self.around.free.cancelled().await;
-            self.beginning().await
+            self.ctx.may_start.cancelled().await;
+            self.start_data().await
         };
-        let ready = self.process.doomed.run_until_cancelled(ready).await;
+        let ready = self.process.stop_requested.run_until_cancelled(ready).await;
         let started = match ready {
-            Some(Ok(beginning)) => {
-                self.adopt_or_start(standby).await.map(|started| (started, beginning)).map_err(Setback::Obstacle)
+            Some(Ok(start_data)) => {
+                self.adopt_or_start(standby).await.map(|started| (started, start_data)).map_err(LaunchError::SpawnError)
             }
-            Some(Err(setback)) => Err(setback),
-            None => Err(Setback::Obstacle(Obstacle::passing("it was stopped before it was started"))),
+            Some(Err(error)) => Err(error),
+            None => Err(LaunchError::SpawnError(SpawnError::transient("it was stopped before it was started"))),
         };
         self.process.keeper.forget(self.process.number);
         let launch = || Box::new(self.launch.clone());
         match started {
-            Ok(((ends, death), beginning)) => self.attend(ends, death, beginning, unread).await,
-            Err(Setback::Obstacle(obstacle)) => self.tell(Input::CannotStart { launch: launch(), obstacle }).await,
-            Err(Setback::CodeChanged) => self.tell(Input::CodeChanged { launch: launch() }).await,
-            Err(Setback::Lost(message)) => self.tell(Input::CheckpointLost { launch: launch(), message }).await,
+            Ok(((pipes, exit_watch), start_data)) => self.supervise(pipes, exit_watch, start_data, unread).await,
+            Err(LaunchError::SpawnError(spawn_error)) => {
+                self.send_input(Input::CannotStart { launch: launch(), spawn_error }).await;
+            }
+            Err(LaunchError::CodeChanged) => self.send_input(Input::CodeChanged { launch: launch() }).await,
+            Err(LaunchError::Lost(message)) => {
+                self.send_input(Input::CheckpointLost { launch: launch(), message }).await;
+            }
         }
     }
 
-    /// What the process is told first, with the state that it goes on from.
-    async fn beginning(&self) -> Result<Beginning, Setback> {
+    /// Builds the process's start line, with the checkpoint that it resumes from.
+    async fn start_data(&self) -> Result<StartData, LaunchError> {
         let (mut start, mut file) = (self.launch.start.clone(), None);
         if let Some(blob) = &self.launch.saved {
             let none = "its checkpoint is in a blob store, and this agent has none: `agent start --blobs`";
-            let blobs = self.around.blobs.as_ref().ok_or_else(|| Setback::Obstacle(Obstacle::lasting(none)))?;
-            let session = (self.around.session.clone(), self.around.generation);
+            let blobs = self.ctx.blobs.as_ref().ok_or_else(|| LaunchError::SpawnError(SpawnError::permanent(none)))?;
+            let session = (self.ctx.session.clone(), self.ctx.generation);
             match blob.content {
                 Content::Json => {
                     let text = blobs.text(&session, self.launch.role, blob).await?;
-                    let json = RawValue::from_string(text).map_err(|_| Setback::Lost("it is not JSON".to_owned()))?;
+                    let json =
+                        RawValue::from_string(text).map_err(|_| LaunchError::Lost("it is not JSON".to_owned()))?;
                     start.checkpoint = Some(json);
                 }
                 Content::File => {
@@ -281,22 +286,22 @@ impl Attendant {
                 }
             }
         }
-        Ok(Beginning { line: SupervisorLine::Start(&start).to_bytes(), version: self.version().await?, _file: file })
+        Ok(StartData { line: AgentLine::Start(&start).to_bytes(), version: self.version().await?, _file: file })
     }
 
     /// The version of the worker's code, if the cluster does not know it. Other code does not repeat what was done.
-    async fn version(&self) -> Result<Option<Version>, Setback> {
+    async fn version(&self) -> Result<Option<Version>, LaunchError> {
         let start = &self.launch.start;
         if start.mode != Mode::Replay {
             return Ok(None);
         }
         let Launch { folder, command, process, .. } = self.launch.clone();
-        let versions = self.around.versions.clone();
+        let versions = self.ctx.versions.clone();
         let read = blocking(move || versions.of(Path::new(&folder), &command, &process.version)).await;
-        let digest = read.map_err(|error| Setback::Obstacle(Obstacle::lasting(error.to_string())))?;
+        let digest = read.map_err(|error| LaunchError::SpawnError(SpawnError::permanent(error.to_string())))?;
         match (digest, self.launch.version) {
             (Some(digest), Some(known)) if start.base < start.position && !known.repeats(digest, start.base) => {
-                Err(Setback::CodeChanged)
+                Err(LaunchError::CodeChanged)
             }
             (Some(digest), known) if known.is_none_or(|known| known.digest != digest) => {
                 Ok(Some(Version { digest, since: start.base }))
@@ -305,7 +310,7 @@ impl Attendant {
         }
     }
 
-    async fn adopt_or_start(&self, standby: Option<Standby>) -> Result<(Ends, Death), Obstacle> {
+    async fn adopt_or_start(&self, standby: Option<Standby>) -> Result<(Pipes, ExitWatch), SpawnError> {
         if let Some(standby) = standby
             && let Some(adopted) = standby.hand_to(self).await
         {
@@ -314,41 +319,41 @@ impl Attendant {
         self.start(false).await
     }
 
-    async fn start(&self, is_standby: bool) -> Result<(Ends, Death), Obstacle> {
+    async fn start(&self, is_standby: bool) -> Result<(Pipes, ExitWatch), SpawnError> {
         let mut program = self.program().await?;
         // Killing a standby that was not used must spare the process that has its incarnation.
         program.marks.extend(is_standby.then(|| ("REKINDLE_STANDBY_ID".to_owned(), self.process.number.to_string())));
         let launched = self.process.keeper.launch(self.process.number, program);
-        let launched = launched.map_err(|error| Obstacle::passing(error.to_string()))?;
+        let launched = launched.map_err(|error| SpawnError::transient(error.to_string()))?;
         let Launched { stdin, stdout, stderr, started, ended, hangs } = launched;
-        let ends = |begun| {
-            Ok::<_, io::Error>(Ends {
-                begun,
+        let pipes = |spawned| {
+            Ok::<_, io::Error>(Pipes {
+                spawned,
                 stdin: pipe::Sender::from_owned_fd(stdin)?,
                 stdout: pipe::Receiver::from_owned_fd(stdout)?,
                 stderr: pipe::Receiver::from_owned_fd(stderr)?,
             })
         };
-        let begun = started.await.map_err(|_| Obstacle::passing("its keeper has exited"))??;
-        let ends = ends(begun).map_err(|error| {
+        let spawned = started.await.map_err(|_| SpawnError::transient("its keeper has exited"))??;
+        let pipes = pipes(spawned).map_err(|error| {
             self.process.kill();
-            Obstacle::passing(format!("its pipes cannot be used: {error}"))
+            SpawnError::transient(format!("its pipes cannot be used: {error}"))
         })?;
-        Ok((ends, Death { ended, hangs }))
+        Ok((pipes, ExitWatch { ended, hangs }))
     }
 
     /// What is run, with the values that only this host knows.
-    async fn program(&self) -> Result<Program, Obstacle> {
+    async fn program(&self) -> Result<Program, SpawnError> {
         let Launch { name, command, environment, folder, process, incarnation, .. } = &self.launch;
         let mut environment = environment.clone();
-        environment.insert(signals::VARIABLE.to_owned(), self.around.sayings.to_string());
+        environment.insert(signals::SOCKET_VARIABLE.to_owned(), self.ctx.signal_socket.to_string());
         let mut secrets = Vec::new();
         for (variable, secret) in &process.secrets {
             let value = match secret {
                 Secret::File(file) => {
                     let file = Path::new(folder).join(file);
                     let path = file.clone();
-                    blocking(move || rekindle_files::read_text(&path, SECRET_BYTES, Links::Followed))
+                    blocking(move || rekindle_files::read_text(&path, MAX_SECRET_BYTES, Links::Followed))
                         .await
                         .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
                         .map_err(|error| format!("the file {}: {error}", file.display()))
@@ -358,14 +363,14 @@ impl Attendant {
                 }
             };
             let value =
-                value.map_err(|missing| Obstacle::lasting(format!("cannot read `{variable}` from {missing}")))?;
+                value.map_err(|missing| SpawnError::permanent(format!("cannot read `{variable}` from {missing}")))?;
             secrets.push(value.clone());
             environment.insert(variable.clone(), value);
         }
-        self.around.words.hide(name, &secrets);
+        self.ctx.logs.hide(name, &secrets);
         let marks = [
-            ("REKINDLE_SESSION", self.around.session.0.clone()),
-            ("REKINDLE_GENERATION", self.around.generation.to_string()),
+            ("REKINDLE_SESSION", self.ctx.session.0.clone()),
+            ("REKINDLE_GENERATION", self.ctx.generation.to_string()),
             ("REKINDLE_ROLE", name.clone()),
             ("REKINDLE_INCARNATION", incarnation.to_string()),
         ];
@@ -375,7 +380,7 @@ impl Attendant {
             folder: folder.clone(),
             environment,
             marks: marks.map(|(variable, value)| (variable.to_owned(), value)).into(),
-            limits: Allowance {
+            limits: ProcessLimits {
                 memory_bytes: process.limits.memory_bytes,
                 cpu_thousandths: process.limits.cpu_thousandths,
                 processes: process.limits.processes,
@@ -385,67 +390,73 @@ impl Attendant {
         })
     }
 
-    async fn attend(&self, ends: Ends, mut death: Death, beginning: Beginning, unread: mpsc::Receiver<Vec<u8>>) {
+    async fn supervise(
+        &self,
+        pipes: Pipes,
+        mut exit_watch: ExitWatch,
+        start_data: StartData,
+        unread: mpsc::Receiver<Vec<u8>>,
+    ) {
         let (role, incarnation) = (self.launch.role, self.launch.incarnation);
-        if let Some(version) = beginning.version {
-            self.tell(Input::Version { role, incarnation, version }).await;
+        if let Some(version) = start_data.version {
+            self.send_input(Input::Version { role, incarnation, version }).await;
         }
-        let Begun { pid, unlimited } = ends.begun;
-        let (dead, record) = (CancellationToken::new(), self.write_down(pid));
-        self.tell(Input::Started { role, incarnation, pid, unlimited }).await;
-        let (inputs, tells_after) = (self.around.inputs.clone(), (self.around.limits.unread_lines / 4).max(1));
-        let writer = Writer { role, incarnation, inputs, stdin: ends.stdin, tells_after };
-        self.around.tasks.spawn(writer.run(beginning.line.clone(), unread, dead.clone()));
-        let (last, last_words) = oneshot::channel();
-        let speaker = Speaker { role, name: &self.launch.name, incarnation };
-        self.around.words.begin(speaker);
-        let stderr = Stderr::new(speaker, Arc::clone(&self.around.words), &self.around.limits, last);
-        self.around.tasks.spawn(stderr.run(ends.stderr, dead.clone()));
+        let Spawned { pid, unlimited } = pipes.spawned;
+        let (dead, record) = (CancellationToken::new(), self.record_process(pid));
+        self.send_input(Input::Started { role, incarnation, pid, unlimited }).await;
+        let (inputs, report_after) = (self.ctx.inputs.clone(), (self.ctx.limits.unread_lines / 4).max(1));
+        let writer = Writer { role, incarnation, inputs, stdin: pipes.stdin, report_after };
+        self.ctx.tasks.spawn(writer.run(start_data.line.clone(), unread, dead.clone()));
+        let (last, stderr_tail) = oneshot::channel();
+        let log_source = LogSource { role, name: &self.launch.name, incarnation };
+        self.ctx.logs.begin(log_source);
+        let stderr = Stderr::new(log_source, Arc::clone(&self.ctx.logs), &self.ctx.limits, last);
+        self.ctx.tasks.spawn(stderr.run(pipes.stderr, dead.clone()));
 
-        let mut output = Output::new(ends.stdout, &self.around.limits);
-        let told = tokio::select! {
+        let mut output = Output::new(pipes.stdout, &self.ctx.limits);
+        let report = tokio::select! {
             biased;
-            told = self.end(&mut death) => told,
-            () = self.listen(&mut output) => self.outlive(pid, &mut death).await,
+            report = self.end(&mut exit_watch) => report,
+            () = self.read_output(&mut output) => self.wait_after_close(pid, &mut exit_watch).await,
         };
         dead.cancel();
-        let lines = output.last_words();
+        let lines = output.remaining_lines();
         if !lines.is_empty() {
-            self.tell(Input::Lines { role, incarnation, lines }).await;
+            self.send_input(Input::Lines { role, incarnation, lines }).await;
         }
-        let last_words = account(last_words.await.unwrap_or_default(), told);
-        self.tell(Input::Exited { role, incarnation, exit: exit(told), last_words }).await;
+        let stderr_tail = append_usage(stderr_tail.await.unwrap_or_default(), report);
+        self.send_input(Input::Exited { role, incarnation, exit: exit(report), stderr_tail }).await;
         if let Ok(Some(record)) = record.await {
-            self.around.tasks.spawn_blocking(|| record.erase());
+            self.ctx.tasks.spawn_blocking(|| record.erase());
         }
     }
 
-    /// Where a successor of this agent finds the process, should this one be killed together with its keeper.
-    fn write_down(&self, pid: u32) -> JoinHandle<Option<Record>> {
-        let (records, name) = (self.around.records.clone(), self.launch.name.clone());
-        let session = (self.around.session.clone(), self.around.generation);
+    /// Records the process, so that a successor of this agent finds it if the agent is killed together with its keeper.
+    fn record_process(&self, pid: u32) -> JoinHandle<Option<Record>> {
+        let (records, name) = (self.ctx.records.clone(), self.launch.name.clone());
+        let session = (self.ctx.session.clone(), self.ctx.generation);
         tokio::task::spawn_blocking(move || records?.enter(pid, &session, &name))
     }
 
     /// Waits for the end of the process. Tells if it is overdue.
-    async fn end(&self, death: &mut Death) -> Told {
+    async fn end(&self, exit_watch: &mut ExitWatch) -> ExitReport {
         loop {
             tokio::select! {
                 biased;
                 // Without a keeper there is no process.
-                told = &mut death.ended => return told.ok(),
-                Ok(pid) = &mut death.hangs, if !death.hangs.is_terminated() => {
-                    self.tell(Input::Hangs { role: self.launch.role, pid }).await;
+                report = &mut exit_watch.ended => return report.ok(),
+                Ok(pid) = &mut exit_watch.hangs, if !exit_watch.hangs.is_terminated() => {
+                    self.send_input(Input::Hangs { role: self.launch.role, pid }).await;
                 }
             }
         }
     }
 
-    /// The worker's output is at its end: mostly because it exits, but it may live on.
-    async fn outlive(&self, pid: u32, death: &mut Death) -> Told {
+    /// Called when the worker's output has ended. Usually it is exiting, but it may still be running.
+    async fn wait_after_close(&self, pid: u32, exit_watch: &mut ExitWatch) -> ExitReport {
         loop {
-            if let Ok(told) = timeout(EXIT_AFTER_CLOSE, self.end(death)).await {
-                return told;
+            if let Ok(report) = timeout(EXIT_AFTER_CLOSE_TIMEOUT, self.end(exit_watch)).await {
+                return report;
             }
             let process = i32::try_from(pid).ok().and_then(process_tree::Process::find);
             if process.is_some_and(|process| !process.is_zombie()) {
@@ -453,17 +464,17 @@ impl Attendant {
             }
             // The keeper will tell.
         }
-        self.tell(Input::Closed { role: self.launch.role, incarnation: self.launch.incarnation }).await;
-        self.end(death).await
+        self.send_input(Input::StdoutClosed { role: self.launch.role, incarnation: self.launch.incarnation }).await;
+        self.end(exit_watch).await
     }
 
-    /// Reads until the worker closes its output. May be dropped at any await: what is read and not handed on is in `output`.
-    async fn listen(&self, output: &mut Output) {
+    /// Reads until the worker closes its output. Cancel-safe: lines that were read and not passed on stay in `output`.
+    async fn read_output(&self, output: &mut Output) {
         loop {
             let more = match output.read().await {
                 Ok(more) => more,
                 Err(error) => {
-                    tracing::error!(session = %self.around.session, role = self.launch.name, %error, "cannot read from a worker");
+                    tracing::error!(session = %self.ctx.session, role = self.launch.name, %error, "cannot read from a worker");
                     self.process.kill();
                     return;
                 }
@@ -474,62 +485,62 @@ impl Attendant {
                 }
                 return;
             }
-            let Ok(paid) = self.budget.acquire_many(output.price()).await else { return };
-            let Ok(place) = self.around.inputs.reserve().await else {
+            let Ok(permits) = self.budget.acquire_many(output.buffered_bytes()).await else { return };
+            let Ok(place) = self.ctx.inputs.reserve().await else {
                 self.process.kill();
                 return;
             };
             // Given back line by line as they are done.
-            paid.forget();
+            permits.forget();
             let lines = std::mem::take(&mut output.lines);
             place.send(Input::Lines { role: self.launch.role, incarnation: self.launch.incarnation, lines });
         }
     }
 
-    /// A session that is gone has no use for its workers.
-    async fn tell(&self, input: Input) {
-        if self.around.inputs.send(input).await.is_err() {
+    /// Kills the process if its session is gone.
+    async fn send_input(&self, input: Input) {
+        if self.ctx.inputs.send(input).await.is_err() {
             self.process.kill();
         }
     }
 }
 
-/// What a process begins with.
-struct Beginning {
+/// The start line of a process, with its code version and checkpoint file.
+struct StartData {
     line: Vec<u8>,
     version: Option<Version>,
     /// There as long as the process is.
-    _file: Option<Fetched>,
+    _file: Option<FetchedFile>,
 }
 
 /// Why a process is not started.
-enum Setback {
-    Obstacle(Obstacle),
+enum LaunchError {
+    SpawnError(SpawnError),
     /// The state that it was to go on from is lost, and why.
     Lost(String),
     /// It was to repeat what other code did.
     CodeChanged,
 }
 
-impl From<NotFetched> for Setback {
-    fn from(why: NotFetched) -> Self {
+impl From<FetchError> for LaunchError {
+    fn from(why: FetchError) -> Self {
         match why {
-            NotFetched::Lost(message) => Setback::Lost(message),
-            NotFetched::Elsewhere(message) => Setback::Obstacle(Obstacle::lasting(message)),
-            NotFetched::Failed(message) => Setback::Obstacle(Obstacle::passing(message)),
+            FetchError::Lost(message) => LaunchError::Lost(message),
+            FetchError::Elsewhere(message) => LaunchError::SpawnError(SpawnError::permanent(message)),
+            FetchError::Failed(message) => LaunchError::SpawnError(SpawnError::transient(message)),
         }
     }
 }
 
-/// What is heard of the end of a process.
-struct Death {
-    ended: oneshot::Receiver<(End, Used)>,
+/// Receives the keeper's notifications that a process has exited or hangs.
+struct ExitWatch {
+    ended: oneshot::Receiver<(End, Usage)>,
     hangs: oneshot::Receiver<u32>,
 }
 
-/// Our ends of the pipes, on the runtime.
-struct Ends {
-    begun: Begun,
+/// The agent's ends of a process's pipes, registered with the runtime.
+struct Pipes {
+    spawned: Spawned,
     stdin: pipe::Sender,
     stdout: pipe::Receiver,
     stderr: pipe::Receiver,

@@ -24,21 +24,21 @@ use serde::{Deserialize, Serialize};
 
 use rekindle_statemachine::printable;
 
-use crate::channel::carrier::Named;
+use crate::channel::carrier::SessionKey;
 
-/// Most of a name that is told.
-const NAME_CHARS: usize = 100;
+/// Characters of a name that are logged.
+const MAX_NAME_CHARS: usize = 100;
 
-/// The folder where workers are written down. One agent at a time uses it.
+/// The directory in which running workers are recorded. One agent at a time uses it.
 #[derive(Clone, Debug)]
-pub(crate) struct Records {
+pub(crate) struct WorkerRecords {
     folder: PathBuf,
     boot: String,
     key: [u8; 32],
 }
 
-/// Most of a record's size: its session's and its role's names are bounded.
-const RECORD_BYTES: u64 = 64 << 10;
+/// A record's size is bounded, because its session and role names are.
+const MAX_RECORD_BYTES: u64 = 64 << 10;
 
 /// One worker that is written down.
 #[derive(Debug)]
@@ -62,9 +62,9 @@ struct Entry {
     seal: String,
 }
 
-/// What a record says of a process group.
+/// The result of comparing a record with the running processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Finding {
+enum GroupStatus {
     /// It is what was left behind.
     Ours,
     /// Nothing of it is left: the process that has the id is another one.
@@ -73,14 +73,14 @@ enum Finding {
     Unproven,
 }
 
-impl Records {
+impl WorkerRecords {
     /// Uses `data_dir`, creating it where needed.
     pub(crate) fn open(data_dir: &Path) -> io::Result<Self> {
         let folder = data_dir.join("workers");
-        rekindle_files::own_folder(&folder, &["key"], Links::Refused)?;
+        rekindle_files::ensure_private_dir(&folder, &["key"], Links::Refused)?;
         let key = key(&data_dir.join("key"))?;
         let boot = rekindle_os::read_proc("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned();
-        Ok(Records { folder, boot, key })
+        Ok(WorkerRecords { folder, boot, key })
     }
 
     /// Kills every worker that is written down and still runs; gives their roles.
@@ -88,7 +88,7 @@ impl Records {
         let mut killed = Vec::new();
         for file in fs::read_dir(&self.folder)? {
             let file = file?.path();
-            let bytes = rekindle_files::read(&file, RECORD_BYTES, Links::Refused);
+            let bytes = rekindle_files::read(&file, MAX_RECORD_BYTES, Links::Refused);
             let entry = bytes.ok().and_then(|bytes| serde_json::from_slice::<Entry>(&bytes).ok());
             let Some(entry) = entry else {
                 tracing::warn!(file = %file.display(), "this is not a valid worker record; no process is killed");
@@ -96,16 +96,16 @@ impl Records {
                 let _ = fs::remove_file(&file);
                 continue;
             };
-            let (role, group) = (printable::excerpt(&entry.role, NAME_CHARS), entry.group);
-            let session = printable::excerpt(&entry.session, NAME_CHARS);
+            let (role, group) = (printable::excerpt(&entry.role, MAX_NAME_CHARS), entry.group);
+            let session = printable::excerpt(&entry.session, MAX_NAME_CHARS);
             self.kill_daemons(&entry);
-            match self.finding(&entry) {
-                Finding::Ours if killpg(Pid::from_raw(group), Signal::SIGKILL).is_ok() => {
+            match self.group_status(&entry) {
+                GroupStatus::Ours if killpg(Pid::from_raw(group), Signal::SIGKILL).is_ok() => {
                     tracing::warn!(session, generation = %entry.generation, role, group, "killed a worker of an earlier agent");
                     killed.push(role);
                 }
-                Finding::Ours | Finding::Gone => {}
-                Finding::Unproven => tracing::warn!(
+                GroupStatus::Ours | GroupStatus::Gone => {}
+                GroupStatus::Unproven => tracing::warn!(
                     session,
                     role,
                     group,
@@ -129,18 +129,18 @@ impl Records {
         }
     }
 
-    fn finding(&self, entry: &Entry) -> Finding {
+    fn group_status(&self, entry: &Entry) -> GroupStatus {
         // 0 and 1 would mean this agent's own group, and every process there is.
         if entry.boot != self.boot || entry.group <= 1 {
-            return Finding::Gone;
+            return GroupStatus::Gone;
         }
         match Process::find(entry.group) {
-            Some(leader) if leader.started != entry.started || leader.group != entry.group => Finding::Gone,
-            Some(_) if entry.seal == self.seal(entry) || entry.has_marked_member() => Finding::Ours,
-            Some(_) => Finding::Unproven,
+            Some(leader) if leader.started != entry.started || leader.group != entry.group => GroupStatus::Gone,
+            Some(_) if entry.seal == self.seal(entry) || entry.has_marked_member() => GroupStatus::Ours,
+            Some(_) => GroupStatus::Unproven,
             // Without its leader, only a member's environment tells that the group is the same one.
-            None if entry.has_marked_member() => Finding::Ours,
-            None => Finding::Gone,
+            None if entry.has_marked_member() => GroupStatus::Ours,
+            None => GroupStatus::Gone,
         }
     }
 
@@ -154,7 +154,7 @@ impl Records {
     }
 
     /// Writes down a process that was just started.
-    pub(crate) fn enter(&self, pid: u32, (session, generation): &Named, role: &str) -> Option<Record> {
+    pub(crate) fn enter(&self, pid: u32, (session, generation): &SessionKey, role: &str) -> Option<Record> {
         let group = i32::try_from(pid).ok()?;
         let started = Process::find(group)?.started;
         let (boot, session, role) = (self.boot.clone(), session.0.clone(), role.to_owned());
@@ -226,17 +226,17 @@ mod tests {
         Command::new("sleep").arg("1000").process_group(0).spawn().expect("a process")
     }
 
-    fn session() -> Named {
+    fn session() -> SessionKey {
         (SessionId("s".to_owned()), Generation(7))
     }
 
     #[test]
     fn a_worker_left_behind_is_killed_and_forgotten() {
         let data = tempfile::tempdir().expect("a folder");
-        let records = Records::open(data.path()).expect("records");
+        let records = WorkerRecords::open(data.path()).expect("records");
         let mut child = sleeper();
         assert!(records.enter(child.id(), &session(), "B").is_some());
-        assert_eq!(Records::open(data.path()).expect("records").kill_leftovers().expect("a look"), ["B"]);
+        assert_eq!(WorkerRecords::open(data.path()).expect("records").kill_leftovers().expect("a look"), ["B"]);
         assert_eq!(child.wait().expect("its end").signal(), Some(9));
         assert!(records.kill_leftovers().expect("a look").is_empty());
     }
@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn so_is_what_it_has_started_in_a_group_of_its_own() {
         let data = tempfile::tempdir().expect("a folder");
-        let records = Records::open(data.path()).expect("records");
+        let records = WorkerRecords::open(data.path()).expect("records");
         let mut worker = sleeper();
         let marked = format!("ulimit -S -x {}; echo; exec sleep 1000", lineage::mark(worker.id()));
         let mut daemon = Command::new("bash");
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn a_stranger_with_the_same_id_is_left_alone() {
         let data = tempfile::tempdir().expect("a folder");
-        let records = Records::open(data.path()).expect("records");
+        let records = WorkerRecords::open(data.path()).expect("records");
         let mut child = sleeper();
         for (boot, age) in [(records.boot.clone(), 1), ("another boot".to_owned(), 0)] {
             let group = i32::try_from(child.id()).expect("an id");
@@ -283,12 +283,12 @@ mod tests {
     #[test]
     fn a_forged_record_kills_nobody() {
         let data = tempfile::tempdir().expect("a folder");
-        let records = Records::open(data.path()).expect("records");
+        let records = WorkerRecords::open(data.path()).expect("records");
         let mut child = sleeper();
         let group = i32::try_from(child.id()).expect("an id");
         let started = Process::find(group).expect("it runs").started;
         // True in all that can be looked up, but not written by an agent of this folder.
-        let stranger = Records { key: [7; 32], ..records.clone() };
+        let stranger = WorkerRecords { key: [7; 32], ..records.clone() };
         let mut forged = entry(records.boot.clone(), group, started);
         for seal in [String::new(), stranger.seal(&forged)] {
             forged.seal = seal;
@@ -300,7 +300,7 @@ mod tests {
         for group in [0, 1, -1] {
             let mut forged = entry(records.boot.clone(), group, started);
             forged.seal = records.seal(&forged);
-            assert_eq!(records.finding(&forged), Finding::Gone);
+            assert_eq!(records.group_status(&forged), GroupStatus::Gone);
         }
         child.kill().expect("a kill");
         child.wait().expect("its end");
@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn a_record_of_an_earlier_release_names_no_generation_and_counts() {
         let data = tempfile::tempdir().expect("a folder");
-        let records = Records::open(data.path()).expect("records");
+        let records = WorkerRecords::open(data.path()).expect("records");
         let mut child = sleeper();
         let group = i32::try_from(child.id()).expect("an id");
         let started = Process::find(group).expect("it runs").started;
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn what_is_no_record_is_neither_read_without_end_nor_waited_for() {
         let data = tempfile::tempdir().expect("a folder");
-        let records = Records::open(data.path()).expect("records");
+        let records = WorkerRecords::open(data.path()).expect("records");
         std::os::unix::fs::symlink("/dev/zero", records.folder.join("1")).expect("a link");
         nix::unistd::mkfifo(&records.folder.join("2"), nix::sys::stat::Mode::S_IRWXU).expect("a FIFO");
         fs::create_dir(records.folder.join("3")).expect("a folder");
@@ -358,7 +358,7 @@ mod tests {
     #[test]
     fn what_a_dead_leader_left_in_its_group_is_known_by_its_environment() {
         let data = tempfile::tempdir().expect("a folder");
-        let records = Records::open(data.path()).expect("records");
+        let records = WorkerRecords::open(data.path()).expect("records");
         let mut leader = Command::new("sh")
             .args(["-c", "sleep 1000 & echo $!; read line"])
             .env("REKINDLE_SESSION", "s")

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rekindle_session::Limits;
-use rekindle_session::worker_api::{LineCutter, WorkerLine};
+use rekindle_session::worker_api::{LineSplitter, WorkerLine};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::time::timeout;
 
-use super::CHUNK;
+use super::CHUNK_BYTES;
 
 /// As much as a pipe can hold, by default settings of Linux even for a process that enlarged it.
 const MAX_DRAIN_BYTES: usize = 1 << 20;
@@ -22,7 +22,7 @@ const PARTIAL_LINE_TIMEOUT: Duration = Duration::from_millis(100);
 pub(super) struct Output {
     pipe: pipe::Receiver,
     chunk: BytesMut,
-    cutter: LineCutter,
+    cutter: LineSplitter,
     /// Read and not handed on.
     pub(super) lines: Vec<(WorkerLine, usize)>,
 }
@@ -31,8 +31,8 @@ impl Output {
     pub(super) fn new(pipe: pipe::Receiver, limits: &Limits) -> Self {
         Output {
             pipe,
-            chunk: BytesMut::with_capacity(CHUNK),
-            cutter: LineCutter::new(limits.line_bytes),
+            chunk: BytesMut::with_capacity(CHUNK_BYTES),
+            cutter: LineSplitter::new(limits.line_bytes),
             lines: Vec::new(),
         }
     }
@@ -40,7 +40,7 @@ impl Output {
     /// Waits for more; `false` at the end. May be dropped while it waits.
     pub(super) async fn read(&mut self) -> io::Result<bool> {
         self.chunk.clear();
-        self.chunk.reserve(CHUNK);
+        self.chunk.reserve(CHUNK_BYTES);
         let read = self.pipe.read_buf(&mut self.chunk);
         let count = if self.cutter.is_open() {
             let Ok(count) = timeout(PARTIAL_LINE_TIMEOUT, read).await else {
@@ -58,13 +58,13 @@ impl Output {
         Ok(count > 0)
     }
 
-    pub(super) fn price(&self) -> u32 {
+    pub(super) fn buffered_bytes(&self) -> u32 {
         let bytes: usize = self.lines.iter().map(|(_, length)| length).sum();
         u32::try_from(bytes).unwrap_or(u32::MAX)
     }
 
-    /// Everything that a dead worker has written and that is not handed on.
-    pub(super) fn last_words(self) -> Vec<(WorkerLine, usize)> {
+    /// Returns the lines of an exited worker that have not been passed on.
+    pub(super) fn remaining_lines(self) -> Vec<(WorkerLine, usize)> {
         let Output { pipe, mut cutter, mut lines, .. } = self;
         drain(pipe, |bytes| cutter.push(bytes, &mut lines));
         cutter.finish(&mut lines);
@@ -76,7 +76,7 @@ impl Output {
 pub(super) fn drain(pipe: pipe::Receiver, mut take: impl FnMut(&[u8])) {
     let Ok(pipe) = pipe.into_nonblocking_fd() else { return };
     let mut pipe = File::from(pipe).take(MAX_DRAIN_BYTES as u64);
-    let mut chunk = vec![0; CHUNK];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         match pipe.read(&mut chunk) {
             Ok(0) => return,

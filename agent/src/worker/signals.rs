@@ -18,16 +18,16 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The variable of a worker that has the name of the socket.
-pub const VARIABLE: &str = "REKINDLE_SAYINGS";
-/// Bytes of a question, many times what it takes.
-const QUESTION: u64 = 4 << 10;
+/// The worker's environment variable that holds the name of the socket.
+pub const SOCKET_VARIABLE: &str = "REKINDLE_SAYINGS";
+/// Far above the size of any valid request.
+const MAX_REQUEST_BYTES: u64 = 4 << 10;
 /// How long a worker has to ask.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks for what a role is to say after so many messages.
+/// Requests the signal that a role is to send after `after` messages.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Question {
+pub struct SignalRequest {
     /// Its session.
     pub session: String,
     /// The generation of that.
@@ -38,20 +38,20 @@ pub struct Question {
     pub after: u64,
 }
 
-/// The cluster's answer to a [`Question`].
+/// The cluster's reply to a [`SignalRequest`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Answer {
+pub struct SignalReply {
     /// The role's next message, if it has been given one. Flattened, because workers of earlier releases expect it bare.
     #[serde(flatten)]
-    pub next: Option<Saying>,
+    pub next: Option<ExternalMessage>,
     /// How far the numbers of the role's questions are ahead of its sends.
     #[serde(default)]
     pub skipped_questions: u64,
 }
 
-/// What it is to say next.
+/// The message that an external role is to send next.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Saying {
+pub struct ExternalMessage {
     /// To whom.
     pub to: String,
     /// The message's label.
@@ -73,7 +73,7 @@ pub(crate) fn answer(cluster: Client, tasks: &TaskTracker, stop: &CancellationTo
             match listener.accept().await {
                 Ok((worker, _)) => {
                     backoff.reset();
-                    let answering = answer_one(cluster.clone(), worker);
+                    let answering = serve_request(cluster.clone(), worker);
                     // Who breaks off needs no answer.
                     let answering = async move { drop(answering.await) };
                     each.spawn(over.clone().run_until_cancelled_owned(answering));
@@ -86,23 +86,27 @@ pub(crate) fn answer(cluster: Client, tasks: &TaskTracker, stop: &CancellationTo
     Ok(name)
 }
 
-async fn answer_one(cluster: Client, mut worker: UnixStream) -> io::Result<()> {
+async fn serve_request(cluster: Client, mut worker: UnixStream) -> io::Result<()> {
     if worker.peer_cred()?.uid() != rustix::process::geteuid().as_raw() {
         return Ok(());
     }
     let mut line = String::new();
     let (read, mut write) = worker.split();
-    timeout(REQUEST_TIMEOUT, BufReader::new(read.take(QUESTION)).read_line(&mut line)).await??;
-    let Question { session, generation, role, after } = serde_json::from_str(&line)?;
+    timeout(REQUEST_TIMEOUT, BufReader::new(read.take(MAX_REQUEST_BYTES)).read_line(&mut line)).await??;
+    let SignalRequest { session, generation, role, after } = serde_json::from_str(&line)?;
     let asked = v1::ListSayingsRequest { session, generation, role, after };
     // The worker retries if the connection closes without an answer.
     let Ok(reply) = cluster.list_sayings(asked).await else { return Ok(()) };
-    let next = reply.sayings.into_iter().next().map(|v1::Saying { to, label, payload }| Saying { to, label, payload });
-    write.write_all(&serde_json::to_vec(&Answer { next, skipped_questions: reply.skipped_questions })?).await
+    let next = reply.sayings.into_iter().next().map(|v1::Saying { to, label, payload }| ExternalMessage {
+        to,
+        label,
+        payload,
+    });
+    write.write_all(&serde_json::to_vec(&SignalReply { next, skipped_questions: reply.skipped_questions })?).await
 }
 
 /// What a role is to say next, if somebody has said it; for a worker, which has the name of the socket from its environment.
-pub async fn ask(socket: &str, question: &Question) -> io::Result<Answer> {
+pub async fn ask(socket: &str, question: &SignalRequest) -> io::Result<SignalReply> {
     let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
     stream.set_nonblocking(true)?;
     let mut stream = UnixStream::from_std(stream)?;

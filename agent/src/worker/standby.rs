@@ -15,12 +15,12 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 
-use super::{Attendant, Death, Ends, Process, Surroundings};
+use super::{ExitWatch, Pipes, Process, WorkerContext, WorkerTask};
 use crate::blocking::blocking;
 
 /// A standby starts this long after a launch, so that the two do not compete for the CPU. The delay grows each time that it dies.
-const FIRST_DELAY: Duration = Duration::from_millis(200);
-const LONGEST_DELAY: Duration = Duration::from_secs(60);
+const INITIAL_START_DELAY: Duration = Duration::from_millis(200);
+const MAX_START_DELAY: Duration = Duration::from_secs(60);
 /// Of its standard error, for the warning about its death.
 const TAIL_BYTES: usize = 2 << 10;
 
@@ -36,16 +36,16 @@ pub(crate) struct Standby {
 
 /// Dropping it kills the process.
 struct Loaded {
-    ends: Ends,
-    death: Death,
+    pipes: Pipes,
+    exit_watch: ExitWatch,
     /// Of the code that it has loaded.
     digest: Option<u64>,
-    guard: Guard,
+    guard: KillOnDrop,
 }
 
-struct Guard(Option<Arc<Process>>);
+struct KillOnDrop(Option<Arc<Process>>);
 
-impl Drop for Guard {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         if let Some(process) = &self.0 {
             process.kill();
@@ -55,11 +55,11 @@ impl Drop for Guard {
 
 impl Standbys {
     /// Returns the standby for a launch, and starts those for the next `count` incarnations.
-    pub(crate) fn take(&mut self, launch: &Launch, count: u16, around: &Surroundings) -> Option<Standby> {
+    pub(crate) fn take(&mut self, launch: &Launch, count: u16, ctx: &WorkerContext) -> Option<Standby> {
         let (role, current) = (launch.role, launch.incarnation);
         self.0.retain(|key, standby| key.0 != role || (key.1 >= current && standby.runs_the_same(launch)));
         for incarnation in (1..=u64::from(count)).map(|ahead| Incarnation(current.0 + ahead)) {
-            let start = || Standby::start(Launch { incarnation, ..launch.clone() }, around.clone());
+            let start = || Standby::start(Launch { incarnation, ..launch.clone() }, ctx.clone());
             self.0.entry((role, incarnation)).or_insert_with(start);
         }
         self.0.remove(&(role, current))
@@ -71,9 +71,9 @@ impl Standbys {
 }
 
 impl Standby {
-    fn start(launch: Launch, around: Surroundings) -> Self {
+    fn start(launch: Launch, ctx: WorkerContext) -> Self {
         let (claim, claimed) = oneshot::channel();
-        around.tasks.clone().spawn(keep_loaded(launch.clone(), around, claimed));
+        ctx.tasks.clone().spawn(keep_loaded(launch.clone(), ctx, claimed));
         Standby { launch, claim }
     }
 
@@ -83,65 +83,64 @@ impl Standby {
     }
 
     /// Makes it the attendant's process, unless it is not running or its code has changed since it started.
-    pub(super) async fn hand_to(self, attendant: &Attendant) -> Option<(Ends, Death)> {
+    pub(super) async fn hand_to(self, task: &WorkerTask) -> Option<(Pipes, ExitWatch)> {
         let (reply, loaded) = oneshot::channel();
         self.claim.send(reply).ok()?;
-        let Loaded { ends, death, digest: loaded, mut guard } = loaded.await.ok()?;
-        if loaded != digest(attendant).await {
+        let Loaded { pipes, exit_watch, digest: loaded, mut guard } = loaded.await.ok()?;
+        if loaded != digest(task).await {
             return None;
         }
-        attendant.process.adopt(guard.0.take()?.number);
-        Some((ends, death))
+        task.process.adopt(guard.0.take()?.number);
+        Some((pipes, exit_watch))
     }
 }
 
-async fn digest(attendant: &Attendant) -> Option<u64> {
-    let (Launch { folder, command, process, .. }, versions) =
-        (attendant.launch.clone(), attendant.around.versions.clone());
+async fn digest(task: &WorkerTask) -> Option<u64> {
+    let (Launch { folder, command, process, .. }, versions) = (task.launch.clone(), task.ctx.versions.clone());
     blocking(move || versions.of(Path::new(&folder), &command, &process.version)).await.ok().flatten()
 }
 
 /// Keeps a process running until it is claimed, or its [`Standby`] is dropped.
-async fn keep_loaded(launch: Launch, around: Surroundings, mut claimed: oneshot::Receiver<oneshot::Sender<Loaded>>) {
-    let mut backoff = Backoff::new(FIRST_DELAY, LONGEST_DELAY);
+async fn keep_loaded(launch: Launch, ctx: WorkerContext, mut claimed: oneshot::Receiver<oneshot::Sender<Loaded>>) {
+    let mut backoff = Backoff::new(INITIAL_START_DELAY, MAX_START_DELAY);
     loop {
         tokio::select! {
             _ = &mut claimed => return,
-            _ = async { tokio::join!(sleep(backoff.next_wait()), around.free.cancelled()) } => {}
+            _ = async { tokio::join!(sleep(backoff.next_wait()), ctx.may_start.cancelled()) } => {}
         }
-        let (process, budget) = (Arc::new(Process::new(around.keeper.clone())), Arc::new(Semaphore::new(0)));
-        let guard = Guard(Some(Arc::clone(&process)));
-        let attendant = Attendant { launch: launch.clone(), around: around.clone(), process, budget };
-        let digest = digest(&attendant).await;
-        let started = attendant.start(true).await;
-        around.keeper.forget(attendant.process.number);
+        let (process, budget) = (Arc::new(Process::new(ctx.keeper.clone())), Arc::new(Semaphore::new(0)));
+        let guard = KillOnDrop(Some(Arc::clone(&process)));
+        let task = WorkerTask { launch: launch.clone(), ctx: ctx.clone(), process, budget };
+        let digest = digest(&task).await;
+        let started = task.start(true).await;
+        ctx.keeper.forget(task.process.number);
         let cause = match started {
-            Ok((mut ends, mut death)) => {
+            Ok((mut pipes, mut exit_watch)) => {
                 let mut tail = Vec::new();
                 let claim = tokio::select! {
                     biased;
-                    () = drain(&mut ends, &mut tail) => None,
-                    _ = &mut death.ended => None,
+                    () = drain(&mut pipes, &mut tail) => None,
+                    _ = &mut exit_watch.ended => None,
                     claim = &mut claimed => Some(claim),
                 };
                 match claim {
-                    Some(Ok(reply)) => return drop(reply.send(Loaded { ends, death, digest, guard })),
+                    Some(Ok(reply)) => return drop(reply.send(Loaded { pipes, exit_watch, digest, guard })),
                     Some(Err(_)) => {
                         drop(guard);
-                        return drop(death.ended.await);
+                        return drop(exit_watch.ended.await);
                     }
-                    None => around.words.without_secrets(&launch.name, &String::from_utf8_lossy(&tail)),
+                    None => ctx.logs.redact(&launch.name, &String::from_utf8_lossy(&tail)),
                 }
             }
-            Err(obstacle) => obstacle.message,
+            Err(spawn_error) => spawn_error.message,
         };
-        tracing::warn!(session = %around.session, role = launch.name, cause, "a standby exited before it was needed");
+        tracing::warn!(session = %ctx.session, role = launch.name, cause, "a standby exited before it was needed");
     }
 }
 
 /// Reads standard error, so that a full pipe does not block the load. Never returns.
-async fn drain(ends: &mut Ends, tail: &mut Vec<u8>) {
-    while let Ok(1..) = ends.stderr.read_buf(tail).await {
+async fn drain(pipes: &mut Pipes, tail: &mut Vec<u8>) {
+    while let Ok(1..) = pipes.stderr.read_buf(tail).await {
         tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
         tail.reserve(TAIL_BYTES);
     }

@@ -11,9 +11,9 @@ use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use super::CHUNK;
+use super::CHUNK_BYTES;
 use super::output::drain;
-use crate::log::{LogLines, Speaker, Words};
+use crate::log::{LogLines, LogSource, SessionLogs};
 use rekindle_session::Limits;
 
 /// Reads it line by line.
@@ -21,22 +21,27 @@ pub(super) struct Stderr {
     role: RoleId,
     name: String,
     incarnation: Incarnation,
-    words: Arc<Words>,
+    logs: Arc<SessionLogs>,
     lines: LogLines,
-    last: Last,
-    told: oneshot::Sender<String>,
+    last: StderrTail,
+    tail_sender: oneshot::Sender<String>,
 }
 
 impl Stderr {
-    pub(super) fn new(speaker: Speaker<'_>, words: Arc<Words>, limits: &Limits, told: oneshot::Sender<String>) -> Self {
-        let Speaker { role, name, incarnation } = speaker;
-        let (lines, last) = (LogLines::new(limits.log_line_bytes), Last::default());
-        Stderr { role, name: name.to_owned(), incarnation, words, lines, last, told }
+    pub(super) fn new(
+        log_source: LogSource<'_>,
+        logs: Arc<SessionLogs>,
+        limits: &Limits,
+        tail_sender: oneshot::Sender<String>,
+    ) -> Self {
+        let LogSource { role, name, incarnation } = log_source;
+        let (lines, last) = (LogLines::new(limits.log_line_bytes), StderrTail::default());
+        Stderr { role, name: name.to_owned(), incarnation, logs, lines, last, tail_sender }
     }
 
     /// Reads until the worker closes it or is dead, and then what is left in the pipe.
     pub(super) async fn run(mut self, mut pipe: pipe::Receiver, dead: CancellationToken) {
-        let mut chunk = vec![0; CHUNK];
+        let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             tokio::select! {
                 () = dead.cancelled() => break,
@@ -51,33 +56,33 @@ impl Stderr {
             }
         }
         drain(pipe, |bytes| self.take(bytes));
-        let Stderr { role, name, incarnation, words, mut lines, mut last, told } = self;
-        let speaker = Speaker { role, name: &name, incarnation };
-        lines.finish(|text| words.say(speaker, &last.remember(&words, &name, text)));
-        words.pause(speaker);
+        let Stderr { role, name, incarnation, logs, mut lines, mut last, tail_sender } = self;
+        let log_source = LogSource { role, name: &name, incarnation };
+        lines.finish(|text| logs.write_line(log_source, &last.remember(&logs, &name, text)));
+        logs.pause(log_source);
         // Nobody may wait for them any more.
-        let _ = told.send(last.lines.into_iter().collect::<Vec<_>>().join("\n"));
+        let _ = tail_sender.send(last.lines.into_iter().collect::<Vec<_>>().join("\n"));
     }
 
     fn take(&mut self, bytes: &[u8]) {
-        let Stderr { role, name, incarnation, words, lines, last, told: _ } = self;
-        let speaker = Speaker { role: *role, name, incarnation: *incarnation };
-        lines.push(bytes, |text| words.say(speaker, &last.remember(words, name, text)));
+        let Stderr { role, name, incarnation, logs, lines, last, tail_sender: _ } = self;
+        let log_source = LogSource { role: *role, name, incarnation: *incarnation };
+        lines.push(bytes, |text| logs.write_line(log_source, &last.remember(logs, name, text)));
     }
 }
 
-/// Its last lines, as long as a failure can carry them.
+/// The last lines of standard error, up to the size that a failure report can carry.
 #[derive(Default)]
-struct Last {
+struct StderrTail {
     lines: VecDeque<String>,
     /// Of all of them, with their line ends.
     bytes: usize,
 }
 
-impl Last {
+impl StderrTail {
     /// Keeps a line; gives it without the secrets of its role.
-    fn remember(&mut self, words: &Words, role: &str, text: &str) -> String {
-        let text = words.without_secrets(role, text);
+    fn remember(&mut self, logs: &SessionLogs, role: &str, text: &str) -> String {
+        let text = logs.redact(role, text);
         self.bytes += text.len() + 1;
         self.lines.push_back(text.clone());
         while self.lines.len() > 1 && self.bytes > MESSAGE_BYTES {

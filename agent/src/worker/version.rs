@@ -16,15 +16,15 @@ const MAX_FILE_BYTES: u64 = 1 << 30;
 
 /// What files held when they were read last: a worker that is started anew does not wait for that.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Versions(Arc<Mutex<HashMap<PathBuf, (Look, blake3::Hash)>>>);
+pub(crate) struct Versions(Arc<Mutex<HashMap<PathBuf, (FileStamp, blake3::Hash)>>>);
 
-/// A file whose metadata is the same has the same content.
+/// A file's metadata. If it is unchanged, the content is assumed to be unchanged too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Look([i64; 5]);
+struct FileStamp([i64; 5]);
 
-impl From<&Metadata> for Look {
+impl From<&Metadata> for FileStamp {
     fn from(it: &Metadata) -> Self {
-        Look([it.ino().cast_signed(), it.size().cast_signed(), it.mtime_nsec(), it.ctime(), it.ctime_nsec()])
+        FileStamp([it.ino().cast_signed(), it.size().cast_signed(), it.mtime_nsec(), it.ctime(), it.ctime_nsec()])
     }
 }
 
@@ -47,9 +47,9 @@ impl Versions {
     }
 
     fn digest(&self, file: &Path) -> io::Result<blake3::Hash> {
-        let look = Look::from(&fs::metadata(file)?);
+        let stamp = FileStamp::from(&fs::metadata(file)?);
         let known = |this: &Self| this.0.lock().unwrap_or_else(PoisonError::into_inner).get(file).copied();
-        if let Some((_, digest)) = known(self).filter(|(before, _)| *before == look) {
+        if let Some((_, digest)) = known(self).filter(|(before, _)| *before == stamp) {
             return Ok(digest);
         }
         let mut hasher = blake3::Hasher::new();
@@ -62,7 +62,7 @@ impl Versions {
         if files.len() >= MAX_CACHED_FILES {
             files.clear();
         }
-        files.insert(file.to_owned(), (look, digest));
+        files.insert(file.to_owned(), (stamp, digest));
         Ok(digest)
     }
 }

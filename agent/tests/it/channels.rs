@@ -54,12 +54,12 @@ done
 "#;
 
 /// Forwards connections, and cuts all of them on demand.
-struct Cable {
+struct TcpProxy {
     address: String,
     cuts: Arc<Semaphore>,
 }
 
-impl Cable {
+impl TcpProxy {
     async fn to(target: String) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -83,7 +83,7 @@ impl Cable {
                 }
             }
         });
-        Cable { address, cuts }
+        TcpProxy { address, cuts }
     }
 
     fn cut(&self) {
@@ -101,13 +101,13 @@ async fn a_connection_that_is_cut_loses_and_doubles_nothing() {
         config.limits.channel_bytes = 4_000;
     };
     let east = Host::with("east", &[&leader.address], Arc::clone(&west.folder), small).await;
-    let cable = Cable::to(east.address.clone()).await;
+    let proxy = TcpProxy::to(east.address.clone()).await;
     let mut plan = west.plan(stream(), Mode::Restart, &[("west", &west), ("east", &east)], &[SOURCE, SINK]);
-    plan.places[1].address.clone_from(&cable.address);
+    plan.places[1].address.clone_from(&proxy.address);
     run(&leader, &["west", "east"], &mut plan).await;
     for hundred in [100, 200, 300] {
         east.logged(&format!("seen {hundred}")).await;
-        cable.cut();
+        proxy.cut();
     }
     assert_eq!((finished(&leader, A).await, finished(&leader, B).await), (MESSAGES + 1, MESSAGES + 1));
     assert_eq!(leader.untaken(), []);
@@ -156,11 +156,11 @@ async fn messages_of_before_a_restart_do_not_come_after_it() {
     // The first process of A sends something else than the second, and B looks at it only when A has restarted.
     let source = SOURCE.replace("read start", "read start\n[ $REKINDLE_INCARNATION -eq 1 ] && while :; do echo '{\"type\":\"send\",\"to\":\"B\",\"label\":\"m\",\"payload\":0}'; done");
     let gated = SINK.replace("read start", "read start; read go < gate");
-    let cable = Cable::to(east.address.clone()).await;
+    let proxy = TcpProxy::to(east.address.clone()).await;
     let mut plan = west.plan(stream(), Mode::Restart, &[("west", &west), ("east", &east)], &[&source, &gated]);
-    plan.places[1].address.clone_from(&cable.address);
+    plan.places[1].address.clone_from(&proxy.address);
     run(&leader, &["west", "east"], &mut plan).await;
-    cable.cut();
+    proxy.cut();
     let freeze = plan.freeze(&[A]);
     order(&leader, &["west", "east"], &freeze).await;
     position(&leader, A).await;

@@ -234,7 +234,7 @@ async fn the_last_words_of_a_worker_go_with_its_failure() {
     plan.spec.roles[0].process.secrets = [("TOKEN".to_owned(), Secret::File(file))].into();
     run(&leader, &["one"], &mut plan).await;
     let words = |command: &AgentReport| match command {
-        AgentReport::ReportFailure { role: A, last_words, .. } => Some(last_words.clone()),
+        AgentReport::ReportFailure { role: A, stderr_tail, .. } => Some(stderr_tail.clone()),
         _ => None,
     };
     let (_, words) = leader.command(words).await;
@@ -256,7 +256,9 @@ async fn what_a_worker_prints_beside_the_protocol_is_told_without_secrets() {
     plan.spec.roles[0].process.secrets = [("TOKEN".to_owned(), Secret::File("token".to_owned()))].into();
     run(&leader, &["one"], &mut plan).await;
     let told = |command: &AgentReport| match command {
-        AgentReport::ReportFailure { role: A, cause, last_words, .. } => Some((cause.to_string(), last_words.clone())),
+        AgentReport::ReportFailure { role: A, cause, stderr_tail, .. } => {
+            Some((cause.to_string(), stderr_tail.clone()))
+        }
         _ => None,
     };
     let (_, (cause, words)) = leader.command(told).await;

@@ -66,11 +66,11 @@ async fn a_forged_message_is_refused_and_the_session_goes_on() {
     assert_eq!(leader.untaken(), []);
 }
 
-/// Says of every message that it holds it and all others.
-struct Stranger;
+/// Acknowledges every message, and claims to hold all the others too.
+struct UnauthenticatedPeer;
 
 #[tonic::async_trait]
-impl Channels for Stranger {
+impl Channels for UnauthenticatedPeer {
     type HandOverStream = futures::stream::Empty<Result<v1::Envelope, Status>>;
 
     async fn hand_over(&self, _: Request<v1::HandOverRequest>) -> Result<Response<Self::HandOverStream>, Status> {
@@ -97,7 +97,7 @@ async fn who_listens_where_an_agent_was_cannot_make_messages_vanish() {
     let east = Host::with("east", &[&leader.address], west.folder.clone(), |_| {}).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let server = tonic::transport::Server::builder().add_service(ChannelsServer::new(Stranger));
+    let server = tonic::transport::Server::builder().add_service(ChannelsServer::new(UnauthenticatedPeer));
     let server = tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
 
     let mut plan = west.plan(numbers(), Mode::Restart, &[("west", &west), ("east", &east)], &[SOURCE, SINK]);

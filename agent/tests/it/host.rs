@@ -51,11 +51,11 @@ pub(crate) struct Host {
     pub(crate) agent: RunningAgent,
     pub(crate) address: String,
     pub(crate) folder: Arc<TempDir>,
-    told: Arc<Told>,
+    recorded: Arc<Recorded>,
 }
 
 #[derive(Default)]
-struct Told {
+struct Recorded {
     news: Notify,
     logs: Mutex<Vec<String>>,
     events: Mutex<Vec<LocalEvent>>,
@@ -78,10 +78,10 @@ impl Host {
         folder: Arc<TempDir>,
         change: impl FnOnce(&mut AgentConfig),
     ) -> Self {
-        let told: Arc<Told> = Arc::default();
+        let recorded: Arc<Recorded> = Arc::default();
         let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned()).collect();
         let mut config = AgentConfig::new(AgentId(id.to_owned()), endpoints, keeper());
-        let (logs, events) = (Arc::clone(&told), Arc::clone(&told));
+        let (logs, events) = (Arc::clone(&recorded), Arc::clone(&recorded));
         config.log = Arc::new(move |line| {
             logs.logs.lock().unwrap().push(line.to_string());
             logs.news.notify_waiters();
@@ -94,7 +94,7 @@ impl Host {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let agent = Agent::start(config, listener, address.clone()).await.unwrap();
-        Host { agent, address, folder, told }
+        Host { agent, address, folder, recorded }
     }
 
     /// A plan that launches scripts from this host's folder; one per role.
@@ -115,15 +115,15 @@ impl Host {
 
     /// Waits for a line of a worker's log, given as `role: text`, that contains `text`.
     pub(crate) async fn logged(&self, text: &str) -> String {
-        self.wait(|told| told.logs.lock().unwrap().iter().find(|line| line.contains(text)).cloned()).await
+        self.wait(|recorded| recorded.logs.lock().unwrap().iter().find(|line| line.contains(text)).cloned()).await
     }
 
     pub(crate) async fn event<T>(&self, wanted: impl Fn(&LocalEvent) -> Option<T>) -> T {
-        self.wait(|told| told.events.lock().unwrap().iter().find_map(&wanted)).await
+        self.wait(|recorded| recorded.events.lock().unwrap().iter().find_map(&wanted)).await
     }
 
     pub(crate) fn events(&self) -> Vec<LocalEvent> {
-        self.told.events.lock().unwrap().clone()
+        self.recorded.events.lock().unwrap().clone()
     }
 
     /// The process of a role.
@@ -137,18 +137,18 @@ impl Host {
         .await
     }
 
-    async fn wait<T>(&self, look: impl Fn(&Told) -> Option<T>) -> T {
+    async fn wait<T>(&self, look: impl Fn(&Recorded) -> Option<T>) -> T {
         let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
-                let news = self.told.news.notified();
-                if let Some(found) = look(&self.told) {
+                let news = self.recorded.news.notified();
+                if let Some(found) = look(&self.recorded) {
                     return found;
                 }
                 news.await;
             }
         });
-        let told = || (self.told.logs.lock().unwrap().clone(), self.events());
-        found.await.unwrap_or_else(|_| panic!("it does not happen; told {:#?}", told()))
+        let recorded = || (self.recorded.logs.lock().unwrap().clone(), self.events());
+        found.await.unwrap_or_else(|_| panic!("it does not happen; told {:#?}", recorded()))
     }
 }
 

@@ -10,9 +10,9 @@ use futures::Stream;
 use rekindle_proto::payload::{decode_command, encode_order, encode_reply};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_proto::v1::agent_message::Kind as Said;
+use rekindle_proto::v1::agent_message::Kind as AgentMessageKind;
 use rekindle_proto::v1::agents_server::{Agents, AgentsServer};
-use rekindle_proto::v1::node_message::Kind as Say;
+use rekindle_proto::v1::node_message::Kind as NodeMessageKind;
 use rekindle_statemachine::command::{AgentReport, Command, Rejection, Reply};
 use rekindle_statemachine::effect::Order;
 use tokio::sync::{Notify, mpsc};
@@ -40,11 +40,11 @@ struct State {
     rejects: AtomicBool,
     dead: CancellationToken,
     news: Notify,
-    heard: Mutex<Heard>,
+    received: Mutex<Received>,
 }
 
 #[derive(Default)]
-struct Heard {
+struct Received {
     hellos: Vec<v1::Hello>,
     commands: Vec<(Vec<u8>, AgentReport)>,
     /// What an agent that attaches is told to make true.
@@ -93,7 +93,7 @@ impl Leader {
     /// It is no more: every stream breaks, and no new one is taken.
     pub(crate) fn die(&self) {
         self.state.dead.cancel();
-        self.state.heard.lock().unwrap().streams.clear();
+        self.state.received.lock().unwrap().streams.clear();
     }
 
     /// Sends an order as soon as the agent is attached: in pieces, as long ones come.
@@ -101,18 +101,21 @@ impl Leader {
         let mut whole = encode_order(order);
         let mut begin = std::mem::take(&mut whole.order);
         let order = begin.split_off(begin.len() / 2);
-        for kind in [Say::Begun(v1::BegunOrder { order: begin }), Say::Order(v1::AgentOrder { order, ..whole })] {
+        for kind in [
+            NodeMessageKind::Begun(v1::BegunOrder { order: begin }),
+            NodeMessageKind::Order(v1::AgentOrder { order, ..whole }),
+        ] {
             self.say(agent, v1::NodeMessage { kind: Some(kind) }).await;
         }
     }
 
     /// The orders that agents get when they attach: all that stand.
     pub(crate) fn stand(&self, orders: Vec<Order>) {
-        self.state.heard.lock().unwrap().standing = orders;
+        self.state.received.lock().unwrap().standing = orders;
     }
 
     pub(crate) async fn dismiss(&self, agent: &str) {
-        let kind = Some(Say::Dismissed(v1::Dismissed {
+        let kind = Some(NodeMessageKind::Dismissed(v1::Dismissed {
             reason: "the test says so".to_owned(),
             superseded_by: None,
             disk_is_older: false,
@@ -122,45 +125,49 @@ impl Leader {
 
     pub(crate) async fn supersede(&self, agent: &str, address: &str) {
         let superseded_by = Some(v1::Successor { instance: 1, address: address.to_owned() });
-        let kind = Some(Say::Dismissed(v1::Dismissed { reason: String::new(), superseded_by, disk_is_older: false }));
+        let kind = Some(NodeMessageKind::Dismissed(v1::Dismissed {
+            reason: String::new(),
+            superseded_by,
+            disk_is_older: false,
+        }));
         self.say(agent, v1::NodeMessage { kind }).await;
     }
 
     /// How often an agent said hello.
     pub(crate) fn hellos(&self, agent: &str) -> usize {
-        self.state.heard.lock().unwrap().hellos.iter().filter(|hello| hello.agent == agent).count()
+        self.state.received.lock().unwrap().hellos.iter().filter(|hello| hello.agent == agent).count()
     }
 
     async fn say(&self, agent: &str, message: v1::NodeMessage) {
-        let stream = self.wait(|heard| heard.streams.get(agent).cloned()).await;
+        let stream = self.wait(|received| received.streams.get(agent).cloned()).await;
         stream.send(Ok(message)).await.unwrap();
     }
 
     /// The `number`th hello of an agent, from 0.
     pub(crate) async fn hello(&self, agent: &str, number: usize) -> v1::Hello {
-        self.wait(|heard| heard.hellos.iter().filter(|hello| hello.agent == agent).nth(number).cloned()).await
+        self.wait(|received| received.hellos.iter().filter(|hello| hello.agent == agent).nth(number).cloned()).await
     }
 
     /// Takes the first command that `wanted` accepts, with its request id.
     pub(crate) async fn command<T>(&self, wanted: impl Fn(&AgentReport) -> Option<T>) -> (Vec<u8>, T) {
-        self.wait(|heard| {
+        self.wait(|received| {
             let (at, found) =
-                heard.commands.iter().enumerate().find_map(|(at, (_, command))| Some((at, wanted(command)?)))?;
-            Some((heard.commands.remove(at).0, found))
+                received.commands.iter().enumerate().find_map(|(at, (_, command))| Some((at, wanted(command)?)))?;
+            Some((received.commands.remove(at).0, found))
         })
         .await
     }
 
     /// Commands that nobody has taken.
     pub(crate) fn untaken(&self) -> Vec<AgentReport> {
-        self.state.heard.lock().unwrap().commands.iter().map(|(_, command)| command.clone()).collect()
+        self.state.received.lock().unwrap().commands.iter().map(|(_, command)| command.clone()).collect()
     }
 
-    async fn wait<T>(&self, mut look: impl FnMut(&mut Heard) -> Option<T>) -> T {
+    async fn wait<T>(&self, mut look: impl FnMut(&mut Received) -> Option<T>) -> T {
         let found = tokio::time::timeout(TEST_TIMEOUT, async {
             loop {
                 let news = self.state.news.notified();
-                if let Some(found) = look(&mut self.state.heard.lock().unwrap()) {
+                if let Some(found) = look(&mut self.state.received.lock().unwrap()) {
                     return found;
                 }
                 news.await;
@@ -208,11 +215,15 @@ impl Agents for Service {
 }
 
 impl State {
-    fn hear(&self, message: v1::AgentMessage, say: &mpsc::Sender<Result<v1::NodeMessage, Status>>) -> Vec<Say> {
-        let mut heard = self.heard.lock().unwrap();
-        let outstanding = u32::try_from(heard.standing.len()).unwrap();
+    fn hear(
+        &self,
+        message: v1::AgentMessage,
+        say: &mpsc::Sender<Result<v1::NodeMessage, Status>>,
+    ) -> Vec<NodeMessageKind> {
+        let mut received = self.received.lock().unwrap();
+        let outstanding = u32::try_from(received.standing.len()).unwrap();
         let granted = |number| {
-            Say::Granted(v1::Granted {
+            NodeMessageKind::Granted(v1::Granted {
                 number,
                 ttl_ms: self.ttl_ms,
                 node_id: self.node_id,
@@ -224,32 +235,32 @@ impl State {
             })
         };
         match message.kind.unwrap() {
-            Said::Hello(hello) => {
-                heard.streams.insert(hello.agent.clone(), say.clone());
-                heard.hellos.push(hello);
+            AgentMessageKind::Hello(hello) => {
+                received.streams.insert(hello.agent.clone(), say.clone());
+                received.hellos.push(hello);
                 if self.refuses.load(Ordering::SeqCst) {
                     return vec![];
                 }
-                let orders = heard.standing.iter().map(|order| Say::Order(encode_order(order)));
+                let orders = received.standing.iter().map(|order| NodeMessageKind::Order(encode_order(order)));
                 let answers = std::iter::once(granted(0)).chain(orders);
                 if self.grants.load(Ordering::SeqCst) { answers.collect() } else { vec![] }
             }
-            Said::Renew(renew) => {
+            AgentMessageKind::Renew(renew) => {
                 if self.grants.load(Ordering::SeqCst) {
                     vec![granted(renew.number)]
                 } else {
                     vec![]
                 }
             }
-            Said::Description(_) | Said::Logs(_) => vec![],
-            Said::Command(command) => {
+            AgentMessageKind::Description(_) | AgentMessageKind::Logs(_) => vec![],
+            AgentMessageKind::Command(command) => {
                 let Ok(Command::Report(report)) = decode_command(&command.command) else { panic!("not a report") };
-                heard.commands.push((command.request_id.clone(), report));
+                received.commands.push((command.request_id.clone(), report));
                 let no = || Reply::Rejected(Rejection::Invalid("the test says so".to_owned()));
                 let rejects = self.rejects.load(Ordering::SeqCst);
                 let reply = encode_reply(&if rejects { no() } else { Reply::Done });
                 let answers = self.replies.load(Ordering::SeqCst);
-                let answer = Say::Reply(v1::AgentReply { request_id: command.request_id, reply });
+                let answer = NodeMessageKind::Reply(v1::AgentReply { request_id: command.request_id, reply });
                 if answers { vec![answer] } else { vec![] }
             }
         }

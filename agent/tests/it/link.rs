@@ -46,7 +46,7 @@ async fn without_a_lease_no_worker_runs_and_all_go_on_if_it_stands() {
     // The leader has not ended the lease: the same agent is there, with what it had.
     leader.stand(vec![plan.next(Goal::Run)]);
     leader.grant(true);
-    host.event(|event| matches!(event, LocalEvent::GoesOn).then_some(())).await;
+    host.event(|event| matches!(event, LocalEvent::Resumed).then_some(())).await;
     until("the workers to go on", || !pids.iter().any(|pid| is_stopped(*pid))).await;
     let last = leader.hello("one", leader.hellos("one") - 1).await;
     assert_eq!((last.instance, last.held_instance), (before.instance, before.instance));

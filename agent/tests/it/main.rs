@@ -1,6 +1,6 @@
 //! The agent with real worker processes, against a leader that the tests script.
 
-#![allow(clippy::unwrap_used, clippy::missing_panics_doc, missing_docs)]
+#![allow(clippy::unwrap_used, clippy::missing_panics_doc)]
 
 mod arrows;
 mod channels;

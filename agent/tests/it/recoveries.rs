@@ -2,7 +2,7 @@
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::effect::{Floor, Given, Order, Place, RestartOrder};
+use rekindle_statemachine::effect::{Floor, Order, Place, RestartOrder, RestartOutputs};
 
 use crate::plan::Plan;
 
@@ -27,11 +27,11 @@ impl Plan {
                 sent,
                 received,
                 former: Place::default(),
-                arrived_as: role.incarnation,
+                arrival_incarnation: role.incarnation,
                 version: None,
                 gently: false,
                 delay_ms: 0,
-                outputs: Given::default(),
+                outputs: RestartOutputs::default(),
                 saved: Vec::new(),
             });
         }

@@ -50,7 +50,7 @@ async fn a_worker_runs_again_up_to_its_position_and_its_peer_notices_nothing() {
 
 #[tokio::test]
 async fn a_repeated_send_that_differs_is_a_violation() {
-    const FICKLE: &str = r#"
+    const NONDETERMINISTIC: &str = r#"
 read start
 while :; do
   echo '{"type":"receive"}'
@@ -58,7 +58,7 @@ while :; do
   echo '{"type":"send","to":"A","label":"pong","payload":'"$REKINDLE_INCARNATION"'}'
 done
 "#;
-    let (leader, _host, mut plan) = crashed(4, Mode::Replay, FICKLE).await;
+    let (leader, _host, mut plan) = crashed(4, Mode::Replay, NONDETERMINISTIC).await;
     let restore = plan.recover(&[(B, rounds(4), 0)]);
     order(&leader, &["one"], &restore).await;
     let (cause, position) = failed(&leader, B).await;

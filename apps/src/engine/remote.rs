@@ -10,7 +10,7 @@ use rekindle_statemachine::apps::journal::Release;
 use rekindle_statemachine::apps::spread::{Delegation, DelegationId, Layout, Seat, Stage};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
-use super::{Effect, Engine, Placed};
+use super::{Effect, Engine, PlacedInstance};
 use crate::frames::{InstanceId, Restart, RestartKind, ToWorker};
 use crate::pools::ProcessId;
 
@@ -18,7 +18,7 @@ use crate::pools::ProcessId;
 pub(super) const NO_PROCESS: ProcessId = ProcessId(0);
 /// A session whose instance has waited this long for an agent returns to the queue. Otherwise two sessions could each hold the
 /// resources that the other is waiting for.
-const UNPLACED_MS: u64 = 30_000;
+const PLACEMENT_TIMEOUT_MS: u64 = 30_000;
 
 /// The engine's view of one session's layout.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(super) struct Spread {
     /// By a number that is unique in the engine.
     sites: BTreeMap<u64, Site>,
     unplaced: BTreeSet<Seat>,
-    parked: BTreeMap<InstanceId, Parked>,
+    parked: BTreeMap<InstanceId, ParkedInstance>,
 }
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ struct Site {
 
 /// An instance without a process, and the frames for it so far.
 #[derive(Debug)]
-struct Parked {
+struct ParkedInstance {
     since: EntryTime,
     frames: Vec<(ToWorker, Bytes)>,
 }
@@ -62,7 +62,7 @@ impl Spread {
     }
 
     pub(super) fn park(&mut self, id: InstanceId, now: EntryTime) {
-        self.parked.insert(id, Parked { since: now, frames: Vec::new() });
+        self.parked.insert(id, ParkedInstance { since: now, frames: Vec::new() });
     }
 
     pub(super) fn hold(&mut self, id: InstanceId, header: ToWorker, body: Bytes) {
@@ -83,10 +83,10 @@ impl Spread {
 }
 
 fn close(id: DelegationId) -> Effect {
-    Effect::Tell(ToLeader::Delegation(id, Stage::Closing))
+    Effect::SendToLeader(ToLeader::Delegation(id, Stage::Closing))
 }
 
-impl Placed {
+impl PlacedInstance {
     pub(super) fn position(&self) -> Seat {
         Seat { role: self.role, copy: self.seat.and_then(|copy| u16::try_from(copy).ok()).unwrap_or(0) }
     }
@@ -169,8 +169,8 @@ impl Engine {
         Some(())
     }
 
-    /// Empties the agents that are draining, and gives up waiting for an agent. Returns when to call it again.
-    pub(super) fn tend_sites(&mut self, session: Generation, now: EntryTime) -> Option<EntryTime> {
+    /// Empties draining agents, and times out instances that wait for an agent. Returns when to call it again.
+    pub(super) fn maintain_sites(&mut self, session: Generation, now: EntryTime) -> Option<EntryTime> {
         let hosted = self.sessions.get_mut(&session)?;
         for (number, site) in hosted.spread.sites.iter_mut().filter(|(_, it)| it.delegation.stage == Stage::Leaving) {
             let processes = self.pools.at_site((session, *number));
@@ -185,7 +185,8 @@ impl Engine {
                 hosted.session.evacuate(role, Restart::new(RestartKind::Agent, &cause), now);
             }
         }
-        let deadline = hosted.spread.parked.values().map(|parked| EntryTime(parked.since.0 + UNPLACED_MS)).min()?;
+        let deadline =
+            hosted.spread.parked.values().map(|parked| EntryTime(parked.since.0 + PLACEMENT_TIMEOUT_MS)).min()?;
         if deadline <= now {
             hosted.session.release(Release::Moved);
         }

@@ -10,16 +10,16 @@ use super::ProcessId;
 
 /// A spare starts this long after it is missed, so that it does not compete for the CPU with a start or a recovery.
 const STANDBY_DELAY_MS: u64 = 100;
-const GENERAL_DELAY_MS: u64 = 1_000;
+const GENERAL_SPARE_DELAY_MS: u64 = 1_000;
 /// The delay doubles with each spare that dies, up to this.
 const MAX_DELAY_MS: u64 = 60_000;
 
 /// By the role for which they have loaded; `None` for the general spare.
 #[derive(Debug, Default)]
-pub(super) struct Spares(BTreeMap<Option<usize>, Bench>);
+pub(super) struct Spares(BTreeMap<Option<usize>, SpareQueue>);
 
 #[derive(Debug, Default)]
-struct Bench {
+struct SpareQueue {
     /// Oldest first.
     processes: Vec<ProcessId>,
     start_at: Option<EntryTime>,
@@ -36,8 +36,8 @@ pub(super) fn uses_general(role: &RoleSettings) -> bool {
         && role.resources.is_empty()
 }
 
-/// How many processes wait for a role on this agent.
-pub(super) fn wanted(spec: &RevisionSpec, role: usize, is_used: bool, is_serving: bool) -> usize {
+/// The number of spare processes to keep for a role on this agent.
+pub(super) fn target_count(spec: &RevisionSpec, role: usize, is_used: bool, is_serving: bool) -> usize {
     let settings = &spec.roles[role];
     // A spare would hold resources that the leader counts as free.
     if !settings.resources.is_empty() {
@@ -52,7 +52,7 @@ pub(super) fn wanted(spec: &RevisionSpec, role: usize, is_used: bool, is_serving
 
 impl Spares {
     pub(super) fn of(&self, role: Option<usize>) -> &[ProcessId] {
-        self.0.get(&role).map_or(&[], |bench| &bench.processes)
+        self.0.get(&role).map_or(&[], |queue| &queue.processes)
     }
 
     pub(super) fn insert(&mut self, role: Option<usize>, id: ProcessId) {
@@ -86,12 +86,17 @@ impl Spares {
     }
 
     /// How many to start now, and when to ask again.
-    pub(super) fn missing(&mut self, role: Option<usize>, wanted: usize, now: EntryTime) -> (usize, Option<EntryTime>) {
-        let bench = self.0.entry(role).or_default();
-        let missing = wanted.saturating_sub(bench.processes.len());
-        let delay = if role.is_some() { STANDBY_DELAY_MS } else { GENERAL_DELAY_MS } << bench.deaths.0.min(16);
-        let start_at = bench.start_at.unwrap_or(EntryTime(now.0 + delay.min(MAX_DELAY_MS)));
-        bench.start_at = (missing > 0 && start_at > now).then_some(start_at);
-        (if start_at <= now { missing } else { 0 }, bench.start_at)
+    pub(super) fn missing(
+        &mut self,
+        role: Option<usize>,
+        target_count: usize,
+        now: EntryTime,
+    ) -> (usize, Option<EntryTime>) {
+        let queue = self.0.entry(role).or_default();
+        let missing = target_count.saturating_sub(queue.processes.len());
+        let delay = if role.is_some() { STANDBY_DELAY_MS } else { GENERAL_SPARE_DELAY_MS } << queue.deaths.0.min(16);
+        let start_at = queue.start_at.unwrap_or(EntryTime(now.0 + delay.min(MAX_DELAY_MS)));
+        queue.start_at = (missing > 0 && start_at > now).then_some(start_at);
+        (if start_at <= now { missing } else { 0 }, queue.start_at)
     }
 }

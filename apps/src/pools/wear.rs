@@ -6,7 +6,7 @@ use rekindle_statemachine::ids::EntryTime;
 const MEASUREMENT_INTERVAL_MS: u64 = 200;
 
 #[derive(Debug, Default)]
-pub(super) struct Wear {
+pub(super) struct Usage {
     pub(super) memory_bytes: u64,
     /// Whether its instances have been asked to move.
     pub(super) is_vacating: bool,
@@ -17,14 +17,14 @@ pub(super) struct Wear {
     measure_at: EntryTime,
 }
 
-impl Wear {
+impl Usage {
     /// Counts an instance. Returns whether it is the first.
     pub(super) fn count(&mut self, is_new_session: bool) -> bool {
         self.sessions += u64::from(is_new_session);
         is_new_session && self.sessions == 1
     }
 
-    pub(super) fn has_served_enough(&self, settings: &RoleSettings) -> bool {
+    pub(super) fn has_reached_session_limit(&self, settings: &RoleSettings) -> bool {
         settings.restart_every_sessions.is_some_and(|limit| self.sessions >= limit)
     }
 

@@ -21,7 +21,7 @@ use super::track::Track;
 use super::{checkpoints, external};
 
 /// A larger payload is left out of the description of a failure.
-const FAILED_MESSAGE_BYTES: usize = 1 << 20;
+const MAX_FAILED_MESSAGE_BYTES: usize = 1 << 20;
 
 /// Takes the role's branch whose deadline has passed or whose signal has come, and keeps the deadline's timer up to date.
 pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context) {
@@ -115,7 +115,7 @@ pub(super) fn give_up(
 fn payload_keys(Payload { content_type, data }: &Payload) -> String {
     if content_type.is_empty() {
         r#""payload":null"#.to_owned()
-    } else if data.len() > FAILED_MESSAGE_BYTES || content_type == REFERENCE {
+    } else if data.len() > MAX_FAILED_MESSAGE_BYTES || content_type == REFERENCE {
         r#""payload":null,"omitted":true"#.to_owned()
     } else if content_type == JSON && serde_json::from_slice::<serde::de::IgnoredAny>(data).is_ok() {
         // Spliced as text, so that its numbers keep their digits.
@@ -175,7 +175,7 @@ pub(super) fn perform(track: &mut Track, network: &Network, context: &mut Contex
 }
 
 /// The role never runs again. Its peers get the messages that it has sent, and then `crash`.
-pub(super) fn put_down(slot: &mut Slot, context: &mut Context) {
+pub(super) fn stop_permanently(slot: &mut Slot, context: &mut Context) {
     let Slot { track, candidate, .. } = slot;
     *candidate = None;
     track.progress.down = true;

@@ -13,15 +13,16 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
-use super::context::{Context, Need};
+use super::context::{CheckpointDemand, Context};
 use super::track::Track;
 
-/// Messages in transit that a checkpoint may store at once, and after it has waited.
-pub(super) const EAGER_BYTES: usize = 16 << 10;
-const PATIENT_BYTES: usize = 2 * limits::VALUE_BYTES;
-const WAIT_MS: u64 = 1_000;
+/// Bytes of messages in transit that a checkpoint may store without waiting.
+pub(super) const MAX_IMMEDIATE_BYTES: usize = 16 << 10;
+/// The same limit once the checkpoint has waited for [`RECEIVER_WAIT_MS`].
+const MAX_DELAYED_BYTES: usize = 2 * limits::VALUE_BYTES;
+const RECEIVER_WAIT_MS: u64 = 1_000;
 /// Checkpoints that rely on each other share an entry, which has at most 8 MiB.
-const JOINT_BYTES: usize = 7 << 20;
+const MAX_JOINT_BYTES: usize = 7 << 20;
 
 #[derive(Debug)]
 pub(super) struct Candidate {
@@ -31,28 +32,28 @@ pub(super) struct Candidate {
     /// When its receivers are next asked to save.
     ask_at: EntryTime,
     /// How often it was requested again because it was expected to be behind.
-    pub(super) chased: u8,
+    pub(super) replacements: u8,
 }
 
 impl Candidate {
     /// A checkpoint that takes the place of an `earlier` one, which is still waiting.
     pub(super) fn new(checkpoint: Checkpoint, earlier: Option<&Candidate>, now: EntryTime) -> Self {
-        let (since, ask_at, chased) = earlier.map_or((now, now, 0), |it| (it.since, it.ask_at, it.chased));
-        Candidate { checkpoint, since, ask_at, chased }
+        let (since, ask_at, replacements) = earlier.map_or((now, now, 0), |it| (it.since, it.ask_at, it.replacements));
+        Candidate { checkpoint, since, ask_at, replacements }
     }
 
     /// It does not wait for its receivers, because its role has stopped until it is committed.
     pub(super) fn urgent(self) -> Self {
-        Candidate { since: EntryTime(self.since.0.saturating_sub(WAIT_MS)), ..self }
+        Candidate { since: EntryTime(self.since.0.saturating_sub(RECEIVER_WAIT_MS)), ..self }
     }
 
     pub(super) fn is_stuck(&self, now: EntryTime) -> bool {
-        now.0 >= self.since.0 + 3 * WAIT_MS
+        now.0 >= self.since.0 + 3 * RECEIVER_WAIT_MS
     }
 
     /// When time alone changes what happens to it.
     pub(super) fn deadline(&self, now: EntryTime) -> Option<EntryTime> {
-        [WAIT_MS, 3 * WAIT_MS].into_iter().map(|ms| EntryTime(self.since.0 + ms)).find(|at| *at > now)
+        [RECEIVER_WAIT_MS, 3 * RECEIVER_WAIT_MS].into_iter().map(|ms| EntryTime(self.since.0 + ms)).find(|at| *at > now)
     }
 }
 
@@ -78,7 +79,7 @@ pub(super) fn commit(roles: &mut [(&mut Track, &mut Option<Candidate>)], context
     // A larger state goes to the blob store, or pauses the session for lack of one.
     let inline_bytes = if context.channels.has_blob_store { limits::INLINE_BYTES } else { limits::VALUE_BYTES };
     // Checkpoints that are still queued may share the entry too.
-    let mut room = JOINT_BYTES.saturating_sub(context.reporter.queued_bytes());
+    let mut room = MAX_JOINT_BYTES.saturating_sub(context.reporter.queued_bytes());
     let mut fits = |candidate: &Candidate| {
         let bytes = Some(candidate.checkpoint.state.data.len()).filter(|bytes| *bytes <= inline_bytes);
         room.checked_sub(bytes.unwrap_or(0)).map(|left| room = left).is_some()
@@ -118,9 +119,9 @@ fn ask_receivers(roles: &mut [(&mut Track, &mut Option<Candidate>)], context: &m
         let is_first = candidate.ask_at == candidate.since;
         let behind = in_transit(roles, &all, at, context).filter(|(_, bytes)| *bytes > 0).map(|(to, _)| to);
         let behind: Vec<RoleId> = behind.filter(|to| !is_first || roles[to.index()].1.is_none()).collect();
-        context.needs.extend(behind.into_iter().map(|to| (to, Need::Awaited)));
+        context.needs.extend(behind.into_iter().map(|to| (to, CheckpointDemand::Awaited)));
         if let Some(candidate) = roles[at].1 {
-            (candidate.ask_at, candidate.chased) = (EntryTime(now.0 + 2 * WAIT_MS), 0);
+            (candidate.ask_at, candidate.replacements) = (EntryTime(now.0 + 2 * RECEIVER_WAIT_MS), 0);
         }
     }
 }
@@ -148,6 +149,7 @@ fn is_cheap(
     context: &Context,
 ) -> bool {
     let bytes: usize = in_transit(roles, chosen, at, context).map(|(_, bytes)| bytes).sum();
-    let has_waited = roles[at].1.as_ref().is_some_and(|candidate| context.now.0 >= candidate.since.0 + WAIT_MS);
-    bytes <= room.min(if has_waited { PATIENT_BYTES } else { EAGER_BYTES })
+    let has_waited =
+        roles[at].1.as_ref().is_some_and(|candidate| context.now.0 >= candidate.since.0 + RECEIVER_WAIT_MS);
+    bytes <= room.min(if has_waited { MAX_DELAYED_BYTES } else { MAX_IMMEDIATE_BYTES })
 }

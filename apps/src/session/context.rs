@@ -20,11 +20,11 @@ use super::reporter::{Reporter, Ticket};
 use super::track::Track;
 
 /// With this much waiting for the log, further lines of workers are dropped.
-const LOG_BACKLOG_BYTES: usize = 4 << 20;
+const MAX_LOG_BACKLOG_BYTES: usize = 4 << 20;
 
-/// Why a role is asked for a checkpoint ahead of its time.
+/// Why an early checkpoint is requested from a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Need {
+pub(super) enum CheckpointDemand {
     /// A sender is about to save, so a checkpoint of the role that is still waiting will be behind.
     Expected,
     /// A sender's checkpoint waits for it.
@@ -58,7 +58,7 @@ pub(super) struct Context {
     pub(super) borders: Vec<String>,
     pub(super) drain: Drain,
     /// Roles whose next checkpoint another role's is waiting for.
-    pub(super) needs: BTreeMap<RoleId, Need>,
+    pub(super) needs: BTreeMap<RoleId, CheckpointDemand>,
     /// The size of the last checkpoints of all roles, as far as they were made on this agent.
     pub(super) checkpoint_bytes: usize,
     /// The keys of children that earlier assignments have requested.
@@ -102,7 +102,7 @@ impl Context {
     /// Stores the messages that a role has sent up to a place, unless their receivers' checkpoints are past them.
     pub(super) fn store_sent(&mut self, from: RoleId, progress: &Progress) {
         for (to, sent) in progress.sent.iter() {
-            let sent = sent - u64::from(Mutant::InTransitNotStored.is_in());
+            let sent = sent - u64::from(Mutant::InTransitNotStored.is_injected());
             for message in self.channels.get_mut(from, to).store_through(from, sent) {
                 self.reporter.push(Record::Store { to, message });
             }
@@ -116,22 +116,28 @@ impl Context {
     /// Whether a message has come that the protocol lets the role receive now.
     pub(super) fn has_message_for(&self, track: &Track) -> bool {
         let mut transitions = track.progress.cursor.transitions(track.machine(&self.network));
-        transitions.any(|it| self.news(track, &self.network, it.edge.action.peer).is_some())
+        transitions.any(|it| self.productive_receive(track, &self.network, it.edge.action.peer).is_some())
     }
 
     /// Like [`Context::receivable`], but without a repeated `crash` that would only take the role round a loop in which nothing new
     /// has arrived for it.
-    pub(super) fn news<'a>(&self, track: &Track, network: &'a Network, from: RoleId) -> Option<Transition<'a>> {
+    pub(super) fn productive_receive<'a>(
+        &self,
+        track: &Track,
+        network: &'a Network,
+        from: RoleId,
+    ) -> Option<Transition<'a>> {
         let (machine, progress) = (track.machine(network), &track.progress);
-        let has_no_news = |peer| {
+        let has_no_new_input = |peer| {
             self.next_message(track, peer).is_none()
                 && (!self.channels.is_closed(peer) || progress.crashed.contains(&peer))
         };
-        let is_futile = |to| {
+        let loops_without_input = |to| {
             self.is_silent(track, from)
-                && (machine.is_stranded_at(to, &has_no_news) || progress.cursor.is_stranded(machine, &has_no_news))
+                && (machine.is_stranded_at(to, &has_no_new_input)
+                    || progress.cursor.is_stranded(machine, &has_no_new_input))
         };
-        self.receivable(track, network, from).filter(|it| !is_futile(it.edge.to))
+        self.receivable(track, network, from).filter(|it| !loops_without_input(it.edge.to))
     }
 
     /// Whether a role can only receive `crash` from now on. It counts as finished, as it does for the checker.
@@ -197,7 +203,7 @@ impl Context {
     }
 
     pub(super) fn log_for_worker(&mut self, role: RoleId, level: &str, text: String) {
-        if self.reporter.queued_bytes() < LOG_BACKLOG_BYTES {
+        if self.reporter.queued_bytes() < MAX_LOG_BACKLOG_BYTES {
             self.log(role, &excerpt(level, 16), text);
         }
     }

@@ -12,25 +12,25 @@ use rekindle_statemachine::ids::EntryTime;
 
 use super::context::Context;
 use super::instance::Instance;
-use super::role::{Life, Role};
+use super::role::{Lifecycle, Role};
 use super::slot::Slot;
 use crate::frames::{FromWorker, Restart, RestartKind};
 
-/// A step can notice the death of a provider this much sooner than the agent does.
-const NOTICE_MS: u64 = 250;
+/// A step can detect the crash of a provider this much sooner than the agent does.
+const OUTAGE_DETECTION_MS: u64 = 250;
 
-/// What one instance has to do with outages.
+/// How provider outages affect one instance.
 #[derive(Debug, Default)]
-pub(super) struct Exposure {
+pub(super) struct OutageState {
     /// Whether it has called the agent, and so has set up its own service.
-    pub(super) has_spoken: bool,
+    pub(super) has_called_agent: bool,
     /// The first provider that was down during its life.
     pub(super) outage: Option<RoleId>,
     /// The `complete` frames of failed steps, each with the time until which an outage excuses it.
     suspects: Vec<(EntryTime, FromWorker, Bytes)>,
 }
 
-impl Exposure {
+impl OutageState {
     pub(super) fn deadline(&self) -> Option<EntryTime> {
         self.suspects.first().map(|(until, ..)| *until)
     }
@@ -42,10 +42,10 @@ pub(super) fn providers(settings: Option<&RoleSettings>, network: &Network) -> V
 }
 
 fn is_down(role: &Role) -> bool {
-    match role.life {
-        Life::Running => !role.instance.exposure.has_spoken,
-        Life::Finished => false,
-        Life::Absent(_) | Life::Draining(_) | Life::Aborting(_) => !role.is_dormant(),
+    match role.lifecycle {
+        Lifecycle::Running => !role.instance.outage_state.has_called_agent,
+        Lifecycle::Finished => false,
+        Lifecycle::Absent(_) | Lifecycle::Draining(_) | Lifecycle::Aborting(_) => !role.is_dormant(),
     }
 }
 
@@ -56,21 +56,26 @@ pub(super) fn observe(slots: &mut [Slot]) {
         let down = providers.iter().copied().find(|id| slots[id.index()].role.as_ref().is_some_and(is_down));
         if let Some(role) = &mut slots[at].role {
             role.instance.awaits_provider = down.is_some();
-            let outage = &mut role.instance.exposure.outage;
+            let outage = &mut role.instance.outage_state.outage;
             *outage = outage.or(down);
         }
     }
 }
 
-/// Keeps back the failure of an idempotent step, and returns every other frame.
-pub(super) fn screen(role: &mut Role, header: FromWorker, body: Bytes, now: EntryTime) -> Option<(FromWorker, Bytes)> {
+/// Holds back the failure of an idempotent step, and returns every other frame.
+pub(super) fn defer_step_failure(
+    role: &mut Role,
+    header: FromWorker,
+    body: Bytes,
+    now: EntryTime,
+) -> Option<(FromWorker, Bytes)> {
     let instance = &mut role.instance;
-    instance.exposure.has_spoken |= !matches!(header, FromWorker::Log { .. });
+    instance.outage_state.has_called_agent |= !matches!(header, FromWorker::Log { .. });
     if let FromWorker::Complete { request, outcome: Verdict::Error, .. } = header
         && !role.providers.is_empty()
         && instance.steps.iter().any(|step| step.request == request && !step.begin)
     {
-        instance.exposure.suspects.push((EntryTime(now.0 + NOTICE_MS), header, body));
+        instance.outage_state.suspects.push((EntryTime(now.0 + OUTAGE_DETECTION_MS), header, body));
         return None;
     }
     Some((header, body))
@@ -78,22 +83,22 @@ pub(super) fn screen(role: &mut Role, header: FromWorker, body: Bytes, now: Entr
 
 /// Restarts the role if an outage excuses its failed steps. Otherwise returns those that have waited long enough.
 pub(super) fn settle(slot: &mut Slot, context: &mut Context) -> Vec<(FromWorker, Bytes)> {
-    let Some(role) = slot.role.as_mut().filter(|role| !role.instance.exposure.suspects.is_empty()) else {
+    let Some(role) = slot.role.as_mut().filter(|role| !role.instance.outage_state.suspects.is_empty()) else {
         return Vec::new();
     };
-    let (id, now, exposure) = (slot.track.role, context.now, &mut role.instance.exposure);
-    let Some(provider) = exposure.outage else {
-        let due = exposure.suspects.extract_if(.., |(until, ..)| *until <= now);
+    let (id, now, outage_state) = (slot.track.role, context.now, &mut role.instance.outage_state);
+    let Some(provider) = outage_state.outage else {
+        let due = outage_state.suspects.extract_if(.., |(until, ..)| *until <= now);
         return due.map(|(_, header, body)| (header, body)).collect();
     };
-    for (_, header, _) in std::mem::take(&mut exposure.suspects) {
+    for (_, header, _) in std::mem::take(&mut outage_state.suspects) {
         if let FromWorker::Complete { request, .. } = header {
             forget_step(id, &mut role.instance, request, context);
         }
     }
-    if role.life == Life::Running {
+    if role.lifecycle == Lifecycle::Running {
         let cause = format!("a step of role `{}` failed", context.network.role_name(id));
-        excuse((id, role), provider, &cause, context);
+        restart_uncharged((id, role), provider, &cause, context);
     }
     Vec::new()
 }
@@ -104,8 +109,8 @@ fn forget_step(role: RoleId, instance: &mut Instance, request: u64, context: &mu
     }
 }
 
-/// Restarts a role without charging it.
-pub(super) fn excuse((id, role): (RoleId, &mut Role), provider: RoleId, cause: &str, context: &mut Context) {
+/// Restarts a role without charging its restart budget.
+pub(super) fn restart_uncharged((id, role): (RoleId, &mut Role), provider: RoleId, cause: &str, context: &mut Context) {
     let cause = format!("{cause}; it relies on `{}`, which was restarted", context.network.role_name(provider));
     role.restart = Some(Restart::new(RestartKind::Dependency, &cause));
     role.restart_at(context.now);

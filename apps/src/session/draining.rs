@@ -10,8 +10,8 @@ use rekindle_statemachine::ids::EntryTime;
 use super::context::{Context, Drain};
 use super::track::Track;
 
-/// Draining costs throughput. After so many rounds without success it is suspended for this long.
-const ROUNDS: u32 = 32;
+/// Draining costs throughput. After this many rounds without success it is suspended for [`SUSPENSION_MS`].
+const MAX_DRAIN_ROUNDS: u32 = 32;
 const SUSPENSION_MS: u64 = 60_000;
 
 /// Those of a role's peers that are in the middle of a round of a pool that is being drained.
@@ -28,7 +28,7 @@ pub(super) fn busy(track: &Track, network: &Network, context: &Context, peers: &
 /// Every busy member has answered this role.
 pub(super) fn count_round(role: RoleId, context: &mut Context) {
     context.drain.rounds += 1;
-    if context.drain.rounds > ROUNDS {
+    if context.drain.rounds > MAX_DRAIN_ROUNDS {
         suspend(role, context);
     }
 }

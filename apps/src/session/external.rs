@@ -11,7 +11,7 @@ use super::slot::Slot;
 use super::track::Track;
 
 /// A larger payload is left out of a question.
-const QUESTION_BYTES: usize = 64 << 10;
+const MAX_QUESTION_BYTES: usize = 64 << 10;
 
 /// Takes the role as far as it can go.
 pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context) {
@@ -111,7 +111,7 @@ fn replay(track: &mut Track, network: &Network, context: &mut Context, event: &E
 
 fn receive(track: &mut Track, network: &Network, context: &mut Context) -> Option<()> {
     let transitions = track.progress.cursor.transitions(track.machine(network));
-    let arrived = transitions.filter_map(|it| context.news(track, network, it.edge.action.peer));
+    let arrived = transitions.filter_map(|it| context.productive_receive(track, network, it.edge.action.peer));
     let transition = arrived.min_by_key(|it| track.progress.crashed.contains(&it.edge.action.peer))?;
     let from = transition.edge.action.peer;
     let (message, ..) = context.receive(track, network, transition);
@@ -121,7 +121,7 @@ fn receive(track: &mut Track, network: &Network, context: &mut Context) -> Optio
     answers.dedup();
     if !answers.is_empty() {
         // A client sees a question only once it is durable with its causes, so no recovery can change it afterwards.
-        let payload = if message.payload.size() > QUESTION_BYTES { Payload::default() } else { message.payload };
+        let payload = if message.payload.size() > MAX_QUESTION_BYTES { Payload::default() } else { message.payload };
         let question = Question { number: track.progress.received.sum(), from, label: message.label, payload, answers };
         context.reporter.push_now(Record::Question { role: track.role, question: Box::new(question) });
     }

@@ -6,13 +6,13 @@ use rekindle_statemachine::apps::payload::truncated;
 
 use super::context::Context;
 use super::instance::Cancel;
-use super::role::{Life, NEVER};
+use super::role::{Lifecycle, NEVER};
 use super::runner::Violation;
 use super::slot::Slot;
 use super::{branches, dependencies};
 use crate::frames::{Restart, RestartKind};
 
-const NOT_REPEATED: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
+const STEP_NOT_REPEATED_HINT: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
                             `retry=` or more attempts, or make it idempotent and without a compensation";
 
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl Failure {
 
 /// Returns why the session has to pause, if it has.
 pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -> Option<Release> {
-    let role = slot.role.as_mut().filter(|role| role.life == Life::Running)?;
+    let role = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running)?;
     let (network, track, id, now) = (&context.network.clone(), &slot.track, slot.track.role, context.now);
     let (name, is_running) = (network.role_name(id), context.stop.is_none());
     if track.was_ended() && is_running {
@@ -63,8 +63,8 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
         _ => truncated(cause.clone()),
     };
     context.log(id, "error", text);
-    if let Some(provider) = role.instance.exposure.outage.filter(|_| kind != RestartKind::Violation) {
-        dependencies::excuse((id, role), provider, &cause, context);
+    if let Some(provider) = role.instance.outage_state.outage.filter(|_| kind != RestartKind::Violation) {
+        dependencies::restart_uncharged((id, role), provider, &cause, context);
         return None;
     }
     let failures = role.count_failure(track, charged, now);
@@ -74,7 +74,7 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
     let mut cause = cause;
     if track.machine(network).may_crash && on_failure.is_none() && charged && is_running && track.recorded().is_none() {
         role.restart_at(NEVER);
-        branches::put_down(slot, context);
+        branches::stop_permanently(slot, context);
         cause += "; it stays down, and its peers take their `crash` branches";
     } else if let Some((branch, _)) = on_failure.filter(|(_, count)| failures >= *count)
         && branches::give_up(slot, network, context, branch, (&truncated(error), failures))
@@ -97,7 +97,7 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
         let repeatable = failed_steps.iter().filter(|step| step.is_repeatable && is_running);
         let retried = slot.track.retractable(repeatable.map(|step| step.order));
         if is_running && failures == 1 && failed_steps.iter().any(|step| !step.is_repeatable) {
-            context.log(id, "warning", NOT_REPEATED.to_owned());
+            context.log(id, "warning", STEP_NOT_REPEATED_HINT.to_owned());
         }
         record(slot, context, retried);
     }
@@ -117,7 +117,7 @@ fn record(slot: &mut Slot, context: &mut Context, retried: Vec<u64>) {
 /// The instance has registered the compensations of the steps that it has replayed, and of no later ones.
 pub(super) fn cut_replay(slot: &mut Slot, context: &mut Context, violation: &str) -> bool {
     let Slot { track, role: Some(role), .. } = slot else { return false };
-    if !context.cuts_replay || role.life != Life::Running || role.instance.cancel != Cancel::NotSent {
+    if !context.cuts_replay || role.lifecycle != Lifecycle::Running || role.instance.cancel != Cancel::NotSent {
         return false;
     }
     let skipped = track.skip_to_cancellation();

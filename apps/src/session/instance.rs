@@ -7,7 +7,7 @@ use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
-use super::dependencies::Exposure;
+use super::dependencies::OutageState;
 use super::receives::Receive;
 use super::relocation::Relocation;
 use super::reporter::{Reporter, Ticket};
@@ -45,7 +45,7 @@ pub(super) struct Instance {
     pub(super) relocation: Option<Relocation>,
     /// A role that it relies on is down, so neither it nor its steps start.
     pub(super) awaits_provider: bool,
-    pub(super) exposure: Exposure,
+    pub(super) outage_state: OutageState,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

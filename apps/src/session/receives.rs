@@ -13,7 +13,7 @@ use super::instance::Instance;
 use super::track::Track;
 use crate::frames::{Take, ToWorker};
 
-const BATCH_MESSAGES: usize = 256;
+const MAX_BATCH_MESSAGES: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Receive {
@@ -102,7 +102,7 @@ impl Receiver<'_> {
         let mut senders = awaited(self.track, self.instance, self.network);
         let has_several_senders = senders.len() > 1;
         let mut busy = draining::busy(self.track, self.network, self.context, &senders);
-        senders.retain(|from| self.is_there(*from));
+        senders.retain(|from| self.is_available(*from));
         // Those that were received from least often come first, so that none starves. A repeated `crash` is always there.
         let progress = &self.track.progress;
         senders.sort_by_key(|sender| (progress.crashed.contains(sender), progress.received.get(*sender)));
@@ -112,10 +112,10 @@ impl Receiver<'_> {
         let (take, is_race) = (self.instance.receives[at].take, self.instance.pending() > 1);
         senders.retain(|from| request_for(self.instance, self.network, *from) == Some(at));
         busy.retain(|from| take == Take::Available && request_for(self.instance, self.network, *from) == Some(at));
-        if !busy.iter().all(|from| self.is_there(*from)) {
+        if !busy.iter().all(|from| self.is_available(*from)) {
             return false;
         }
-        let mut room = BATCH_MESSAGES;
+        let mut room = MAX_BATCH_MESSAGES;
         if !busy.is_empty() {
             draining::count_round(self.track.role, self.context);
             room = usize::MAX;
@@ -125,7 +125,7 @@ impl Receiver<'_> {
             let has_more = |this: &Self| {
                 room -= 1;
                 senders.push_back(from);
-                while senders.pop_front_if(|next| !this.is_there(*next)).is_some() {}
+                while senders.pop_front_if(|next| !this.is_available(*next)).is_some() {}
                 room > 0 && !senders.is_empty()
             };
             let Some((more, discarded)) = self.hand_over(at, from, has_more) else { break };
@@ -146,7 +146,7 @@ impl Receiver<'_> {
         request_for(self.instance, self.network, from).and_then(|at| self.hand_over(at, from, |_| more)).is_some()
     }
 
-    fn is_there(&self, from: RoleId) -> bool {
+    fn is_available(&self, from: RoleId) -> bool {
         // A gather or a named receive gets a repeated `crash`, because the role may still have work in other lanes.
         let insists = || {
             let request = request_for(self.instance, self.network, from).map(|at| &self.instance.receives[at]);
@@ -155,7 +155,7 @@ impl Receiver<'_> {
         };
         self.context.receivable(self.track, self.network, from).is_some()
             && (self.track.progress.crashed.is_empty()
-                || self.context.news(self.track, self.network, from).is_some()
+                || self.context.productive_receive(self.track, self.network, from).is_some()
                 || insists())
     }
 
@@ -236,7 +236,7 @@ fn continues_sequence(track: &Track, network: &Network, label: &str, is_due: imp
 }
 
 /// The violation of an idle, live instance that waits only for messages which the protocol does not allow now.
-pub(super) fn futile(track: &Track, instance: &Instance, network: &Network) -> Option<String> {
+pub(super) fn impossible_receive(track: &Track, instance: &Instance, network: &Network) -> Option<String> {
     let only_receives = instance.pending() == instance.receives.len() && !instance.is_out_of_credit();
     let first = instance.receives.first().filter(|_| instance.is_idle() && only_receives)?;
     if track.recorded().is_some() || track.was_ended() || !awaited(track, instance, network).is_empty() {

@@ -1,12 +1,12 @@
 //! Moves an instance to another process at its next checkpoint. That is not a failure, and repeats no work.
 
 use super::context::Context;
-use super::role::Life;
+use super::role::Lifecycle;
 use super::slot::Slot;
 use crate::frames::Restart;
 
 /// A worker that does not support `stop` is moved at this checkpoint, counted from the request.
-const LAST_CHECKPOINT: u8 = 8;
+const MAX_CHECKPOINTS_BEFORE_MOVE: u8 = 8;
 
 #[derive(Debug)]
 pub(super) struct Relocation {
@@ -20,17 +20,19 @@ impl Relocation {
     }
 
     pub(super) fn note_checkpoint(&mut self, stopped: bool) {
-        self.checkpoints = if stopped { LAST_CHECKPOINT } else { self.checkpoints.saturating_add(1) };
+        self.checkpoints = if stopped { MAX_CHECKPOINTS_BEFORE_MOVE } else { self.checkpoints.saturating_add(1) };
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        self.checkpoints >= LAST_CHECKPOINT
+        self.checkpoints >= MAX_CHECKPOINTS_BEFORE_MOVE
     }
 }
 
 /// Ends an instance that has stopped, once its checkpoint is committed or cannot be.
 pub(super) fn complete(slot: &mut Slot, context: &mut Context) {
-    let Some(role) = slot.role.as_mut().filter(|role| role.life == Life::Running && role.instance.has_stopped()) else {
+    let Some(role) =
+        slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running && role.instance.has_stopped())
+    else {
         return;
     };
     let instance = &mut role.instance;

@@ -9,7 +9,7 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 /// Records are reported once they have this size, and a report is cut at about this size.
 const REPORT_BYTES: usize = 256 << 10;
 /// With this much queued, roles wait for the log or the blob store.
-const BEHIND_BYTES: usize = 8 << 20;
+const BACKPRESSURE_BYTES: usize = 8 << 20;
 /// How long a record that is only for display may wait.
 const DISPLAY_DELAY_MS: u64 = 100;
 
@@ -86,7 +86,7 @@ impl Reporter {
     }
 
     pub(super) fn is_behind(&self) -> bool {
-        self.in_flight.is_some() && self.queued_bytes >= BEHIND_BYTES
+        self.in_flight.is_some() && self.queued_bytes >= BACKPRESSURE_BYTES
     }
 
     pub(super) fn queued_bytes(&self) -> usize {

@@ -14,7 +14,7 @@ use super::receives::{Receive, family_named};
 use super::track::{Track, digest};
 use crate::frames::FromWorker;
 
-const PENDING_REQUESTS: usize = 10_000;
+const MAX_PENDING_REQUESTS: usize = 10_000;
 /// Of the hash that ends a child's id which would be too long.
 const HASH_CHARACTERS: usize = 32;
 
@@ -57,8 +57,10 @@ pub(super) fn accept(
     request: FromWorker,
     input: Payload,
 ) -> Result<(), String> {
-    if instance.pending() >= PENDING_REQUESTS {
-        return Err(format!("it has {PENDING_REQUESTS} steps, timers, calls and receives pending, which is the limit"));
+    if instance.pending() >= MAX_PENDING_REQUESTS {
+        return Err(format!(
+            "it has {MAX_PENDING_REQUESTS} steps, timers, calls and receives pending, which is the limit"
+        ));
     }
     match request {
         FromWorker::Step { key, name, .. } | FromWorker::Call { key, name, .. }

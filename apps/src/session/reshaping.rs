@@ -14,7 +14,7 @@ use rekindle_statemachine::apps::session::Reshape;
 
 use super::checkpoints::Candidate;
 use super::context::Context;
-use super::role::Life;
+use super::role::Lifecycle;
 use super::slot::Slot;
 use super::{checkpoints, draining, external, receives};
 
@@ -37,7 +37,7 @@ fn hold_instead_of_restart(slot: &mut Slot, network: &Network, context: &Context
     let is_at_border = context.borders.iter().any(|border| stands_at(slot, slot.track.machine(network), border));
     let Slot { track, candidate, role: Some(role), .. } = slot else { return };
     let position = Some(track.progress.position);
-    let restarts = matches!(role.life, Life::Absent(_)) && !role.is_dormant();
+    let restarts = matches!(role.lifecycle, Lifecycle::Absent(_)) && !role.is_dormant();
     if is_at_border && restarts && role.held_at != position && track.has_only_hidden_rounds() {
         (role.held_at, role.instance.held) = (position, true);
         let checkpoint =
@@ -59,11 +59,12 @@ pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &
         for (from, received) in slot.track.progress.received.iter() {
             behind[from.index()] |= received > slots[from.index()].track.progress.sent.get(slot.track.role);
         }
-        let stands_aside = |border| context.reshape.as_ref().is_some_and(|it| stands_aside(slot, network, it, border));
+        let needs_no_checkpoint =
+            |border| context.reshape.as_ref().is_some_and(|it| needs_no_checkpoint(slot, network, it, border));
         if let Some(role) = slot
             .role
             .as_ref()
-            .filter(|_| !slot.is_held() && !context.borders.iter().map(String::as_str).any(stands_aside))
+            .filter(|_| !slot.is_held() && !context.borders.iter().map(String::as_str).any(needs_no_checkpoint))
         {
             // A role that waits for a busy member of a pool needs nothing from the free ones.
             let awaited = receives::awaited(&slot.track, &role.instance, network);
@@ -116,7 +117,7 @@ pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Cont
     }
     let mut leaving = Vec::new();
     for slot in slots.iter_mut().filter(|slot| slot.track.len() > 0 && !is_unchanged(slot, network, &reshape)) {
-        if stands_aside(slot, network, &reshape, &border) {
+        if needs_no_checkpoint(slot, network, &reshape, &border) {
             context.store_sent(slot.track.role, &slot.track.progress);
             leaving.push((slot.track.role, slot.track.progress.clone()));
             continue;
@@ -141,9 +142,10 @@ fn is_at(slot: &Slot, network: &Network, reshape: &Reshape, (border, result_role
         None => true,
         Some(role) if role.is_dormant() && slot.track.len() == 0 => true,
         Some(role) if role.has_returned() => {
-            is_unchanged(slot, network, reshape) || (role.life == Life::Finished && slot.track.role != result_role)
+            is_unchanged(slot, network, reshape)
+                || (role.lifecycle == Lifecycle::Finished && slot.track.role != result_role)
         }
-        Some(_) => slot.is_held() || stands_aside(slot, network, reshape, border),
+        Some(_) => slot.is_held() || needs_no_checkpoint(slot, network, reshape, border),
     };
     slot.track.progress.down || (stands_at(slot, slot.track.machine(network), border) && can_change())
 }
@@ -153,7 +155,7 @@ fn is_removed(slot: &Slot, reshape: &Reshape, border: &str) -> bool {
 }
 
 /// Whether a role needs no checkpoint: the change removes it, or leaves its machine as it is while it may wait for many rounds.
-fn stands_aside(slot: &Slot, network: &Network, reshape: &Reshape, border: &str) -> bool {
+fn needs_no_checkpoint(slot: &Slot, network: &Network, reshape: &Reshape, border: &str) -> bool {
     let machine = slot.track.machine(network);
     let waits = slot.role.as_ref().is_some_and(|role| role.instance.only_receives())
         && slot.track.progress.cursor.node().is_some();

@@ -8,9 +8,9 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
 use super::checkpoints::Candidate;
-use super::context::{Context, Need};
+use super::context::{CheckpointDemand, Context};
 use super::instance::{Action, Cancel, FailedStep, Instance, Sleep};
-use super::runner::{Reached, Runner, Violation};
+use super::runner::{RunOutcome, Runner, Violation};
 use super::steps::StepLog;
 use super::track::Track;
 use super::{receives, requests};
@@ -23,16 +23,16 @@ const CHECKPOINT_INTERVAL_MS: u64 = 1_000;
 /// Large checkpoints are requested less often, so that saving them does not take most of the session's time.
 const CHECKPOINT_BYTES_PER_MS: usize = 50_000;
 /// The first restart is immediate; the pause before later ones doubles from here.
-const BACKOFF_MS: u64 = 100;
+const INITIAL_BACKOFF_MS: u64 = 100;
 const MAX_BACKOFF_MS: u64 = 30_000;
 /// How often a waiting checkpoint is replaced because a sender's will be later.
-const CHASES: u8 = 2;
+const MAX_CHECKPOINT_REPLACEMENTS: u8 = 2;
 /// The start time of a dormant role: an on-demand role before its first message, or one that has failed after its end.
 pub(super) const NEVER: EntryTime = EntryTime(u64::MAX);
 
 #[derive(Debug)]
 pub(super) struct Role {
-    pub(super) life: Life,
+    pub(super) lifecycle: Lifecycle,
     pub(super) instance: Instance,
     /// The roles that it relies on.
     pub(super) providers: Vec<RoleId>,
@@ -49,7 +49,7 @@ pub(super) struct Role {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum Lifecycle {
     /// The next instance starts at this time.
     Absent(EntryTime),
     Running,
@@ -72,7 +72,7 @@ impl Role {
         now: EntryTime,
     ) -> Self {
         Role {
-            life: Life::Absent(now),
+            lifecycle: Lifecycle::Absent(now),
             instance: Instance::default(),
             providers: Vec::new(),
             restart: None,
@@ -86,7 +86,7 @@ impl Role {
     }
 
     pub(super) fn start(&mut self, track: &Track, start: ToWorker, input: Bytes) {
-        (self.life, self.instance) = (Life::Running, Instance::default());
+        (self.lifecycle, self.instance) = (Lifecycle::Running, Instance::default());
         if let Some(Payload { content_type, data }) = track.saved().cloned() {
             self.instance.write_after(<_>::default(), ToWorker::Restore { content_type }, data);
         }
@@ -95,28 +95,28 @@ impl Role {
 
     /// Whether the role has nothing left to do, unless the session stops.
     pub(super) fn has_returned(&self) -> bool {
-        self.life == Life::Finished || (self.life == Life::Running && self.instance.has_returned)
+        self.lifecycle == Lifecycle::Finished || (self.lifecycle == Lifecycle::Running && self.instance.has_returned)
     }
 
     /// When its next instance starts, unless it has one or is kept from starting.
     pub(super) fn start_time(&self) -> Option<EntryTime> {
-        match self.life {
-            Life::Absent(at) if at != NEVER && !self.instance.awaits_provider && !self.instance.held => Some(at),
+        match self.lifecycle {
+            Lifecycle::Absent(at) if at != NEVER && !self.instance.awaits_provider && !self.instance.held => Some(at),
             _ => None,
         }
     }
 
     pub(super) fn is_dormant(&self) -> bool {
-        self.life == Life::Absent(NEVER)
+        self.lifecycle == Lifecycle::Absent(NEVER)
     }
 
     pub(super) fn is_blocked(&self) -> bool {
-        self.has_returned() || self.is_dormant() || (self.life == Life::Running && self.instance.is_idle())
+        self.has_returned() || self.is_dormant() || (self.lifecycle == Lifecycle::Running && self.instance.is_idle())
     }
 
     /// The `order` of the compensation that the role asks for or runs.
     pub(super) fn compensation(&self) -> Option<u64> {
-        self.instance.steps.iter().find_map(|step| step.compensates).filter(|_| self.life == Life::Running)
+        self.instance.steps.iter().find_map(|step| step.compensates).filter(|_| self.lifecycle == Lifecycle::Running)
     }
 
     /// Takes in a frame other than `failed` and `aborted`.
@@ -152,7 +152,7 @@ impl Role {
                 }
                 return Ok(());
             }
-            _ if self.life != Life::Running => return Ok(()),
+            _ if self.lifecycle != Lifecycle::Running => return Ok(()),
             FromWorker::Cancelled if instance.cancel == Cancel::Sent => {
                 instance.cancel = Cancel::Confirmed;
                 return Ok(());
@@ -200,24 +200,25 @@ impl Role {
         context: &mut Context,
         turn: Option<u64>,
     ) -> Result<(), Violation> {
-        while self.life == Life::Running {
+        while self.lifecycle == Lifecycle::Running {
             if self.needs_checkpoint(track, candidate, context) {
                 self.instance.checkpoint_requested = true;
                 self.instance.write(ToWorker::Due { stop: self.instance.relocation.is_some() });
             }
             let (instance, steps) = (&mut self.instance, &mut self.steps);
             match (Runner { track, instance, steps, candidate, context }).run(turn)? {
-                Reached::Blocked => break,
-                Reached::Done { compensations: true } => self.instance.has_returned = true,
-                Reached::Done { compensations: false } => self.life = Life::Finished,
+                RunOutcome::Blocked => break,
+                RunOutcome::Done { compensations: true } => self.instance.has_returned = true,
+                RunOutcome::Done { compensations: false } => self.lifecycle = Lifecycle::Finished,
             }
         }
         let backlog = || context.channels.backlog(track.role) + context.reporter.queued_bytes();
         if self.instance.spent >= CREDIT_BYTES / 4 && !self.instance.held && (backlog() as u64) < CREDIT_BYTES {
             self.return_credit();
         }
-        let futile = receives::futile(track, &self.instance, &context.network).filter(|_| self.life == Life::Running);
-        futile.map_or(Ok(()), Err)
+        let impossible_receive = receives::impossible_receive(track, &self.instance, &context.network)
+            .filter(|_| self.lifecycle == Lifecycle::Running);
+        impossible_receive.map_or(Ok(()), Err)
     }
 
     /// Performs what a lost instance had sent, without answering its requests.
@@ -227,11 +228,11 @@ impl Role {
         context: &mut Context,
     ) -> Result<(), Violation> {
         let (instance, steps) = (&mut self.instance, &mut self.steps);
-        if self.life == Life::Running
+        if self.lifecycle == Lifecycle::Running
             && (Runner { track, instance, steps, candidate, context }).drain()?
-                == (Reached::Done { compensations: false })
+                == (RunOutcome::Done { compensations: false })
         {
-            self.life = Life::Finished;
+            self.lifecycle = Lifecycle::Finished;
         }
         Ok(())
     }
@@ -255,9 +256,11 @@ impl Role {
         match (candidate, need) {
             _ if !context.borders.is_empty() || instance.relocation.is_some() => true,
             _ if track.len() == 0 => false,
-            (_, Some(Need::Awaited)) => true,
-            (Some(candidate), Some(Need::Expected)) if candidate.chased < CHASES => {
-                candidate.chased += 1;
+            (_, Some(CheckpointDemand::Awaited)) => true,
+            (Some(candidate), Some(CheckpointDemand::Expected))
+                if candidate.replacements < MAX_CHECKPOINT_REPLACEMENTS =>
+            {
+                candidate.replacements += 1;
                 true
             }
             (Some(_), _) => false,
@@ -286,10 +289,10 @@ impl Role {
     /// The instance no longer exists.
     pub(super) fn lose_instance(&mut self, track: &Track, context: &mut Context) {
         self.steps.abandon(track.role, &std::mem::take(&mut self.instance), context);
-        self.life = match self.life {
-            Life::Running => Life::Absent(context.now),
-            Life::Absent(at) | Life::Draining(at) | Life::Aborting(at) => Life::Absent(at),
-            Life::Finished => Life::Finished,
+        self.lifecycle = match self.lifecycle {
+            Lifecycle::Running => Lifecycle::Absent(context.now),
+            Lifecycle::Absent(at) | Lifecycle::Draining(at) | Lifecycle::Aborting(at) => Lifecycle::Absent(at),
+            Lifecycle::Finished => Lifecycle::Finished,
         };
     }
 
@@ -316,7 +319,7 @@ impl Role {
             self.steps.interrupt(track.role, &self.instance, context);
             self.instance.forget_requests();
             self.instance.is_abandoned = true;
-            if self.life == Life::Running {
+            if self.lifecycle == Lifecycle::Running {
                 self.restart_at(context.now);
             }
         }
@@ -324,11 +327,11 @@ impl Role {
 
     /// Ends the instance if there is one. [`NEVER`] leaves the role dormant.
     pub(super) fn restart_at(&mut self, at: EntryTime) {
-        self.life = match self.life {
-            Life::Running | Life::Draining(_) => Life::Draining(at),
-            Life::Aborting(_) => Life::Aborting(at),
-            Life::Absent(_) => Life::Absent(at),
-            Life::Finished => Life::Finished,
+        self.lifecycle = match self.lifecycle {
+            Lifecycle::Running | Lifecycle::Draining(_) => Lifecycle::Draining(at),
+            Lifecycle::Aborting(_) => Lifecycle::Aborting(at),
+            Lifecycle::Absent(_) => Lifecycle::Absent(at),
+            Lifecycle::Finished => Lifecycle::Finished,
         };
     }
 
@@ -344,10 +347,10 @@ impl Role {
 
     /// Counts a failure and schedules the next instance. Returns the number of failures at this place.
     pub(super) fn count_failure(&mut self, track: &Track, charged: bool, now: EntryTime) -> u32 {
-        let before = if track.achieved() > self.failures.position { 0 } else { self.failures.count };
+        let before = if track.last_progress_position() > self.failures.position { 0 } else { self.failures.count };
         let failures = before + u32::from(charged);
-        self.failures = Failures { count: failures, position: track.achieved(), is_violation: false };
-        let pause = failures.checked_sub(2).map_or(0, |doublings| BACKOFF_MS << doublings.min(16));
+        self.failures = Failures { count: failures, position: track.last_progress_position(), is_violation: false };
+        let pause = failures.checked_sub(2).map_or(0, |doublings| INITIAL_BACKOFF_MS << doublings.min(16));
         self.restart_at(EntryTime(now.0 + pause.min(MAX_BACKOFF_MS)));
         failures
     }

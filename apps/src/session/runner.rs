@@ -8,15 +8,15 @@ use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
 
 use super::branches;
-use super::checkpoints::{Candidate, EAGER_BYTES};
-use super::context::{Context, Need};
+use super::checkpoints::{Candidate, MAX_IMMEDIATE_BYTES};
+use super::context::{CheckpointDemand, Context};
 use super::instance::{Action, Cancel, Cause, Instance, Sleep};
 use super::receives::{Receiver, request_for};
 use super::steps::StepLog;
 use super::track::{Track, describe};
 use crate::frames::ToWorker;
 
-const NONDETERMINISM: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
+const NONDETERMINISM_HINT: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
 
 /// How the instance broke the protocol or differs from its journal, as the end of a sentence about the role.
 pub(super) type Violation = String;
@@ -31,14 +31,14 @@ pub(super) struct Runner<'a> {
 
 /// Where [`Runner::run`] left the instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reached {
+pub(super) enum RunOutcome {
     Blocked,
     Done { compensations: bool },
 }
 
 impl Runner<'_> {
     /// Takes the instance as far as it can go. `turn` is the `order` of the compensation that may run.
-    pub(super) fn run(&mut self, turn: Option<u64>) -> Result<Reached, Violation> {
+    pub(super) fn run(&mut self, turn: Option<u64>) -> Result<RunOutcome, Violation> {
         let network = &self.context.network.clone();
         while !self.instance.held {
             self.drop_late_actions();
@@ -61,11 +61,11 @@ impl Runner<'_> {
             self.steps.grant(self.track.role, self.instance, self.context, turn);
             self.register_timers();
         }
-        Ok(Reached::Blocked)
+        Ok(RunOutcome::Blocked)
     }
 
     /// Performs the actions of an instance that is gone, and answers none of its requests.
-    pub(super) fn drain(&mut self) -> Result<Reached, Violation> {
+    pub(super) fn drain(&mut self) -> Result<RunOutcome, Violation> {
         let network = &self.context.network.clone();
         loop {
             self.drop_late_actions();
@@ -78,7 +78,7 @@ impl Runner<'_> {
                 _ => false,
             };
             if !moved {
-                return Ok(Reached::Blocked);
+                return Ok(RunOutcome::Blocked);
             }
         }
     }
@@ -94,9 +94,9 @@ impl Runner<'_> {
         matches!(self.track.recorded(), None | Some(Event::Cancelled))
     }
 
-    fn finish(&mut self, network: &Network) -> Result<Reached, Violation> {
+    fn finish(&mut self, network: &Network) -> Result<RunOutcome, Violation> {
         let Some(Action::Done { result, compensations, error }) = self.instance.actions.pop_front() else {
-            return Ok(Reached::Blocked);
+            return Ok(RunOutcome::Blocked);
         };
         let counts = !self.track.was_ended();
         let is_result = counts && self.track.role == self.context.spec.result_role_in(network);
@@ -114,7 +114,7 @@ impl Runner<'_> {
         let abandoned = std::mem::take(&mut self.instance.sleeps);
         self.drop_timers(abandoned);
         self.instance.forget_requests();
-        Ok(Reached::Done { compensations: compensations && self.instance.cancel != Cancel::Confirmed })
+        Ok(RunOutcome::Done { compensations: compensations && self.instance.cancel != Cancel::Confirmed })
     }
 
     /// Performs the next action, which is not a recorded one.
@@ -128,8 +128,8 @@ impl Runner<'_> {
                     payload.check("a durable message").map_err(|refusal| refusal.to_string())?;
                 }
                 let to = transition.edge.action.peer;
-                if self.instance.checkpoint_requested && payload.size() > EAGER_BYTES {
-                    self.context.needs.entry(to).or_insert(Need::Expected);
+                if self.instance.checkpoint_requested && payload.size() > MAX_IMMEDIATE_BYTES {
+                    self.context.needs.entry(to).or_insert(CheckpointDemand::Expected);
                 }
                 let event = Event::Sent { to, edge, digest };
                 self.context.reporter.push(Record::Event { role, event: event.clone() });
@@ -225,7 +225,7 @@ impl Runner<'_> {
                 }
                 if *digest != recorded {
                     return Err(format!(
-                        "its replay differs: `{label}` to `{to}` has another payload than before; {NONDETERMINISM}"
+                        "its replay differs: `{label}` to `{to}` has another payload than before; {NONDETERMINISM_HINT}"
                     ));
                 }
                 self.context.send(self.track, network, transition, payload.clone(), *copies);
@@ -298,7 +298,7 @@ impl Runner<'_> {
             (None, None) => "sleeps".to_owned(),
         };
         let position = self.track.progress.position + 1;
-        format!("its replay differs at event {position}: it has to {before}, but it {instead}; {NONDETERMINISM}")
+        format!("its replay differs at event {position}: it has to {before}, but it {instead}; {NONDETERMINISM_HINT}")
     }
 
     fn receiver<'r>(&'r mut self, network: &'r Network) -> Receiver<'r> {

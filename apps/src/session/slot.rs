@@ -2,7 +2,7 @@
 
 use super::checkpoints::Candidate;
 use super::context::Context;
-use super::role::{Life, Role};
+use super::role::{Lifecycle, Role};
 use super::track::Track;
 
 #[derive(Debug)]
@@ -18,9 +18,9 @@ pub(super) struct Slot {
 
 impl Slot {
     pub(super) fn is_held(&self) -> bool {
-        self.role
-            .as_ref()
-            .is_some_and(|role| matches!(role.life, Life::Running | Life::Absent(_)) && role.instance.held)
+        self.role.as_ref().is_some_and(|role| {
+            matches!(role.lifecycle, Lifecycle::Running | Lifecycle::Absent(_)) && role.instance.held
+        })
     }
 
     /// Whether only a message, a timer or a signal can make the role do anything.
@@ -41,7 +41,8 @@ impl Slot {
                 None => track.progress.cursor.is_final(machine) || rests(),
                 Some(role) if role.has_returned() || track.was_ended() => true,
                 Some(role) => {
-                    (role.is_dormant() || (role.life == Life::Running && role.instance.only_receives())) && rests()
+                    (role.is_dormant() || (role.lifecycle == Lifecycle::Running && role.instance.only_receives()))
+                        && rests()
                 }
             }
     }

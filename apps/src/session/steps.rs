@@ -14,13 +14,13 @@ use crate::frames::ToWorker;
 #[derive(Debug)]
 pub(super) struct StepLog {
     /// Attempts whose beginning is recorded and whose outcome is not.
-    begun: Vec<Begun>,
+    begun: Vec<OpenAttempt>,
     /// Covers the last outcome.
     recorded: Ticket,
 }
 
 #[derive(Debug)]
-struct Begun {
+struct OpenAttempt {
     key: String,
     /// False if no instance was ever told to run it.
     may_have_run: bool,
@@ -28,7 +28,7 @@ struct Begun {
 
 impl StepLog {
     pub(super) fn new(begun: Vec<Attempt>) -> Self {
-        let begun = begun.into_iter().map(|attempt| Begun { key: attempt.key, may_have_run: true }).collect();
+        let begun = begun.into_iter().map(|attempt| OpenAttempt { key: attempt.key, may_have_run: true }).collect();
         StepLog { begun, recorded: Ticket::default() }
     }
 
@@ -58,7 +58,7 @@ impl StepLog {
                 Some(begun) => (std::mem::replace(&mut begun.may_have_run, true), context.reporter.flush()),
                 None if awaits_cancel => continue,
                 None if step.begin => {
-                    self.begun.push(Begun { key: step.attempt.key.clone(), may_have_run: true });
+                    self.begun.push(OpenAttempt { key: step.attempt.key.clone(), may_have_run: true });
                     (false, context.reporter.push_now(Record::Begin { role, attempt: step.attempt.clone() }))
                 }
                 None => (false, context.reporter.flush_choices()),

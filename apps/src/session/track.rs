@@ -12,8 +12,8 @@ use rekindle_statemachine::ids::EntryTime;
 
 /// Of a larger payload, only so many bytes at each end are compared on replay.
 const DIGEST_BYTES: usize = 32 << 10;
-/// Alternatives that an error message lists.
-const LISTED: usize = 6;
+/// Maximum number of alternatives that an error message lists.
+const MAX_LISTED_ALTERNATIVES: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct Track {
@@ -110,7 +110,7 @@ impl Track {
     }
 
     /// The position after the last event that was progress. Failed attempts and the pauses between them are not.
-    pub(super) fn achieved(&self) -> u64 {
+    pub(super) fn last_progress_position(&self) -> u64 {
         let is_progress = |event: &Event| match event {
             Event::Step(outcome) => outcome.verdict == Verdict::Ok,
             event => !matches!(event, Event::Fired(_)),
@@ -171,7 +171,7 @@ impl Track {
     /// Where the current round of the loop at `head` began, unless the checkpoint is later.
     pub(super) fn round_start(&self, head: StateId) -> Option<u64> {
         if self.progress.cursor.node() == Some(head) {
-            return Some(self.achieved());
+            return Some(self.last_progress_position());
         }
         self.heads.iter().find(|(node, _)| *node == head)?.1.filter(|left| *left >= self.base.position)
     }
@@ -276,7 +276,8 @@ impl Track {
     /// What the protocol allows next, for an error message.
     pub(super) fn expected(&self, network: &Network) -> String {
         let mut transitions = self.progress.cursor.transitions(self.machine(network));
-        let mut listed: Vec<String> = transitions.by_ref().take(LISTED).map(|it| describe(network, it.edge)).collect();
+        let mut listed: Vec<String> =
+            transitions.by_ref().take(MAX_LISTED_ALTERNATIVES).map(|it| describe(network, it.edge)).collect();
         listed.extend(Some(transitions.count()).filter(|more| *more > 0).map(|more| format!("one of {more} more")));
         if listed.is_empty() { "return".to_owned() } else { listed.join(" or ") }
     }

@@ -9,7 +9,7 @@ use super::vote::{Ballot, Vote, answer_of, request_number};
 use crate::frames::{FromWorker, ToWorker};
 
 /// Further `log` frames before the next vote are dropped.
-const LOG_FRAMES: usize = 1_024;
+const MAX_LOG_FRAMES: usize = 1_024;
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
@@ -64,7 +64,7 @@ impl Replica {
         self.is_loaded = true;
         match header {
             FromWorker::Idle { seen } => self.is_idle = seen == self.written,
-            FromWorker::Log { .. } if self.logs.len() < LOG_FRAMES => self.logs.push(header),
+            FromWorker::Log { .. } if self.logs.len() < MAX_LOG_FRAMES => self.logs.push(header),
             FromWorker::Log { .. } => {}
             header => {
                 self.is_idle = false;

@@ -6,10 +6,10 @@ use super::replica::Replica;
 use crate::frames::Restart;
 
 /// The first restart is immediate; the pause before later ones doubles from here.
-const BACKOFF_MS: u64 = 50;
+const INITIAL_BACKOFF_MS: u64 = 50;
 const MAX_BACKOFF_MS: u64 = 2_000;
 /// A fault this long after the previous one counts as the first.
-const FORGIVEN_MS: u64 = 10_000;
+const BACKOFF_RESET_MS: u64 = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Seat {
@@ -60,9 +60,9 @@ impl Seat {
     }
 
     pub(super) fn back_off(&mut self, now: EntryTime) {
-        let earlier = if now.0 < self.faults.1.0 + FORGIVEN_MS { self.faults.0 } else { 0 };
+        let earlier = if now.0 < self.faults.1.0 + BACKOFF_RESET_MS { self.faults.0 } else { 0 };
         self.faults = (earlier + 1, now);
-        let pause = earlier.checked_sub(1).map_or(0, |doublings| BACKOFF_MS << doublings.min(16));
+        let pause = earlier.checked_sub(1).map_or(0, |doublings| INITIAL_BACKOFF_MS << doublings.min(16));
         self.next_start = EntryTime(now.0 + pause.min(MAX_BACKOFF_MS));
     }
 }

@@ -83,7 +83,7 @@ impl Transcript {
         match (&header, &mut self.held) {
             (ToWorker::Due { .. }, _) => {
                 self.wants_checkpoint = true;
-                self.ask_again();
+                self.repeat_checkpoint_request();
             }
             (ToWorker::Credit { bytes }, Some(held)) => *held += bytes,
             (ToWorker::Credit { bytes }, None) => self.add_credit(*bytes),
@@ -104,7 +104,7 @@ impl Transcript {
     }
 
     /// Repeats the request for a checkpoint, because the copies did not save at the same place.
-    pub(super) fn ask_again(&mut self) {
+    pub(super) fn repeat_checkpoint_request(&mut self) {
         if self.wants_checkpoint {
             self.held.get_or_insert(0);
             self.release_if_out_of_credit();

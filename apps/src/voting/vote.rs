@@ -6,8 +6,8 @@ use rekindle_statemachine::printable::excerpt;
 use crate::frames::{FromWorker, ToWorker};
 
 /// A larger body is compared by its digest, so that the transcript does not retain it.
-const KEPT_BYTES: usize = 1 << 10;
-const SHOWN_BYTES: usize = 200;
+const MAX_RETAINED_BYTES: usize = 1 << 10;
+const MAX_SHOWN_BYTES: usize = 200;
 
 #[derive(Clone, Debug)]
 pub(super) struct Vote {
@@ -36,7 +36,7 @@ pub(super) struct Ballot {
 impl Ballot {
     pub(super) fn new(mut header: FromWorker, body: Bytes, logs: Vec<FromWorker>) -> Self {
         let requests = requests_of(&mut header).map(|request| request.map(std::mem::take));
-        let content = if body.len() <= KEPT_BYTES {
+        let content = if body.len() <= MAX_RETAINED_BYTES {
             Content::Small(body.clone())
         } else {
             Content::Large { length: body.len(), digest: blake3::hash(&body) }
@@ -68,7 +68,7 @@ impl Vote {
 
     /// Completes a sentence whose subject is a copy.
     pub(super) fn describe(&self) -> String {
-        let (shown, content) = (|text: &str| excerpt(text, SHOWN_BYTES), self.content.describe());
+        let (shown, content) = (|text: &str| excerpt(text, MAX_SHOWN_BYTES), self.content.describe());
         match &self.header {
             FromWorker::Send { to, label, .. } => format!("sent `{}` to `{}` with {content}", shown(label), shown(to)),
             FromWorker::Step { name, .. } => format!("asked for step `{}` with {content}", shown(name)),
@@ -91,7 +91,7 @@ impl Content {
         match self {
             Content::Small(body) if body.is_empty() => "no value".to_owned(),
             Content::Small(body) => match str::from_utf8(body) {
-                Ok(text) if text.len() <= SHOWN_BYTES => excerpt(text, KEPT_BYTES),
+                Ok(text) if text.len() <= MAX_SHOWN_BYTES => excerpt(text, MAX_RETAINED_BYTES),
                 _ => summary(body.len(), blake3::hash(body)),
             },
             Content::Large { length, digest } => summary(*length, *digest),

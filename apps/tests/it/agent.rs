@@ -68,9 +68,9 @@ impl<W: Workers> Agent<W> {
     }
 
     /// The agent takes the next directive.
-    pub(crate) fn obey(&mut self, cluster: &Cluster) {
+    pub(crate) fn handle_directive(&mut self, cluster: &Cluster) {
         if let Some(directive) = self.from_leader.pop_front() {
-            self.engine.obey(directive, cluster.now);
+            self.engine.handle_directive(directive, cluster.now);
         }
     }
 
@@ -104,9 +104,9 @@ impl<W: Workers> Agent<W> {
                 }
                 Effect::Kill(process) => killed.push(process),
                 Effect::Write(process, frame) => self.workers.write(process, frame),
-                Effect::Tell(ToLeader::Report(report)) => self.to_leader.push_back(report),
-                Effect::Tell(ToLeader::Delegation(id, stage)) => self.requests.push_back((id, stage)),
-                Effect::Tell(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
+                Effect::SendToLeader(ToLeader::Report(report)) => self.to_leader.push_back(report),
+                Effect::SendToLeader(ToLeader::Delegation(id, stage)) => self.requests.push_back((id, stage)),
+                Effect::SendToLeader(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
             }
         }
         for process in killed {

@@ -99,7 +99,7 @@ impl World {
         match self.random.random_range(0..100) {
             0..45 => self.work(at),
             45..60 => self.report(at),
-            60..80 => self.agents[at].obey(&self.cluster),
+            60..80 => self.agents[at].handle_directive(&self.cluster),
             80..87 => self.cluster.now.0 += self.random.random_range(1..40),
             87..93 => self.wake(at),
             93..98 => self.act_as_client(),
@@ -285,7 +285,7 @@ fn orders_are_charged_once_or_compensated_whatever_fails() {
 #[test]
 fn every_mutant_is_caught() {
     let spec = world::spec();
-    for mutant in Mutant::OF_APPLICATIONS {
+    for mutant in Mutant::APPLICATION_MUTANTS {
         assert!(mutants::with(mutant, || (0..300).any(|seed| run(seed, &spec).is_err())), "{mutant:?} was not caught");
     }
 }

@@ -41,7 +41,7 @@ impl World {
         let (engine, shares) = (Engine::default(), [(home.clone(), seats[0]), (other.clone(), seats[1])]);
         let mut world = World { cluster, engine, home, other, seats, remote: ProcessId(0) };
         world.place(&shares).expect("placed");
-        world.engine.obey(ToAgent::Revision(world.session().revision, Arc::new(spec)), world.cluster.now);
+        world.engine.handle_directive(ToAgent::Revision(world.session().revision, Arc::new(spec)), world.cluster.now);
         let spawned = world.settle();
         assert_eq!(spawned.iter().map(|(_, agent)| agent).collect::<Vec<_>>(), ["home", "other"]);
         World { remote: spawned[1].0, ..world }
@@ -73,7 +73,7 @@ impl World {
     fn settle(&mut self) -> Vec<(ProcessId, String)> {
         let (now, mut spawned) = (self.cluster.now, Vec::new());
         while self.session().host().is_some() {
-            self.engine.obey(ToAgent::Assign(Box::new(self.session().into())), now);
+            self.engine.handle_directive(ToAgent::Assign(Box::new(self.session().into())), now);
             let (effects, _) = self.engine.poll(now);
             if effects.is_empty() {
                 break;
@@ -83,13 +83,13 @@ impl World {
                     Effect::Spawn { process, remote, role: Some(_), .. } => {
                         spawned.push((process, remote.map_or(self.home.clone(), |it| it.1.share.host).agent.0));
                     }
-                    Effect::Tell(ToLeader::Delegation(id, stage)) => {
+                    Effect::SendToLeader(ToLeader::Delegation(id, stage)) => {
                         self.cluster.apply(AppCommand::Delegation(id, stage)).expect("a later stage");
                     }
-                    Effect::Tell(ToLeader::Report(report)) => {
+                    Effect::SendToLeader(ToLeader::Report(report)) => {
                         let (session, epoch, sequence) = (report.session, report.epoch, report.sequence);
                         self.cluster.apply(AppCommand::Report(report)).expect("applied");
-                        self.engine.obey(ToAgent::Acknowledge { session, epoch, sequence }, now);
+                        self.engine.handle_directive(ToAgent::Acknowledge { session, epoch, sequence }, now);
                     }
                     Effect::Write(process, frame)
                         if matches!(frame.header, rekindle_apps::frames::ToWorker::Abort { .. }) =>

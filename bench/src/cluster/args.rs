@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::What;
+use super::Operation;
 
 /// `bench cluster`
 #[derive(Debug, Args)]
 pub struct BenchCluster {
     /// Operations to measure (default: all)
     #[arg(value_name = "WHAT")]
-    pub(crate) what: Vec<What>,
+    pub(crate) what: Vec<Operation>,
     /// Number of concurrent clients, each with one request in flight; can be repeated
     #[arg(long, default_values_t = [1, 16, 64, 256, 1_024], value_parser = clients)]
     pub(crate) clients: Vec<usize>,

@@ -168,7 +168,7 @@ impl Client {
         path: &'static str,
         within: Duration,
     ) -> Result<(), Status> {
-        let answer = timeout(within, call::<Q, Nothing>(self.nodes[self.at].clone(), question, path)).await;
+        let answer = timeout(within, call::<Q, IgnoredResponse>(self.nodes[self.at].clone(), question, path)).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
         if answer.is_err() {
             self.at = (self.at + 1) % self.nodes.len();
@@ -176,8 +176,8 @@ impl Client {
         answer.map(drop)
     }
 
-    async fn status(&self, node: usize) -> Result<Known, Status> {
-        let asked = call(self.nodes[node].clone(), Nothing {}, "/etcdserverpb.Maintenance/Status");
+    async fn status(&self, node: usize) -> Result<StatusResponse, Status> {
+        let asked = call(self.nodes[node].clone(), IgnoredResponse {}, "/etcdserverpb.Maintenance/Status");
         timeout(Duration::from_secs(1), asked)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")))
@@ -197,9 +197,9 @@ where
 
 // What is needed of etcd's messages; the numbers are those of its `rpc.proto`.
 
-/// Any answer: nobody looks into it.
+/// Any response whose content is not needed.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Nothing {}
+struct IgnoredResponse {}
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Put {
@@ -216,7 +216,7 @@ struct Range {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Known {
+struct StatusResponse {
     #[prost(message, optional, tag = "1")]
     header: Option<Header>,
     #[prost(uint64, tag = "4")]
@@ -229,7 +229,7 @@ struct Header {
     member: u64,
 }
 
-impl Known {
+impl StatusResponse {
     fn member(&self) -> u64 {
         self.header.as_ref().map(|header| header.member).unwrap_or_default()
     }

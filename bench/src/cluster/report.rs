@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use rekindle_client::terminal::output::columns;
 use serde::Serialize;
 
-use super::{Case, Loss, Measured, SHARED, System, What};
+use super::{Case, CaseResult, LeaderLoss, Operation, SHARED_CONNECTIONS, System};
 use crate::plot::{Chart, Line};
 
 #[derive(Serialize)]
@@ -25,7 +25,7 @@ pub(super) struct Report {
 
 #[derive(Serialize)]
 pub(super) struct Row {
-    what: What,
+    what: Operation,
     clients: usize,
     connections: usize,
     system: System,
@@ -44,7 +44,7 @@ pub(super) struct Row {
 #[derive(Serialize)]
 pub(super) struct Gap {
     system: System,
-    loss: Loss,
+    loss: LeaderLoss,
     kills: usize,
     median_ms: f64,
     max_ms: f64,
@@ -55,13 +55,13 @@ impl Row {
         self.per_sync.map(|entries| format!("{entries:.1}")).unwrap_or_default()
     }
 
-    pub(super) fn new(case: Case, system: System, measured: &Measured) -> Result<Self> {
+    pub(super) fn new(case: Case, system: System, measured: &CaseResult) -> Result<Self> {
         let times = &measured.times;
         ensure!(!times.is_empty(), "{} with {} clients: no request succeeded", name(case.what), case.clients);
         Ok(Row {
             what: case.what,
             clients: case.clients,
-            connections: if case.own { case.clients } else { SHARED },
+            connections: if case.own { case.clients } else { SHARED_CONNECTIONS },
             system,
             per_second: as_figure(times.len()) / measured.seconds,
             median_us: times.value_at_quantile(0.5),
@@ -69,23 +69,27 @@ impl Row {
             p999_us: times.value_at_quantile(0.999),
             failed: measured.failed,
             cpu_us: as_figure(measured.busy_ms * 1_000) / as_figure(times.len()),
-            per_sync: (case.what != What::Read && measured.syncs > 0)
+            per_sync: (case.what != Operation::Read && measured.syncs > 0)
                 .then(|| as_figure(times.len()) / as_figure(measured.syncs)),
         })
     }
 }
 
-pub(super) fn gaps_of(gaps: &[((System, Loss), Duration)]) -> Vec<Gap> {
+pub(super) fn gaps_of(gaps: &[((System, LeaderLoss), Duration)]) -> Vec<Gap> {
     let of = |(system, loss)| {
         let mut times: Vec<f64> =
             gaps.iter().filter(|(of, _)| *of == (system, loss)).map(|(_, gap)| gap.as_secs_f64() * 1_000.0).collect();
         times.sort_by(f64::total_cmp);
         Some(Gap { system, loss, kills: times.len(), median_ms: *times.get(times.len() / 2)?, max_ms: *times.last()? })
     };
-    [(System::Rekindle, Loss::Killed), (System::Etcd, Loss::Killed), (System::Rekindle, Loss::HandedOver)]
-        .into_iter()
-        .filter_map(of)
-        .collect()
+    [
+        (System::Rekindle, LeaderLoss::Killed),
+        (System::Etcd, LeaderLoss::Killed),
+        (System::Rekindle, LeaderLoss::HandedOver),
+    ]
+    .into_iter()
+    .filter_map(of)
+    .collect()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of what happened in seconds")]
@@ -93,7 +97,7 @@ fn as_figure(count: u64) -> f64 {
     count as f64
 }
 
-pub(super) fn name(what: What) -> String {
+pub(super) fn name(what: Operation) -> String {
     what.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
@@ -107,7 +111,7 @@ fn of(system: System) -> &'static str {
 impl Report {
     /// How many times as many as etcd in the same case: its single writes, where it has no streams.
     fn ratio(&self, row: &Row) -> Option<f64> {
-        let what = if row.what == What::Stream { What::Write } else { row.what };
+        let what = if row.what == Operation::Stream { Operation::Write } else { row.what };
         let is_its = |other: &&Row| {
             let same = (other.what, other.clients, other.connections) == (what, row.clients, row.connections);
             other.system == System::Etcd && row.system != System::Etcd && same
@@ -143,7 +147,7 @@ pub(super) fn text(report: &Report) -> String {
     let _ = writeln!(text, "rekindle: elections under this load: {}", report.elections);
     for Gap { system, loss, kills, median_ms, max_ms } in &report.gaps {
         let (system, how) =
-            (of(*system), if *loss == Loss::Killed { "was killed" } else { "was asked to transfer leadership" });
+            (of(*system), if *loss == LeaderLoss::Killed { "was killed" } else { "was asked to transfer leadership" });
         let _ = writeln!(
             text,
             "{system}: the next write after the leader {how} took {median_ms:.0} ms (median of {kills}, at most {max_ms:.0} ms)"
@@ -179,7 +183,7 @@ pub(super) fn write_files(out: &Path, report: &Report) -> Result<()> {
 /// Answers a second against the number of clients.
 fn plot(report: &Report) -> String {
     let mut lines: Vec<Line> = Vec::new();
-    let shared = report.rows.iter().filter(|row| row.connections == SHARED.min(row.clients));
+    let shared = report.rows.iter().filter(|row| row.connections == SHARED_CONNECTIONS.min(row.clients));
     for row in shared {
         let label = format!("{}: {}", of(row.system), name(row.what));
         let point = (as_figure(row.clients as u64), row.per_second);

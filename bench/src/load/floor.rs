@@ -9,20 +9,20 @@ use std::{io, thread};
 use anyhow::{Result, anyhow};
 use hdrhistogram::Histogram;
 
-/// Between two syncs, as there are commits all the time.
-const PAUSE: Duration = Duration::from_millis(4);
+/// Pause between two syncs, to mimic continuous commits.
+const SYNC_INTERVAL: Duration = Duration::from_millis(4);
 /// Long enough for a percentile.
-const LONGEST: Duration = Duration::from_secs(10);
-/// The least that a file system writes.
-const PAGE: usize = 4 << 10;
+const MAX_DURATION: Duration = Duration::from_secs(10);
+/// The smallest unit that a file system writes.
+const PAGE_BYTES: usize = 4 << 10;
 
 /// Microseconds that 99 of 100 syncs take at most, with so many bytes a second in each file.
 pub(super) fn p99(folder: &Path, bytes_per_second: &[u64], each: Duration) -> Result<u64> {
     let mut all = Histogram::<u64>::new_with_bounds(1, 600_000_000, 3)?;
     let syncing = |rate: u64| {
-        let each = each.min(LONGEST);
-        let piece = usize::try_from(rate / (1_000 / u64::try_from(PAUSE.as_millis()).unwrap_or(1)));
-        let (file, piece) = (tempfile::tempfile_in(folder), piece.unwrap_or(PAGE).max(PAGE));
+        let each = each.min(MAX_DURATION);
+        let piece = usize::try_from(rate / (1_000 / u64::try_from(SYNC_INTERVAL.as_millis()).unwrap_or(1)));
+        let (file, piece) = (tempfile::tempfile_in(folder), piece.unwrap_or(PAGE_BYTES).max(PAGE_BYTES));
         thread::spawn(move || append(file?, piece, each))
     };
     let threads: Vec<_> = bytes_per_second.iter().copied().map(syncing).collect();
@@ -41,7 +41,7 @@ fn append(mut file: File, piece: usize, each: Duration) -> io::Result<Vec<Durati
         file.write_all(&bytes)?;
         file.sync_data()?;
         times.push(start.elapsed());
-        thread::sleep(PAUSE);
+        thread::sleep(SYNC_INTERVAL);
     }
     Ok(times)
 }

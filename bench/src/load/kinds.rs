@@ -13,19 +13,19 @@ use rekindle_proto::v1::Mode;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::stand_in::StandIn;
-use super::{Site, cancel, commit, register, ring};
+use super::stand_in::FakeAgent;
+use super::{Cluster, cancel, commit, register, ring};
 
-const LONG: usize = 200_000;
-const MEDIUM: usize = 9_000;
+const LONG_PROTOCOL_SIZE: usize = 200_000;
+const MEDIUM_PROTOCOL_SIZE: usize = 9_000;
 /// Some fewer than the limit: another load may have left one.
 const SESSIONS: usize = 4_000;
 const CLIENTS: usize = 1_024;
 /// How often it is looked whether they hold them.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LEASES: usize = 2_000;
-/// So many agents come at a time.
-const AT_ONCE: usize = 32;
+/// Number of agents that connect at a time.
+const AGENT_BATCH_SIZE: usize = 32;
 /// 21,000 of these are 60 MB.
 const CHECKPOINT: usize = 60_000_000 / 21_000;
 /// A role's history has a bound, so each session takes so many checkpoints.
@@ -57,22 +57,22 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A load with what has to be there before it counts.
-pub(super) struct Ready {
-    site: Site,
+/// A load, with the setup that it needs before measurement starts.
+pub(super) struct PreparedLoad {
+    site: Cluster,
     kind: Kind,
     /// Of a protocol that was registered for it.
     protocol: String,
     next: Arc<AtomicU64>,
-    agent: Option<StandIn>,
+    agent: Option<FakeAgent>,
     /// They do nothing.
-    others: Vec<StandIn>,
+    others: Vec<FakeAgent>,
 }
 
 impl Kind {
-    pub(super) async fn prepare(self, site: &Site) -> Result<Ready> {
+    pub(super) async fn prepare(self, site: &Cluster) -> Result<PreparedLoad> {
         let text = match self {
-            Kind::Sessions => ring("Medium", MEDIUM),
+            Kind::Sessions => ring("Medium", MEDIUM_PROTOCOL_SIZE),
             Kind::Checkpoints | Kind::Agents => {
                 "module Ball;\nglobal protocol Ball(role A, role B) {\n  rec Again { ping() from A to B; pong() from B \
                  to A; continue Again; }\n}\n"
@@ -83,11 +83,11 @@ impl Kind {
         let protocol = if text.is_empty() { String::new() } else { register(&site.client, text).await? };
         let next = Arc::new(AtomicU64::new(0));
         let agent = match self {
-            Kind::Checkpoints | Kind::Agents => Some(StandIn::attach(site, "first").await?),
+            Kind::Checkpoints | Kind::Agents => Some(FakeAgent::attach(site, "first").await?),
             Kind::Protocol | Kind::Protocols | Kind::Sessions | Kind::Clients | Kind::Leases => None,
         };
         let others = if self == Kind::Leases { many(site).await? } else { Vec::new() };
-        let ready = Ready { site: site.clone(), kind: self, protocol, next, agent, others };
+        let ready = PreparedLoad { site: site.clone(), kind: self, protocol, next, agent, others };
         if self == Kind::Agents {
             for _ in 0..SESSIONS {
                 ready.start(&["A", "B"], Mode::Restart).await?;
@@ -97,7 +97,7 @@ impl Kind {
     }
 }
 
-impl Ready {
+impl PreparedLoad {
     /// Does not end, unless something is wrong with the load itself.
     pub(super) async fn press(self) -> Result<u64> {
         match self.kind {
@@ -119,7 +119,7 @@ impl Ready {
                 loop {
                     let name = format!("Long{}", next.fetch_add(1, Ordering::Relaxed));
                     // It is refused for its size once it is compiled.
-                    is_load(register(&site.client, ring(&name, LONG)).await, &["LIMIT", "OVERLOADED"])?;
+                    is_load(register(&site.client, ring(&name, LONG_PROTOCOL_SIZE)).await, &["LIMIT", "OVERLOADED"])?;
                 }
             });
         }
@@ -140,7 +140,7 @@ impl Ready {
             // A leader that cannot confirm in time that it leads sends everybody away: whoever was sent comes again.
             self.agent = match fill(&agent, &session).await {
                 Ok(()) => Some(agent),
-                Err(_) => Some(StandIn::attach(&self.site, "first").await?),
+                Err(_) => Some(FakeAgent::attach(&self.site, "first").await?),
             };
             cancel(&self.site.client, &session).await?;
         }
@@ -153,7 +153,7 @@ impl Ready {
             // Its lease runs out, and its sessions wait; the next one gets all of them.
             drop(here.take());
             let name = format!("agent-{}", self.next.fetch_add(1, Ordering::Relaxed));
-            let agent = StandIn::attach(&self.site, &name).await?;
+            let agent = FakeAgent::attach(&self.site, &name).await?;
             agent.has_been_given(SESSIONS).await?;
             here = Some(agent);
         }
@@ -190,14 +190,14 @@ impl Ready {
 }
 
 /// As many agents as hold a lease at a time.
-async fn many(site: &Site) -> Result<Vec<StandIn>> {
+async fn many(site: &Cluster) -> Result<Vec<FakeAgent>> {
     let names: Vec<String> = (0..LEASES).map(|number| format!("idle-{number}")).collect();
-    let coming = stream::iter(&names).map(|name| StandIn::attach(site, name)).buffer_unordered(AT_ONCE);
+    let coming = stream::iter(&names).map(|name| FakeAgent::attach(site, name)).buffer_unordered(AGENT_BATCH_SIZE);
     coming.try_collect().await
 }
 
 /// Stores as many checkpoints as a session takes.
-async fn fill(agent: &StandIn, session: &str) -> Result<()> {
+async fn fill(agent: &FakeAgent, session: &str) -> Result<()> {
     let generation = agent.runs(session).await?;
     for count in 0..CHECKPOINTS {
         agent.store(session, generation, count, vec![1; CHECKPOINT]).await?;

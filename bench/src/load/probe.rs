@@ -9,20 +9,20 @@ use rekindle_proto::client::Client;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::{Site, commit};
+use super::{Cluster, commit};
 
-/// Between two of them: enough for a percentile, too few to be a load.
-const PAUSE: Duration = Duration::from_millis(4);
+/// Pause between two probes: enough samples for a percentile, too few to be a load.
+const PROBE_INTERVAL: Duration = Duration::from_millis(4);
 
-/// How long they took.
-pub(super) struct Measured {
+/// The latencies of the probes.
+pub(super) struct Latencies {
     /// Microseconds.
     pub(super) times: Histogram<u64>,
     pub(super) failed: u64,
 }
 
 /// Commits one after the other for so long.
-pub(super) async fn measure(site: &Site, each: Duration) -> Result<Measured> {
+pub(super) async fn measure(site: &Cluster, each: Duration) -> Result<Latencies> {
     let client = site.another_client()?;
     let (tell, told) = oneshot::channel();
     let run = move || {
@@ -36,8 +36,8 @@ pub(super) async fn measure(site: &Site, each: Duration) -> Result<Measured> {
     told.await.context("the measurement thread exited unexpectedly")?
 }
 
-async fn commits(client: &Client, each: Duration) -> Result<Measured> {
-    let mut measured = Measured { times: Histogram::new_with_bounds(1, 600_000_000, 3)?, failed: 0 };
+async fn commits(client: &Client, each: Duration) -> Result<Latencies> {
+    let mut measured = Latencies { times: Histogram::new_with_bounds(1, 600_000_000, 3)?, failed: 0 };
     // Finds the leader.
     commit(client).await?;
     let end = Instant::now() + each;
@@ -47,7 +47,7 @@ async fn commits(client: &Client, each: Duration) -> Result<Measured> {
             Ok(()) => measured.times.record(u64::try_from(start.elapsed().as_micros())?)?,
             Err(_) => measured.failed += 1,
         }
-        sleep(PAUSE).await;
+        sleep(PROBE_INTERVAL).await;
     }
     Ok(measured)
 }

@@ -23,33 +23,33 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::{COMMIT_TIMEOUT, Site};
+use super::{COMMIT_TIMEOUT, Cluster};
 
-/// As agents do under the leases of default length.
-const RENEW: Duration = Duration::from_secs(1);
-const LARGEST_ORDER: usize = 16 << 20;
-/// What it has to say and has not said yet.
-const WORDS: usize = 64;
+/// The same as a real agent's with the default lease duration.
+const RENEW_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_ORDER_BYTES: usize = 16 << 20;
+/// Maximum number of queued outgoing messages.
+const OUTBOX_CAPACITY: usize = 64;
 
 /// Sessions that it runs, with their generations.
 type Running = BTreeMap<SessionId, Generation>;
 
-/// Gone as soon as it is dropped: without a word, so that its lease has to run out.
-pub(super) struct StandIn {
+/// Disconnects without notice when dropped, so that its lease has to expire.
+pub(super) struct FakeAgent {
     say: mpsc::Sender<v1::AgentMessage>,
     running: watch::Receiver<Running>,
     tasks: [JoinHandle<()>; 2],
 }
 
-impl Drop for StandIn {
+impl Drop for FakeAgent {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
-impl StandIn {
+impl FakeAgent {
     /// Attaches to the leader, which may be busy with what an earlier one left.
-    pub(super) async fn attach(site: &Site, name: &str) -> Result<Self> {
+    pub(super) async fn attach(site: &Cluster, name: &str) -> Result<Self> {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let attached = async {
             loop {
@@ -65,7 +65,7 @@ impl StandIn {
         let (tell, running) = watch::channel(Running::new());
         let renewing = tokio::spawn(renew(say.clone()));
         let listening = tokio::spawn(listen(name.to_owned(), say.clone(), hear, tell));
-        Ok(StandIn { say, running, tasks: [renewing, listening] })
+        Ok(FakeAgent { say, running, tasks: [renewing, listening] })
     }
 
     /// Whether its stream stands.
@@ -107,12 +107,12 @@ impl StandIn {
     }
 }
 
-async fn greet(site: &Site, name: &str) -> Result<(mpsc::Sender<v1::AgentMessage>, Streaming<v1::NodeMessage>)> {
+async fn greet(site: &Cluster, name: &str) -> Result<(mpsc::Sender<v1::AgentMessage>, Streaming<v1::NodeMessage>)> {
     let leader = match site.client.find_leader().await {
         Ok(leader) => leader,
         Err(unfound) => bail!("{unfound:?}"),
     };
-    let (say, said) = mpsc::channel(WORDS);
+    let (say, said) = mpsc::channel(OUTBOX_CAPACITY);
     let hello = v1::Hello {
         agent: name.to_owned(),
         instance: 1,
@@ -124,13 +124,13 @@ async fn greet(site: &Site, name: &str) -> Result<(mpsc::Sender<v1::AgentMessage
     };
     say.send(v1::AgentMessage { kind: Some(Say::Hello(hello)) }).await?;
     let mut client = AgentsClient::with_interceptor(leader.channel, Credential::new(Some(&site.secret)))
-        .max_decoding_message_size(LARGEST_ORDER);
+        .max_decoding_message_size(MAX_ORDER_BYTES);
     Ok((say, client.attach(ReceiverStream::new(said)).await?.into_inner()))
 }
 
 async fn renew(say: mpsc::Sender<v1::AgentMessage>) {
     for number in 1.. {
-        sleep(RENEW).await;
+        sleep(RENEW_INTERVAL).await;
         if say
             .send(v1::AgentMessage { kind: Some(Say::Renew(v1::Renew { number, ..v1::Renew::default() })) })
             .await

@@ -1,6 +1,6 @@
 //! What a session costs while it runs: memory, disk and recoveries over time.
 //!
-//! Looks are bounded in number: past [`MOST`] every other one is dropped, and the next ones come half as often.
+//! Looks are bounded in number: past [`MAX_SAMPLES`] every other one is dropped, and the next ones come half as often.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,12 +13,11 @@ use rekindle_proto::v1;
 
 use crate::plot::{Chart, Line, rounded_up};
 
-/// Looks that are kept.
-const MOST: usize = 240;
+const MAX_SAMPLES: usize = 240;
 
-/// At one moment.
+/// Resource usage at one moment.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Look {
+pub(super) struct Sample {
     seconds: f64,
     /// Events of the role that has done most, as far as the log knows.
     events: u64,
@@ -30,7 +29,7 @@ pub(super) struct Look {
 
 pub(super) struct Curve {
     begin: Instant,
-    looks: Vec<Look>,
+    looks: Vec<Sample>,
     /// Between two looks that are kept.
     every: Duration,
     /// Milliseconds of each recovery, from a crash that was seen to the session running again. The session itself remembers only
@@ -52,7 +51,7 @@ impl Curve {
         self.recoveries.extend(session.recoveries.iter().filter_map(took));
         let seconds = self.begin.elapsed().as_secs_f64();
         if self.looks.last().is_none_or(|last| seconds - last.seconds >= self.every.as_secs_f64()) {
-            self.looks.push(Look {
+            self.looks.push(Sample {
                 seconds,
                 events: session.roles.iter().map(|role| role.proven_position).max().unwrap_or_default(),
                 agent_mib: memory("self")? >> 20,
@@ -60,7 +59,7 @@ impl Curve {
                 disk_mib: size(folder) >> 20,
             });
         }
-        if self.looks.len() > MOST {
+        if self.looks.len() > MAX_SAMPLES {
             let mut number = 0..;
             self.looks.retain(|_| number.next().is_some_and(|number: usize| number.is_multiple_of(2)));
             self.every *= 2;
@@ -69,7 +68,7 @@ impl Curve {
     }
 
     /// After a tenth of the time, at the end, and at most.
-    pub(super) fn spread(&self, of: impl Fn(&Look) -> u64) -> [u64; 3] {
+    pub(super) fn spread(&self, of: impl Fn(&Sample) -> u64) -> [u64; 3] {
         let at = |index: usize| self.looks.get(index).map(&of).unwrap_or_default();
         let most = self.looks.iter().map(&of).max().unwrap_or_default();
         [at(self.looks.len() / 10), at(self.looks.len().saturating_sub(1)), most]
@@ -90,7 +89,7 @@ impl Curve {
     /// A line for each look.
     pub(super) fn to_csv(&self) -> String {
         let mut csv = "seconds,events,agent_mib,nodes_mib,disk_mib\n".to_owned();
-        for Look { seconds, events, agent_mib, nodes_mib, disk_mib } in &self.looks {
+        for Sample { seconds, events, agent_mib, nodes_mib, disk_mib } in &self.looks {
             let _ = writeln!(csv, "{seconds:.1},{events},{agent_mib},{nodes_mib},{disk_mib}");
         }
         csv
@@ -107,7 +106,7 @@ impl Curve {
 
     /// All of it over minutes.
     pub(super) fn to_svg(&self, title: &str) -> String {
-        let line = |label: &str, of: fn(&Look) -> u64| {
+        let line = |label: &str, of: fn(&Sample) -> u64| {
             let value = |look| f64::from(u32::try_from(of(look)).unwrap_or(u32::MAX));
             let points = self.looks.iter().map(|look| (look.seconds / 60.0, value(look))).collect();
             Line { label: label.to_owned(), is_dashed: false, points }
@@ -172,7 +171,7 @@ mod tests {
             let recoveries = [number, number + 1].map(|number| recovery(number, u64::from(number))).to_vec();
             curve.look(&v1::Session { recoveries, ..Default::default() }, folder.path()).expect("looked at");
         }
-        assert!(curve.looks.len() <= MOST && curve.looks.len() > MOST / 4, "{}", curve.looks.len());
+        assert!(curve.looks.len() <= MAX_SAMPLES && curve.looks.len() > MAX_SAMPLES / 4, "{}", curve.looks.len());
         assert_eq!(curve.spread(|look| look.disk_mib), [3, 3, 3]);
         assert_eq!(curve.recoveries(), Some([51, 951]));
         assert_eq!(curve.recoveries_to_csv().lines().count(), 1_002);

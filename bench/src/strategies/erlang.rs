@@ -21,14 +21,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// As the module calls them, and as they are printed.
 pub(super) const STRATEGIES: [&str; 3] = ["one_for_one", "rest_for_one", "one_for_all"];
 
-/// One virtual machine that plays every case under every strategy. It is killed when this is dropped.
-pub(super) struct Playing<'a> {
+/// One virtual machine that runs every case under every strategy. It is killed when this is dropped.
+pub(super) struct ErlangRun<'a> {
     machine: Child,
     asked: Vec<(&'a Case, &'static str)>,
     results: PathBuf,
 }
 
-impl<'a> Playing<'a> {
+impl<'a> ErlangRun<'a> {
     /// `None` where Erlang is not installed.
     pub(super) fn start(cases: &'a [Case], folder: &Path) -> Result<Option<Self>> {
         std::fs::write(folder.join("work.erl"), MODULE)?;
@@ -49,7 +49,7 @@ impl<'a> Playing<'a> {
             .stdin(Stdio::null())
             .stdout(File::create(&results)?)
             .spawn()?;
-        Ok(Some(Playing { machine, asked, results }))
+        Ok(Some(ErlangRun { machine, asked, results }))
     }
 
     pub(super) fn finish(mut self, scratch: &Scratch) -> Result<Vec<Run>> {
@@ -70,7 +70,7 @@ impl<'a> Playing<'a> {
     }
 }
 
-impl Drop for Playing<'_> {
+impl Drop for ErlangRun<'_> {
     fn drop(&mut self) {
         // Fails only if it has ended.
         drop(self.machine.kill().and_then(|()| self.machine.wait()));

@@ -19,8 +19,7 @@ use serde_json::json;
 
 use super::workload::Step;
 
-/// Bytes of what a message carries.
-pub(super) const PAYLOAD: usize = 1_000;
+pub(super) const PAYLOAD_BYTES: usize = 1_000;
 
 /// What all workers of a run know.
 #[derive(Serialize, Deserialize)]
@@ -57,7 +56,7 @@ struct Start {
 }
 
 #[derive(Deserialize)]
-struct Heard {
+struct IncomingLine {
     #[serde(default, rename = "type")]
     kind: String,
     payload: Option<String>,
@@ -65,7 +64,7 @@ struct Heard {
 
 /// What comes of any work.
 pub(super) fn page() -> String {
-    "x".repeat(PAYLOAD)
+    "x".repeat(PAYLOAD_BYTES)
 }
 
 /// Each message of a workload has a label of its own.
@@ -101,7 +100,7 @@ pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
                 output.flush()?;
                 let heard = loop {
                     let Some(line) = input.next() else { return Ok(ExitCode::FAILURE) };
-                    let heard: Heard = serde_json::from_str(&line?)?;
+                    let heard: IncomingLine = serde_json::from_str(&line?)?;
                     if heard.kind != "stored" {
                         break heard;
                     }

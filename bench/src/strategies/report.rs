@@ -22,7 +22,7 @@ pub(super) struct Report {
     seed: u64,
     length: u16,
     rows: Vec<Row>,
-    undisturbed: Vec<Undisturbed>,
+    undisturbed: Vec<CrashFreeTimes>,
     gains: Vec<Gain>,
 }
 
@@ -46,9 +46,9 @@ struct Row {
     bytes_again: f64,
 }
 
-/// Where the time goes when nobody crashes. Medians.
+/// Median time breakdown of runs without crashes.
 #[derive(Serialize)]
-struct Undisturbed {
+struct CrashFreeTimes {
     workload: Kind,
     unit_ms: u64,
     /// The longest chain of work, without anything else.
@@ -84,7 +84,7 @@ impl Report {
                 let ours = runs.iter().filter(meant).filter(|run| run.strategy == PROTOCOL);
                 quantile(ours.filter_map(value).collect(), 0.5)
             };
-            Undisturbed {
+            CrashFreeTimes {
                 workload,
                 unit_ms,
                 work_ms: work_ms(workload, length, unit_ms),

@@ -12,12 +12,12 @@ use tokio::runtime::{Builder, Runtime};
 use super::part;
 
 /// Serves on loopback, on a thread of its own, until it is dropped.
-pub(super) struct Site {
+pub(super) struct WebServer {
     pub(super) port: u16,
     _runtime: Runtime,
 }
 
-impl Site {
+impl WebServer {
     pub(super) fn start() -> Result<Self> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let listener =
@@ -26,7 +26,7 @@ impl Site {
         let port = listener.local_addr()?.port();
         let listener = runtime.block_on(async { tokio::net::TcpListener::from_std(listener) })?;
         runtime.spawn(axum::serve(listener, Router::new().route("/{ms}", get(page))).into_future());
-        Ok(Site { port, _runtime: runtime })
+        Ok(WebServer { port, _runtime: runtime })
     }
 }
 

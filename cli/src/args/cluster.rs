@@ -24,7 +24,7 @@ pub(crate) enum Cluster {
         /// The host:port at which the other nodes will reach the new node
         endpoint: String,
         #[command(flatten)]
-        newcomer: Newcomer,
+        newcomer: JoinFlags,
     },
     /// Make a node a voter as soon as it has caught up with the log, without the usual stabilisation period
     Promote {
@@ -44,7 +44,7 @@ pub(crate) enum Cluster {
         #[arg(long, value_name = "ENDPOINT")]
         at: Option<String>,
         #[command(flatten)]
-        newcomer: Newcomer,
+        newcomer: JoinFlags,
     },
     /// Transfer leadership to another node
     TransferLeader {
@@ -165,7 +165,7 @@ pub(crate) enum TokenCommand {
         file: PathBuf,
         /// The permission that the token grants
         #[arg(long = "permission", alias = "right", value_name = "PERMISSION", default_value = "read", value_enum)]
-        right: Right,
+        right: Permission,
         /// Restrict the token to sessions whose names have this prefix
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         sessions: String,
@@ -181,7 +181,7 @@ pub(crate) enum TokenCommand {
 
 /// The permission of a token. Each includes those before it.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Right {
+pub(crate) enum Permission {
     /// View sessions, protocols, nodes, agents and worker logs.
     Read,
     /// Also register protocols and control sessions, which allows running any program.
@@ -192,7 +192,7 @@ pub(crate) enum Right {
 
 /// Flags for adding a node.
 #[derive(Args, Debug)]
-pub(crate) struct Newcomer {
+pub(crate) struct JoinFlags {
     /// Do not wait until the new node becomes a voter
     #[arg(long)]
     pub(crate) no_wait: bool,

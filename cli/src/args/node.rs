@@ -26,7 +26,7 @@ pub(crate) enum Node {
 
 /// `node join`
 #[derive(Args, Debug)]
-#[command(mut_args(beside_a_token))]
+#[command(mut_args(for_join_token))]
 pub(crate) struct NodeJoin {
     /// Join token file, with the cluster's secret, certificates and addresses; --join overrides the addresses
     pub(crate) token: PathBuf,
@@ -35,7 +35,7 @@ pub(crate) struct NodeJoin {
 }
 
 /// A join token replaces `--join`.
-fn beside_a_token(flag: Arg) -> Arg {
+fn for_join_token(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "id" | "peers" | "cluster" => flag.required_unless_present("token").conflicts_with("token").hide(true),
         "advertise" => flag.requires(Resettable::Reset),

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::Many;
+use super::WatchFlags;
 
 /// `recovery`
 #[derive(Subcommand, Debug)]
@@ -13,7 +13,7 @@ pub(crate) enum Recovery {
         session: String,
     },
     /// Show the failures and recoveries of all sessions as they happen
-    Watch(Many),
+    Watch(WatchFlags),
     /// Show one recovery: the failed roles, where each role rolled back to, and the timings
     Show {
         /// Id of the session

@@ -77,7 +77,7 @@ pub(crate) enum Session {
         #[arg(long, conflicts_with = "prefix")]
         all: bool,
         #[command(flatten)]
-        many: Many,
+        many: WatchFlags,
         /// Print plain lines without the live table of roles, as when the output is not a terminal
         #[arg(long)]
         plain: bool,
@@ -221,7 +221,7 @@ pub(crate) enum Session {
 
 /// Which of many sessions are watched, and from when.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct Many {
+pub(crate) struct WatchFlags {
     /// Watch the sessions whose names have this prefix
     #[arg(long)]
     pub(crate) prefix: Option<String>,

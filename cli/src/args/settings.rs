@@ -18,13 +18,12 @@ use toml::{Table, Value};
 
 use crate::args::Cli;
 
-/// More than anybody writes.
-const BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 /// Longer than any key; an error repeats no more of an unknown one.
-const KEY_CHARS: usize = 80;
+const MAX_KEY_CHARS: usize = 80;
 const CONFIG: &str = "config";
-/// Flags that say nothing about the process.
-const NOT_IN_A_FILE: [&str; 4] = [CONFIG, "help", "version", "output"];
+/// Flags that do not configure the process.
+const CLI_ONLY_FLAGS: [&str; 4] = [CONFIG, "help", "version", "output"];
 
 /// What counts for one flag.
 #[derive(Debug, Serialize)]
@@ -100,14 +99,14 @@ fn add_file(arguments: &mut Vec<OsString>) -> Result<Option<FromFile>, Error> {
     let refused = |reason: String| {
         Error::raw(ErrorKind::ValueValidation, format!("--config {}: {}\n", path.display(), reason.trim_end()))
     };
-    let text = read_document(path, BYTES).map_err(|error| refused(error.to_string()))?;
+    let text = read_document(path, MAX_FILE_BYTES).map_err(|error| refused(error.to_string()))?;
     let table: Table = text.parse().map_err(|error: toml::de::Error| {
         refused(syntax_error(&text, error.span().map_or(0, |span| span.start), error.message()))
     })?;
     let known = known(&names);
     let (mut flags, mut keys) = (Vec::new(), Vec::new());
     for (key, value) in table {
-        let key = abridge(&key, KEY_CHARS).replace('-', "_");
+        let key = abridge(&key, MAX_KEY_CHARS).replace('-', "_");
         let Some(argument) = known.get(&key) else { return Err(refused(unknown(&key, &known))) };
         let values = flags_of(argument, &value).ok_or_else(|| refused(format!("`{key}` takes {}", shape(argument))))?;
         let said = given.value_source(argument.get_id().as_str());
@@ -137,7 +136,7 @@ fn known(names: &[String]) -> BTreeMap<String, Arg> {
     let command = names.iter().try_fold(&root, |command: &Command, name| command.find_subcommand(name));
     let arguments = command.into_iter().flat_map(Command::get_arguments);
     let by_key = |argument: &Arg| Some((argument.get_long()?.replace('-', "_"), argument.clone()));
-    let written = |argument: &&Arg| !argument.is_hide_set() && !NOT_IN_A_FILE.contains(&argument.get_id().as_str());
+    let written = |argument: &&Arg| !argument.is_hide_set() && !CLI_ONLY_FLAGS.contains(&argument.get_id().as_str());
     arguments.filter(written).filter_map(by_key).collect()
 }
 

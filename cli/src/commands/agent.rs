@@ -10,7 +10,7 @@ use rekindle_client::terminal::stderr_log::say;
 use rekindle_client::views::agent::Row;
 use rekindle_local::workers;
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_statemachine::command::Duty;
 use rekindle_statemachine::ids::AgentId;
@@ -19,7 +19,7 @@ use rekindle_telemetry::agent_metrics::Counters;
 use rekindle_telemetry::monitoring;
 use serde::Serialize;
 
-use super::{Interrupts, block_on, block_on_beside_workers, client, config};
+use super::{Interrupts, block_on, block_on_agent, client, config};
 use crate::args::settings::Setting;
 use crate::args::{Agent, AgentStart, Global};
 use crate::descriptors;
@@ -33,7 +33,7 @@ pub(crate) fn run(agent: Agent, settings: &[Setting], global: &Global, output: &
         Agent::Cordon { name } => assign(&name, Duty::Cordoned, global, output),
         Agent::Uncordon { name } => assign(&name, Duty::Open, global, output),
         Agent::Drain { name } => assign(&name, Duty::Draining, global, output),
-        Agent::Lost { name, force } => give_up(&name, force, global, output),
+        Agent::Lost { name, force } => mark_lost(&name, force, global, output),
     }
 }
 
@@ -51,7 +51,7 @@ fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
 
 fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     #[derive(Serialize)]
-    struct Shown {
+    struct AgentView {
         #[serde(flatten)]
         agent: Row,
         runs: Vec<Run>,
@@ -76,8 +76,8 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<Ex
         stays,
     };
     let runs = details.roles.into_iter().map(run).collect();
-    let shown = Shown { agent: Row::try_from(details.agent.unwrap_or_default())?, runs };
-    output.value(&shown, |Shown { agent, runs }| {
+    let shown = AgentView { agent: Row::try_from(details.agent.unwrap_or_default())?, runs };
+    output.value(&shown, |AgentView { agent, runs }| {
         let heading = ["SESSION", "ROLE", "INCARNATION", "WAITS FOR"].map(str::to_owned).to_vec();
         let rows = runs.iter().map(|run| {
             let Run { session, role, incarnation, waiting, .. } = run;
@@ -115,7 +115,7 @@ fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<E
         let request = v1::CordonAgentRequest { agent: agent.to_owned(), duty: duty.to_wire(), ..Default::default() };
         client.cordon_agent(request).await?;
         if duty == Duty::Draining {
-            say_who_stays(&client, agent).await?;
+            report_unmoved(&client, agent).await?;
         }
         output.value(&Assigned { agent, duty: duty.word() }, |_| match duty {
             Duty::Open => format!("agent {agent} accepts roles"),
@@ -126,16 +126,16 @@ fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<E
     })
 }
 
-/// Whoever drains is not to wait for roles that will not leave.
-async fn say_who_stays(client: &Client, agent: &str) -> Result<()> {
-    const NAMED: usize = 10;
+/// Lists the roles that a drain will not move, so that the user does not wait for them.
+async fn report_unmoved(client: &Client, agent: &str) -> Result<()> {
+    const MAX_LISTED: usize = 10;
     let mut roles = client.get_agent(agent, false).await?.roles;
     roles.retain(|role| !role.stays.is_empty());
-    for v1::AgentRole { session, role, stays, .. } in roles.iter().take(NAMED) {
+    for v1::AgentRole { session, role, stays, .. } in roles.iter().take(MAX_LISTED) {
         say(&shown(&format!("note: role {role} of session {session} is not moved: it {stays}")));
     }
-    if roles.len() > NAMED {
-        say(&format!("note: {} more are not moved; `agent show -o json` lists all", roles.len() - NAMED));
+    if roles.len() > MAX_LISTED {
+        say(&format!("note: {} more are not moved; `agent show -o json` lists all", roles.len() - MAX_LISTED));
     }
     Ok(())
 }
@@ -149,7 +149,7 @@ fn hint(agents: &[v1::Agent]) -> String {
     if names.is_empty() { String::new() } else { format!("\nhint: there are {}", names.join(", ")) }
 }
 
-fn give_up(agent: &str, force: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+fn mark_lost(agent: &str, force: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     #[derive(Serialize)]
     struct Lost<'a> {
         agent: &'a str,
@@ -192,7 +192,7 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
         Some(address) => address,
         None => listener.local_addr()?.to_string(),
     };
-    block_on_beside_workers(async {
+    block_on_agent(async {
         let mut interrupts = Interrupts::new()?;
         let transport = config.transport.clone();
         let agent = Supervisor::start(config, listener, address.clone()).await?;

@@ -11,10 +11,15 @@ use rekindle_client::watch::change_line;
 use rekindle_proto::v1::session_event::Kind;
 
 use super::{Interrupts, block_on, client};
-use crate::args::{Global, Many};
+use crate::args::{Global, WatchFlags};
 
 /// Prints the events that are wanted until somebody ends it, or nobody reads.
-pub(super) fn watch(many: &Many, is_wanted: fn(&Kind) -> bool, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn watch(
+    many: &WatchFlags,
+    is_wanted: fn(&Kind) -> bool,
+    global: &Global,
+    output: &Output,
+) -> Result<ExitCode> {
     block_on(async {
         let mut interrupts = Interrupts::new()?;
         let prefix = many.prefix.as_deref().unwrap_or_default();
@@ -45,7 +50,7 @@ pub(super) fn watch(many: &Many, is_wanted: fn(&Kind) -> bool, global: &Global, 
     })
 }
 
-pub(super) fn is_of_a_recovery(kind: &Kind) -> bool {
+pub(super) fn is_recovery(kind: &Kind) -> bool {
     match kind {
         Kind::RoleFailed(_)
         | Kind::LastWords(_)

@@ -41,13 +41,13 @@ pub(crate) fn run(cluster: &Cluster, global: &Global, output: &Output) -> Result
 }
 
 #[derive(Serialize)]
-struct Made<'a> {
+struct Created<'a> {
     secret_file: &'a Path,
 }
 
 fn secret(file: &Path, output: &Output) -> Result<ExitCode> {
     ClusterSecret::generate().write(file)?;
-    output.value(&Made { secret_file: file }, |made| {
+    output.value(&Created { secret_file: file }, |made| {
         let file = made.secret_file.display();
         format!(
             "{file} holds the secret of a new cluster: give it to each of its nodes and agents, with --secret-file\n"
@@ -57,7 +57,7 @@ fn secret(file: &Path, output: &Output) -> Result<ExitCode> {
 }
 
 fn status(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
-    let status = block_on(async { Status::look(&client(global)?, stale).await })?;
+    let status = block_on(async { Status::fetch(&client(global)?, stale).await })?;
     output.value(&status, text)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -12,7 +12,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_files::Draft;
+use rekindle_files::AtomicFile;
 use rekindle_proto::v1::{self, SessionPhase};
 use serde::Serialize;
 
@@ -32,7 +32,7 @@ pub(crate) fn run(DebugCommand::Bundle(bundle): &DebugCommand, global: &Global, 
     }
     let (file, path) = (&bundle.file, bundle.file.display());
     ensure!(file.symlink_metadata().is_err(), "{path} already exists\nhint: name another file");
-    let archive = Draft::begin(file).with_context(|| format!("cannot write {path}"))?;
+    let archive = AtomicFile::begin(file).with_context(|| format!("cannot write {path}"))?;
     let found = gather(bundle, &Global { timeout: global.timeout.min(REQUEST_TIMEOUT), ..global.clone() })?;
     found.pack(archive).with_context(|| format!("cannot write {path}"))?;
     for (name, why) in &found.missing {
@@ -43,16 +43,16 @@ pub(crate) fn run(DebugCommand::Bundle(bundle): &DebugCommand, global: &Global, 
     Ok(ExitCode::SUCCESS)
 }
 
-/// By the names of files: what is in them, or why they are not there.
+/// By file name: the contents, or the reason why the file is missing.
 #[derive(Default)]
-struct Found {
+struct Contents {
     files: BTreeMap<String, String>,
     missing: BTreeMap<String, String>,
 }
 
 /// Fails only if no node answers at all.
-fn gather(bundle: &Bundle, global: &Global) -> Result<Found> {
-    let mut found = Found::default();
+fn gather(bundle: &Bundle, global: &Global) -> Result<Contents> {
+    let mut found = Contents::default();
     let stale =
         !found.command("cluster.json", |output| cluster::run(&Cluster::Status { stale: false }, global, output));
     let answering = block_on(answering(global))?;
@@ -93,7 +93,7 @@ async fn answering(global: &Global) -> Result<Vec<String>> {
     Ok(if answering.is_empty() { global.endpoints.clone() } else { answering })
 }
 
-impl Found {
+impl Contents {
     fn sessions(&mut self, mut sessions: Vec<v1::SessionSummary>, bundle: &Bundle, stale: bool, global: &Global) {
         let well = [SessionPhase::Running, SessionPhase::Completed, SessionPhase::Cancelled];
         sessions.sort_by_key(|session| (well.contains(&session.phase()), Reverse(session.generation)));
@@ -125,7 +125,7 @@ impl Found {
         is_there
     }
 
-    fn pack(&self, file: Draft) -> io::Result<()> {
+    fn pack(&self, file: AtomicFile) -> io::Result<()> {
         let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         for (name, text) in &self.files {

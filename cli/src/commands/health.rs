@@ -33,7 +33,7 @@ pub(crate) fn run(agent: Option<&str>, global: &Global, output: &Output) -> Resu
     let checks = block_on(async {
         let client = client(global)?;
         match agent {
-            Some(agent) => Ok(vec![local_supervisor(agent, &client).await?]),
+            Some(agent) => Ok(vec![check_agent(agent, &client).await?]),
             None => Ok(nodes(&client).await),
         }
     })?;
@@ -61,7 +61,7 @@ async fn nodes(client: &Client) -> Vec<Check> {
 }
 
 /// An agent is well while the cluster counts on it.
-async fn local_supervisor(name: &str, client: &Client) -> Result<Check> {
+async fn check_agent(name: &str, client: &Client) -> Result<Check> {
     let status = client.get_status(v1::GetStatusRequest::default()).await?;
     let live = status.agents.iter().any(|agent| agent.id == name && agent.live);
     let says = if live { "holds its lease" } else { "holds no lease: the cluster assigns it no roles" };

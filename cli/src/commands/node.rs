@@ -13,13 +13,13 @@ use nix::unistd::{Pid, getppid};
 use rekindle_client::exit;
 use rekindle_client::terminal::output::Output;
 use rekindle_client::terminal::stderr_log;
-use rekindle_net::pki::join_token::{JoinToken, Unpacked};
+use rekindle_net::pki::join_token::{JoinToken, TrustPaths};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_node::{Level, NodeConfig, NodeId};
 use rekindle_proto::client::Client;
 use rekindle_telemetry::{monitoring, traces};
-use rekindle_web::{Site, Visitors};
+use rekindle_web::{Access, Site};
 
 use super::cluster::members::follow;
 use super::{Interrupts, block_on, client_of, config};
@@ -43,7 +43,7 @@ pub(crate) fn run(node: Node, settings: &[Setting], global: &Global, output: &Ou
 fn join_by_token(NodeJoin { token, mut start }: NodeJoin, mut global: Global) -> Result<ExitCode> {
     check(&start)?;
     let token = JoinToken::read(&token)?;
-    let (Unpacked { secret_file, tls_dir }, _lock) = token.unpack(&start.data_dir)?;
+    let (TrustPaths { secret_file, tls_dir }, _lock) = token.unpack(&start.data_dir)?;
     (global.secret_file, global.tls.tls_dir) = (Some(secret_file), Some(tls_dir));
     if start.join.is_empty() {
         start.join = token.endpoints;
@@ -114,7 +114,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
             // It ends with the node.
             tokio::spawn(traces::export(exporter, (cluster, node.id()), node.observer().recoveries()));
         }
-        let told = tokio::spawn(tell_how_it_joins(joins, endpoint, node.id()));
+        let told = tokio::spawn(report_join(joins, endpoint, node.id()));
         let ended = tokio::select! {
             signal = interrupts.next() => {
                 node.shutdown().await;
@@ -135,7 +135,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
 /// The cluster of a node, for those who look at its page.
 fn shown(page: TcpListener, config: &NodeConfig, guarded: bool) -> Result<(TcpListener, Site)> {
     let nodes = Client::connect(config.peers.values().chain(&config.join))?.with_transport(config.transport.clone());
-    let site = Site::new(&page, nodes, Visitors::OfTheCluster { guarded }, None)?;
+    let site = Site::new(&page, nodes, Access::Cluster { guarded }, None)?;
     Ok((page, site))
 }
 
@@ -165,8 +165,8 @@ async fn identify(
     Ok(rekindle_node::join(folder, &endpoint, start.join.clone(), secret, transport).await?)
 }
 
-/// Of a node that joins: how far it is. One that has its vote already says nothing.
-async fn tell_how_it_joins(cluster: Result<Client>, endpoint: String, id: NodeId) {
+/// Reports the progress of a joining node. Prints nothing if it is already a voter.
+async fn report_join(cluster: Result<Client>, endpoint: String, id: NodeId) {
     // One that does not join has nobody to ask.
     let Ok(client) = cluster else { return };
     match follow(&client, Some(id.0), &endpoint).await {

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use rekindle_client::recovery_cost::{self, Cost};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_client::watch::{self, RecoverySummary};
-use rekindle_proto::convert::closed::Closed;
+use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_statemachine::recovery::Stage;
 use serde::Serialize;
@@ -16,7 +16,7 @@ use crate::args::{Global, Recovery};
 
 pub(crate) fn run(recovery: &Recovery, global: &Global, output: &Output) -> Result<ExitCode> {
     let (id, number, outcome) = match recovery {
-        Recovery::Watch(many) => return changes::watch(many, changes::is_of_a_recovery, global, output),
+        Recovery::Watch(many) => return changes::watch(many, changes::is_recovery, global, output),
         Recovery::List { session } => (session, None, recoveries(session, global).and_then(|all| list(&all, output))),
         Recovery::Show { session, number } => {
             (session, Some(*number), find(session, *number, global).and_then(|(recovery, _)| show(&recovery, output)))

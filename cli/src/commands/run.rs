@@ -22,29 +22,29 @@ use rekindle_client::deployment::as_app;
 use rekindle_client::exit;
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
-use rekindle_client::start::{Prepared, TAKES_OVER, is_name_in_use, is_name_taken, prepare_sized, report_existing};
+use rekindle_client::start::{Prepared, REDEPLOY_HINT, is_name_in_use, is_name_taken, prepare_sized, report_existing};
 use rekindle_client::terminal::live::{self, Live};
-use rekindle_client::terminal::output::{Output, Tone, not_whole, shown};
+use rekindle_client::terminal::output::{Output, Tone, shown, write_error};
 use rekindle_client::terminal::queue::Queue;
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::watch::{self, GAP, Summary, Watcher};
+use rekindle_client::watch::{self, NO_TIME, Summary, Watcher};
 use rekindle_files::Links;
 use rekindle_local::{Fault, LocalSite, SiteConfig};
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
-use rekindle_web::{Recorder, Site, Visitors};
+use rekindle_web::{Access, Recorder, Site};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 
 use self::data_dir::DataFolder;
 use self::outputs::Follower;
-use super::{Interrupts, block_on_beside_workers};
+use super::{Interrupts, block_on_agent};
 use crate::args::{Crash, Global, Run, check_session_name};
 
-/// How long a run waits at least for its own cluster. A busy machine may need longer to elect a leader than `--timeout`,
-/// which is for clusters that others keep; whoever does not want to wait interrupts it.
-pub(super) const OWN_CLUSTER: Duration = Duration::from_secs(120);
+/// Minimum request timeout for the embedded cluster. A busy machine may need longer to elect a leader than `--timeout`,
+/// which is meant for remote clusters; the user can interrupt the wait.
+pub(super) const EMBEDDED_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long an interrupted run waits for a reader that does not read.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -66,12 +66,12 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
         .try_for_each(|crash| rekindle_client::start::known_role(&prepared.image, "--crash", &crash.role))?;
     rekindle_client::preflight::check_scripts(&prepared)?;
     prepared.warnings().iter().for_each(|warning| say(&warning.text(output)));
-    block_on_beside_workers(supervise(args, global, prepared, output))
+    block_on_agent(supervise(args, global, prepared, output))
 }
 
 async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &Output) -> Result<ExitCode> {
     let mut interrupts = Interrupts::new()?;
-    let missing = |count: u64| format!("{GAP}… {count} lines were dropped: standard output was not read");
+    let missing = |count: u64| format!("{NO_TIME}… {count} lines were dropped: standard output was not read");
     let no_thread = "cannot start the thread that writes to standard output";
     let mut live =
         if live::is_wanted(args.plain, output) { Some(Live::start(missing).context(no_thread)?) } else { None };
@@ -82,7 +82,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
     let page = args.web.map(rekindle_web::listen).transpose()?;
     let folder = DataFolder::new(args.data_dir.clone())?;
     let temporary = folder.path().join("tmp");
-    rekindle_files::own_folder(&temporary, &[], Links::Refused)
+    rekindle_files::ensure_private_dir(&temporary, &[], Links::Refused)
         .with_context(|| format!("cannot create the directory {}", temporary.display()))?;
     prepared.on_this_machine(&temporary)?;
     let mut wanted: Vec<_> =
@@ -95,7 +95,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         ..SiteConfig::new(folder.path().to_owned(), &global.log)
     };
     let session = args.session.clone().unwrap_or_else(rekindle_client::start::random_session);
-    let mut watcher = Watcher::of_this_host(&session);
+    let mut watcher = Watcher::embedded(&session);
     let (told, mut faults) = mpsc::unbounded_channel();
     let site = LocalSite::start(config, told).await?;
     prepared.blobs = Some(site.blobs().to_owned());
@@ -123,7 +123,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
     match outcome? {
         End::Summary(mut summary) => {
             if summary.is_paused() {
-                folder.say_how_it_goes_on(&args, &mut summary);
+                folder.add_resume_hint(&args, &mut summary);
             }
             drop(folder);
             let warning = output.paint_error(Tone::Change, "warning:");
@@ -141,7 +141,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         }
         End::Signal(signal) => {
             let mut summary = watcher.end(watch::Ending::Interrupted, &format!("by signal {signal}"));
-            folder.say_how_it_goes_on(&args, &mut summary);
+            folder.add_resume_hint(&args, &mut summary);
             abandon(&summary, (output, &lines), signal).await
         }
     }
@@ -149,7 +149,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
 
 /// Writes the summary after a signal, without waiting long for a reader that does not read.
 async fn abandon(summary: &Summary, (output, lines): (&Output, &Queue), signal: i32) -> Result<ExitCode> {
-    lines.insist(text_of(summary, output)?);
+    lines.force_push(text_of(summary, output)?);
     drop(tokio::time::timeout(FLUSH_TIMEOUT, lines.flushed()).await);
     Ok(signalled(signal))
 }
@@ -169,7 +169,7 @@ fn show(page: TcpListener, site: &LocalSite, session: &str) -> Result<()> {
     let recorder = Recorder::new(session);
     tokio::spawn(recorder.clone().watch(site.client()?));
     say(&format!("in a browser: http://{}/#/sessions/{session}", page.local_addr()?));
-    let shown = Site::new(&page, site.client()?, Visitors::OwnUser, Some(recorder))?;
+    let shown = Site::new(&page, site.client()?, Access::OwnUser, Some(recorder))?;
     rekindle_web::serve(page, shown)
 }
 
@@ -182,7 +182,7 @@ async fn play(
     (output, lines, live): (&Output, &Queue, &mut Option<Live>),
     stays: bool,
 ) -> Result<Summary> {
-    let client = site.client()?.with_timeout(global.timeout.max(OWN_CLUSTER));
+    let client = site.client()?.with_timeout(global.timeout.max(EMBEDDED_TIMEOUT));
     let session = watcher.session().to_owned();
     if output.is_text() {
         let roles = prepared.image.roles.join(", ");
@@ -204,7 +204,7 @@ async fn play(
             Some(fault) = faults.recv() => {
                 wanted.retain(|wanted| *wanted != fault);
                 if output.is_text() {
-                    lines.offer(format!("{GAP}{}\n", output.paint(Tone::Bad, fault)).into_bytes());
+                    lines.offer(format!("{NO_TIME}{}\n", output.paint(Tone::Bad, fault)).into_bytes());
                 }
             }
             event = events.next() => {
@@ -213,7 +213,7 @@ async fn play(
                 if output.is_text() && let Some(line) = watch::line(&event, output)? {
                     lines.offer(format!("{line}\n").into_bytes());
                     if let Some(cause) = watch::cause(&client, &session, &event).await {
-                        lines.offer(format!("{GAP}{}\n", shown(&cause)).into_bytes());
+                        lines.offer(format!("{NO_TIME}{}\n", shown(&cause)).into_bytes());
                     }
                 }
                 if let Some(summary) = watcher.take(&event)? {
@@ -262,7 +262,7 @@ async fn begin(client: &Client, prepared: &Prepared, session: &str) -> Result<()
         Err(error) if is_name_in_use(&error) => {
             bail!(
                 "the session did not start: {error:#}\n\
-                 hint: it resumes only with the files that it was started with; {TAKES_OVER}\n\
+                 hint: it resumes only with the files that it was started with; {REDEPLOY_HINT}\n\
                  hint: --session sets another name, and --from starts from a snapshot of another session"
             );
         }
@@ -282,7 +282,7 @@ async fn finish(
     (output, lines): (&Output, &Queue),
     interrupts: &mut Interrupts,
 ) -> Result<ExitCode> {
-    lines.insist(text_of(summary, output)?);
+    lines.force_push(text_of(summary, output)?);
     tokio::select! {
         () = lines.flushed() => {}
         signal = interrupts.next() => return Ok(signalled(signal)),
@@ -293,7 +293,7 @@ async fn finish(
             let warning = output.paint_error(Tone::Change, "warning:");
             say(&format!("{warning} standard output was closed; the job still ran to its end"));
         }
-        Some(error) => return Err(not_whole(&error).into()),
+        Some(error) => return Err(write_error(&error).into()),
     }
     if let missed @ 1.. = summary.missed_outputs {
         bail!(

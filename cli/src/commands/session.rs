@@ -15,31 +15,31 @@ use anyhow::{Result, bail};
 use rekindle_client::apps::app_file::is_app_file;
 use rekindle_client::deployment::as_app;
 use rekindle_client::exit;
-use rekindle_client::logs::{Reader, Until, Wanted};
+use rekindle_client::logs::{LogQuery, Reader, Until};
 use rekindle_client::runtime::signalled;
 use rekindle_client::snapshot::Snapshot;
 use rekindle_client::start::{
-    Prepared, TAKES_OVER, Warning, is_name_in_use, is_name_taken, prepare_sized, random_session, report_existing,
+    Prepared, REDEPLOY_HINT, Warning, is_name_in_use, is_name_taken, prepare_sized, random_session, report_existing,
 };
 use rekindle_client::terminal::output::{Output, Tone, columns, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::views::session::{Now, Shown};
-use rekindle_client::watch::{self, Watched};
+use rekindle_client::views::session::{LiveStatus, SessionView};
+use rekindle_client::watch::{self, WatchOutcome};
 use rekindle_net::backoff::Backoff;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::status::RECOVERING;
 use rekindle_proto::v1;
-use rekindle_statemachine::spec::WANTED_BY;
+use rekindle_statemachine::spec::DEADLINE_VARIABLE;
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
 use super::{Interrupts, apps, block_on, changes, client};
 use crate::args::{Global, ResumeFrom, Session, check_session_name};
 
-/// How long the words of workers are waited for once their session is over.
+/// How long to wait for worker logs after the session has ended.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Before a session that is being recovered is asked again; later ten times as long.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Delay before retrying a request to a recovering session; it grows to ten times this.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// Whichever session has the name.
 const ANY_GENERATION: u64 = 0;
 
@@ -66,7 +66,7 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
                 )));
             }
             check_session_name(session.as_deref())?;
-            env.extend(within.map(wanted_by));
+            env.extend(within.map(deadline_env));
             let mut prepared = prepare_sized(&file, &env, &sizes.by_family())?;
             if let Some(from) = from {
                 prepared.begin(Snapshot::read(&from)?);
@@ -88,7 +88,7 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
             snapshot::snapshot(&session, &file, blobs.as_deref(), global, output)
         }
         Session::Signal { session, role, to, after, label, payload, .. } => {
-            signal::say(&session, &signal::Words { role, to, label, payload }, after, global, output)
+            signal::say(&session, &signal::Signal { role, to, label, payload }, after, global, output)
         }
         Session::Resume { session, from, role, generation } => {
             resume(&session, (from, role), generation, global, output)
@@ -102,10 +102,10 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
     }
 }
 
-/// What tells a worker how long somebody waits for it.
-fn wanted_by(within: Duration) -> (String, String) {
+/// The environment variable that gives a worker its deadline.
+fn deadline_env(within: Duration) -> (String, String) {
     let by = SystemTime::now().checked_add(within).and_then(|by| by.duration_since(UNIX_EPOCH).ok());
-    (WANTED_BY.to_owned(), by.unwrap_or(Duration::MAX).as_millis().to_string())
+    (DEADLINE_VARIABLE.to_owned(), by.unwrap_or(Duration::MAX).as_millis().to_string())
 }
 
 /// `watch`: whether only with plain lines, if it is to be watched.
@@ -145,7 +145,7 @@ fn start(
                     "the session did not start: {error:#}\n\
                      hint: to continue from its checkpoints with these files, run `rekindle session snapshot \
                      {session} FILE`, then `rekindle session start` with --from FILE and another --session\n\
-                     hint: {TAKES_OVER}\n\
+                     hint: {REDEPLOY_HINT}\n\
                      hint: `rekindle session cancel {session}` ends the existing session, and `rekindle session \
                      delete {session}` then frees the name"
                 );
@@ -179,8 +179,8 @@ fn start(
 async fn follow(session: &str, plain: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     let mut interrupts = Interrupts::new()?;
     let summary = match watch::follow(&client(global)?, session, plain, output, interrupts.next()).await? {
-        Watched::ToTheEnd(summary) => summary,
-        Watched::Until(signal) => {
+        WatchOutcome::Finished(summary) => summary,
+        WatchOutcome::Until(signal) => {
             say(&format!("hint: the session continues; `rekindle session watch {session}` shows it again"));
             return Ok(signalled(signal));
         }
@@ -192,7 +192,7 @@ async fn follow(session: &str, plain: bool, global: &Global, output: &Output) ->
 /// Says what workers say, as `run` does, until the session ends or pauses.
 async fn listen(client: Client, session: String) {
     let listen = async {
-        Reader::open(client, &session, Wanted::default())
+        Reader::open(client, &session, LogQuery::default())
             .await?
             .follow(Until::Paused, |said| {
                 say(&logs::text(said));
@@ -255,11 +255,11 @@ fn restart(session: &str, role: &str, generation: Option<u64>, global: &Global, 
 
 /// Asks again for so long while the session is being recovered: what the same script asked for before may be why.
 async fn once_it_runs<T, F: Future<Output = Result<T, ClientError>>>(
-    patience: Duration,
+    limit: Duration,
     ask: impl Fn() -> F,
 ) -> Result<T, ClientError> {
-    let end = Instant::now() + patience;
-    let mut backoff = Backoff::new(PAUSE, 10 * PAUSE);
+    let end = Instant::now() + limit;
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, 10 * INITIAL_BACKOFF);
     loop {
         match ask().await {
             Err(ClientError::Refused { reason, .. }) if reason == RECOVERING && Instant::now() < end => {
@@ -303,7 +303,7 @@ fn delete(session: &str, generation: Option<u64>, global: &Global, output: &Outp
 
 fn show(session: &str, stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     let session = block_on(async { Ok(client(global)?.get_session(session, stale).await?) })?;
-    output.value(&Shown::try_from(session)?, |shown| text(shown, output))?;
+    output.value(&SessionView::try_from(session)?, |shown| text(shown, output))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -311,7 +311,7 @@ fn seconds(ms: u64) -> String {
     format!("{:.1} s", Duration::from_millis(ms).as_secs_f64())
 }
 
-fn text(session: &Shown, output: &Output) -> String {
+fn text(session: &SessionView, output: &Output) -> String {
     let summary = &session.summary;
     let mut text = format!(
         "session {} of {}: {}, epoch {}, {} {}\n",
@@ -328,7 +328,7 @@ fn text(session: &Shown, output: &Output) -> String {
     let heading = ["ROLE", "AGENT", "PID", "INCARNATION", "MODE", "DONE", "AT", "STABLE", "CHECKPOINT", "IDLE", "NEXT"];
     let heading = heading.map(str::to_owned).to_vec();
     let rows = session.roles.iter().map(|role| {
-        let of_now = |what: fn(&Now) -> String| role.now.as_ref().map_or_else(|| "-".to_owned(), what);
+        let of_now = |what: fn(&LiveStatus) -> String| role.now.as_ref().map_or_else(|| "-".to_owned(), what);
         vec![
             role.role.clone(),
             role.agent.clone(),

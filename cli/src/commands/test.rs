@@ -48,7 +48,7 @@ pub(crate) fn run(args: &Test, global: &Global, output: &Output) -> Result<ExitC
         at: args.at.clone(),
         events: args.events,
         log: global.log.clone(),
-        timeout: global.timeout.max(super::run::OWN_CLUSTER),
+        timeout: global.timeout.max(super::run::EMBEDDED_TIMEOUT),
     };
     block_on(async {
         let folder = tempfile::Builder::new().prefix("rekindle-test-").tempdir()?;

@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use rekindle_client::terminal::output::{Output, shell_word};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_files::Links;
-use rekindle_net::pki::join_token::{JoinToken, Unpacked};
-use rekindle_net::pki::{Authority, CA_KEY, existing};
+use rekindle_net::pki::join_token::{JoinToken, TrustPaths};
+use rekindle_net::pki::{CA_KEY, CertificateAuthority, existing};
 use rekindle_net::secret::{ClusterSecret, SecretError};
 use serde::Serialize;
 
@@ -19,7 +19,7 @@ use crate::args::{Tls, TlsCreate};
 const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Serialize)]
-struct Made<'a> {
+struct Created<'a> {
     folder: &'a Path,
     hosts: &'a [String],
     /// Commands for a shell, complete.
@@ -30,10 +30,10 @@ struct Made<'a> {
 
 pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
     let Tls::Create(TlsCreate { folder, hosts, days }) = tls;
-    rekindle_files::own_folder(folder, &[CA_KEY], Links::Followed)
+    rekindle_files::ensure_private_dir(folder, &[CA_KEY], Links::Followed)
         .with_context(|| format!("cannot use the directory {}", folder.display()))?;
     let issued = existing::is_issued(folder);
-    let authority = Authority::open(folder, *days)?;
+    let authority = CertificateAuthority::open(folder, *days)?;
     let hosts = &hosts_for(folder, hosts)?;
     let secret = folder.join("secret");
     match ClusterSecret::generate().write(&secret) {
@@ -48,8 +48,8 @@ pub(crate) fn run(tls: &Tls, output: &Output) -> Result<ExitCode> {
     authority.issue(folder, hosts)?;
     let absolute = folder.canonicalize()?;
     let token = absolute.join("join-token");
-    JoinToken::pack(nodes(hosts), &Unpacked { secret_file: secret, tls_dir: folder.join("node") })?.write(&token)?;
-    let made = Made { folder, hosts, start: lines(&absolute, hosts), join: join_line(&token, hosts) };
+    JoinToken::pack(nodes(hosts), &TrustPaths { secret_file: secret, tls_dir: folder.join("node") })?.write(&token)?;
+    let made = Created { folder, hosts, start: lines(&absolute, hosts), join: join_line(&token, hosts) };
     output.value(&made, |made| {
         let (folder, start) = (made.folder.display(), made.start.join("\n"));
         format!(
@@ -86,13 +86,13 @@ fn hosts_for(folder: &Path, given: &[String]) -> Result<Vec<String>> {
     Ok(given)
 }
 
-fn is_at_home(hosts: &[String]) -> bool {
+fn is_loopback(hosts: &[String]) -> bool {
     hosts.iter().all(|host| LOOPBACK_HOSTS.contains(&host.as_str()))
 }
 
 /// Where the first nodes are.
 fn nodes(hosts: &[String]) -> Vec<String> {
-    if is_at_home(hosts) {
+    if is_loopback(hosts) {
         (7101..=7103).map(|port| format!("127.0.0.1:{port}")).collect()
     } else {
         hosts.iter().filter(|host| !LOOPBACK_HOSTS.contains(&host.as_str())).map(|host| at(host, 7101)).collect()
@@ -101,7 +101,7 @@ fn nodes(hosts: &[String]) -> Vec<String> {
 
 /// The command of a further node: on loopback a fourth one, otherwise one on the host that was named last.
 fn join_line(token: &Path, hosts: &[String]) -> String {
-    let listen = match nodes(hosts).pop().filter(|_| !is_at_home(hosts)) {
+    let listen = match nodes(hosts).pop().filter(|_| !is_loopback(hosts)) {
         Some(last) => format!("0.0.0.0:7101 --advertise {last}"),
         None => "127.0.0.1:7104".to_owned(),
     };
@@ -110,7 +110,7 @@ fn join_line(token: &Path, hosts: &[String]) -> String {
 
 /// Commands that start a cluster: on loopback three nodes and an agent, otherwise one of each on every host.
 fn lines(folder: &Path, hosts: &[String]) -> Vec<String> {
-    let (at_home, nodes) = (is_at_home(hosts), nodes(hosts));
+    let (at_home, nodes) = (is_loopback(hosts), nodes(hosts));
     let peers: Vec<String> = (1..).zip(&nodes).map(|(id, node)| format!("{id}={node}")).collect();
     let (peers, endpoints) = (peers.join(","), nodes.join(","));
     let shown = |part: &str| {

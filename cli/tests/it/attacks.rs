@@ -31,9 +31,9 @@ use crate::support::{Running, TEST_TIMEOUT, finish, free_port, rekindle, wait_fo
 
 const MESSAGE: Format = Format::wire("message of a node", 1);
 /// How often each forged message is sent.
-const TIMES: usize = 50;
-/// Refusals of a kind are told once within this time.
-const TOLD_EVERY: u64 = 10;
+const REPETITIONS: usize = 50;
+/// Each kind of rejection is logged at most once in this time.
+const LOG_INTERVAL_SECS: u64 = 10;
 
 async fn connect(endpoint: &str) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).expect("an endpoint");
@@ -96,11 +96,11 @@ async fn a_storm_of_forged_messages_is_a_line_for_each_kind_and_the_cluster_goes
     let leader = usize::try_from(leader).expect("a node") - 1;
     let (channel, begin) = (connect(&site.endpoints()[leader]).await, Instant::now());
     let mut kinds = Vec::new();
-    for _ in 0..TIMES {
+    for _ in 0..REPETITIONS {
         kinds = forge(&channel, leader).await;
         assert!(kinds.iter().all(|(_, status)| !status.message().is_empty()), "{kinds:?}");
     }
-    let most = usize::try_from(1 + begin.elapsed().as_secs() / TOLD_EVERY).expect("a short test");
+    let most = usize::try_from(1 + begin.elapsed().as_secs() / LOG_INTERVAL_SECS).expect("a short test");
     let log = site.log(leader);
     for (kind, _) in &kinds {
         let told = log.lines().filter(|line| line.contains(&format!("rejected {kind}"))).count();
@@ -133,14 +133,13 @@ async fn a_storm_of_forged_messages_is_a_line_for_each_kind_and_the_cluster_goes
     assert_eq!(client.list_protocols(false).await.expect("a list").len(), 1);
 }
 
-/// A node on its own.
-struct Alone {
+struct SingleNode {
     node: Running,
     endpoint: String,
     folder: tempfile::TempDir,
 }
 
-impl Alone {
+impl SingleNode {
     /// With at most so many open files.
     fn start(files: u32) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
@@ -151,7 +150,7 @@ impl Alone {
         shell.args(["node", "start", "--id", "1", "--peers", &format!("1={endpoint}"), "--data-dir"]);
         shell.arg(folder.path().join("node")).args(["--log", "info", "--color", "never"]);
         let node = Running::start(shell.stdin(Stdio::null()).stderr(log));
-        let alone = Alone { node, endpoint, folder };
+        let alone = SingleNode { node, endpoint, folder };
         wait_for("the node to lead", || alone.answers());
         alone
     }
@@ -189,13 +188,13 @@ impl Alone {
 
 #[test]
 fn without_descriptors_a_node_neither_spins_nor_floods_its_log() {
-    const CROWD: usize = 20;
-    let alone = Alone::start(256);
+    const CONNECTIONS: usize = 20;
+    let alone = SingleNode::start(256);
     let open = fs::read_dir(format!("/proc/{}/fd", alone.node.pid())).expect("it runs").count();
     // Not one more can be opened, whatever it is for.
     alone.allow_files(open.saturating_sub(1));
     let lines = || alone.log().lines().filter(|line| line.contains("temporarily not accepting connections")).count();
-    let crowd: Vec<TcpStream> = (0..CROWD).filter_map(|_| TcpStream::connect(&alone.endpoint).ok()).collect();
+    let crowd: Vec<TcpStream> = (0..CONNECTIONS).filter_map(|_| TcpStream::connect(&alone.endpoint).ok()).collect();
     wait_for("the node to say that it has none", || lines() > 0);
     // Connections wait all the time, so a node that spins uses a whole processor, if it gets one.
     let (before, begin) = (alone.ticks(), Instant::now());
@@ -210,7 +209,7 @@ fn without_descriptors_a_node_neither_spins_nor_floods_its_log() {
 
 #[test]
 fn who_connects_and_says_nothing_or_little_is_shown_out() {
-    let alone = Alone::start(256);
+    let alone = SingleNode::start(256);
     let beginnings: [&[u8]; 4] = [
         b"",
         b"PRI * HTTP/2.0",
@@ -237,13 +236,13 @@ fn who_connects_and_says_nothing_or_little_is_shown_out() {
 
 /// A call whose message is announced with 15 MiB, of which all but the last byte come. Counts what is taken.
 async fn unfinished(endpoint: String, taken: Arc<AtomicUsize>) {
-    const LENGTH: u32 = 15 << 20;
-    const PIECE: usize = 64 << 10;
+    const MESSAGE_BYTES: u32 = 15 << 20;
+    const CHUNK_BYTES: usize = 64 << 10;
     let mut channel = connect(&endpoint).await;
-    let prefix = [&[0], &LENGTH.to_be_bytes()[..]].concat();
-    let piece = Bytes::from(vec![b'z'; PIECE]);
-    let pieces = (1..LENGTH as usize / PIECE).map(move |_| {
-        taken.fetch_add(PIECE, Ordering::Relaxed);
+    let prefix = [&[0], &MESSAGE_BYTES.to_be_bytes()[..]].concat();
+    let piece = Bytes::from(vec![b'z'; CHUNK_BYTES]);
+    let pieces = (1..MESSAGE_BYTES as usize / CHUNK_BYTES).map(move |_| {
+        taken.fetch_add(CHUNK_BYTES, Ordering::Relaxed);
         piece.clone()
     });
     let frames = std::iter::once(Bytes::from(prefix)).chain(pieces).map(|piece| Ok::<_, Status>(Frame::data(piece)));
@@ -262,8 +261,8 @@ async fn unfinished(endpoint: String, taken: Arc<AtomicUsize>) {
 async fn messages_that_do_not_end_take_a_bounded_memory() {
     const CALLS: usize = 40;
     /// What all unfinished messages may take together is 80 MiB; the rest is buffers of connections, and slack.
-    const MOST: u64 = 200 << 10;
-    let alone = Alone::start(1024);
+    const MAX_GROWTH_KIB: u64 = 200 << 10;
+    let alone = SingleNode::start(1024);
     let before = alone.figure("VmRSS");
     let taken: Arc<AtomicUsize> = Arc::default();
     let calls: Vec<_> =
@@ -280,7 +279,7 @@ async fn messages_that_do_not_end_take_a_bounded_memory() {
     }
     let grown = alone.figure("VmRSS").saturating_sub(before);
     println!("{} MiB were taken of {CALLS} calls, the node has grown by {} MiB", last >> 20, grown >> 10);
-    assert!(grown < MOST, "grown by {grown} KiB");
+    assert!(grown < MAX_GROWTH_KIB, "grown by {grown} KiB");
     assert!(alone.answers(), "others are served meanwhile");
     calls.iter().for_each(tokio::task::JoinHandle::abort);
 }

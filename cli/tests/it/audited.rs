@@ -29,16 +29,15 @@ const ROLES: [&str; 5] = ["gateway", "matcher", "payment", "ledger", "mailer"];
 const FAULTS: usize = 12;
 /// Of one session.
 const ORDERS: u64 = 150;
-/// Milliseconds between two faults, at most.
-const PAUSE: u64 = 300;
+const MAX_FAULT_INTERVAL_MS: u64 = 300;
 /// Between two looks at how far a session is.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// From which price on somebody has to agree.
-const LARGE: u64 = 285;
-/// Of a role between two borders, at most.
-const EVENTS: u64 = 3;
-/// Faults of one session, at most: then it comes to its end, and the next kind has its turn.
-const MOST: usize = 100;
+/// The price from which an order needs approval.
+const APPROVAL_THRESHOLD: u64 = 285;
+/// Maximum events of a role between two borders.
+const MAX_EVENTS_PER_BORDER: u64 = 3;
+/// After this many faults a session runs to its end, and the next kind starts.
+const MAX_FAULTS_PER_SESSION: usize = 100;
 /// The sessions that take turns.
 const KINDS: [Kind; 3] =
     [Kind { every: 1, managed: true }, Kind { every: 1, managed: false }, Kind { every: 10, managed: false }];
@@ -74,7 +73,7 @@ enum Fault {
     CutFromEachOther,
 }
 
-const CHANCES: [(Fault, u32); 12] = [
+const FAULT_WEIGHTS: [(Fault, u32); 12] = [
     (Fault::KillWorker, 10),
     (Fault::FreezeWorker, 3),
     (Fault::KillAgent, 2),
@@ -90,8 +89,8 @@ const CHANCES: [(Fault, u32); 12] = [
 ];
 
 fn draw(random: &mut StdRng) -> Fault {
-    let mut left = random.random_range(0..CHANCES.iter().map(|(_, chance)| chance).sum());
-    let found = CHANCES.iter().find(|(_, chance)| {
+    let mut left = random.random_range(0..FAULT_WEIGHTS.iter().map(|(_, chance)| chance).sum());
+    let found = FAULT_WEIGHTS.iter().find(|(_, chance)| {
         let here = left < *chance;
         left = left.saturating_sub(*chance);
         here
@@ -182,7 +181,7 @@ fn deployment(results: &Path, orders: u64, Kind { every, managed }: Kind) -> Str
     let protocol = folder.join(if managed { "approved.scr" } else { "orders.scr" });
     let mut text = format!(
         "protocol = \"{}\"\nmax_restarts = 1000\ncheckpoint_every = {every}\n{}[env]\nPYTHONPATH = \"{}\"\nORDERS = \"{orders}\"\n\
-         ORDERS_STOCK = \"{orders}\"\nORDERS_LARGE = \"{LARGE}\"\nORDERS_RESULTS = \"{}\"\n",
+         ORDERS_STOCK = \"{orders}\"\nORDERS_LARGE = \"{APPROVAL_THRESHOLD}\"\nORDERS_RESULTS = \"{}\"\n",
         protocol.display(),
         if managed { "" } else { "max_rollback = 1\n" },
         root().join("clients/python").display(),
@@ -245,7 +244,7 @@ impl Manager {
 
 /// What was done to sessions that save at so many borders, and what it cost.
 #[derive(Default)]
-struct Toll {
+struct FaultCosts {
     charges: usize,
     /// Asked of the bank, repeated ones included.
     requests: usize,
@@ -255,7 +254,7 @@ struct Toll {
     recoveries: BTreeMap<u64, usize>,
 }
 
-impl Toll {
+impl FaultCosts {
     /// Adds the recoveries of a session that has ended.
     fn count(&mut self, kind: Kind, recoveries: &Value) {
         for recovery in recoveries["recoveries"].as_array().expect("a list") {
@@ -268,7 +267,8 @@ impl Toll {
             for role in ROLES {
                 // Who rests at a border between those at which all save saves there too, so there the way back is counted in events.
                 let events = recovery["undone"][role]["events"].as_u64().unwrap_or_default();
-                let is_near = if kind.every == 1 { undone(role) <= 1 } else { events <= 2 * kind.every * EVENTS };
+                let is_near =
+                    if kind.every == 1 { undone(role) <= 1 } else { events <= 2 * kind.every * MAX_EVENTS_PER_BORDER };
                 assert!(
                     kind.managed || is_near,
                     "{role} is sent further back than to its last two saved borders: {recovery}"
@@ -294,8 +294,8 @@ fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Charges of which a repeated one is less than a hundredth.
-const MANY: usize = 1_000;
+/// With fewer charges, the share of repeated ones is not checked.
+const MIN_CHARGES_FOR_RATIO: usize = 1_000;
 
 #[test]
 fn whatever_fails_each_order_is_charged_once() {
@@ -305,13 +305,15 @@ fn whatever_fails_each_order_is_charged_once() {
     }
     let seed = setting("REKINDLE_SEED").unwrap_or_else(rand::random);
     let wanted = setting("REKINDLE_FAULTS").map_or(FAULTS, |faults| usize::try_from(faults).expect("small"));
-    let (orders, pause) =
-        (setting("REKINDLE_ORDERS").unwrap_or(ORDERS), setting("REKINDLE_PAUSE").unwrap_or(PAUSE).max(1));
+    let (orders, pause) = (
+        setting("REKINDLE_ORDERS").unwrap_or(ORDERS),
+        setting("REKINDLE_PAUSE").unwrap_or(MAX_FAULT_INTERVAL_MS).max(1),
+    );
     println!("seed {seed}, {wanted} faults");
     let mut random = StdRng::seed_from_u64(seed);
     let mut cluster = Cluster::start(|_| Vec::new());
     let file = cluster.path("orders.toml");
-    let (mut done, mut round, mut tolls) = (Vec::new(), 0, BTreeMap::<Kind, Toll>::new());
+    let (mut done, mut round, mut tolls) = (Vec::new(), 0, BTreeMap::<Kind, FaultCosts>::new());
     while done.len() < wanted || round < KINDS.len() {
         let kind = KINDS[round % KINDS.len()];
         round += 1;
@@ -334,7 +336,7 @@ fn whatever_fails_each_order_is_charged_once() {
             output.status.success().then(|| last_json(&output))
         };
         let ended = |cluster: &Cluster| shown(cluster).is_some_and(|session| session["ended_at_ms"].is_u64());
-        let wanted = wanted.clamp(done.len() + 1, done.len() + MOST);
+        let wanted = wanted.clamp(done.len() + 1, done.len() + MAX_FAULTS_PER_SESSION);
         while done.len() < wanted && !ended(&cluster) {
             std::thread::park_timeout(Duration::from_millis(random.random_range(0..pause)));
             let fault = draw(&mut random);
@@ -353,7 +355,7 @@ fn whatever_fails_each_order_is_charged_once() {
         let end = shown(&cluster).expect("it is remembered");
         assert_eq!(end["phase"], "completed", "seed {seed}, round {round}, {done:?}: {end}");
         let mut audit = Command::new(root().join("examples/orders/audit.py"));
-        let audit = audit.env("ORDERS_RESULTS", &results).env("ORDERS_LARGE", LARGE.to_string());
+        let audit = audit.env("ORDERS_RESULTS", &results).env("ORDERS_LARGE", APPROVAL_THRESHOLD.to_string());
         let audit = audit.output().expect("the audit runs");
         let answers = manager.map_or(0, |manager| manager.join().expect("the manager sees the end"));
         let said = String::from_utf8_lossy(&audit.stdout).into_owned();
@@ -367,13 +369,13 @@ fn whatever_fails_each_order_is_charged_once() {
     for group in done.chunk_by(|one, next| one == next) {
         println!("{:?}: {}", group[0], group.len());
     }
-    for (kind, Toll { charges, requests, failed, recoveries }) in tolls {
+    for (kind, FaultCosts { charges, requests, failed, recoveries }) in tolls {
         println!(
             "{kind:?}: {requests} requests for {charges} charges; failed roles {failed:?}; recoveries by saved \
              states that they took from somebody {recoveries:?}"
         );
         // Who saves at every border repeats at most what it was doing. Among few charges one is many.
-        let is_few = kind.every > 1 || charges < MANY || requests * 100 <= charges * 102;
+        let is_few = kind.every > 1 || charges < MIN_CHARGES_FOR_RATIO || requests * 100 <= charges * 102;
         assert!(is_few, "seed {seed}, {kind:?}: {requests} requests for {charges} charges");
     }
 }

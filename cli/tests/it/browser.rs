@@ -14,7 +14,7 @@ const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 const SHELL: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1";
 
 /// One at a time: each takes much of a small machine.
-static TURN: Mutex<()> = Mutex::new(());
+static BROWSER_LOCK: Mutex<()> = Mutex::new(());
 
 pub(crate) struct Browser {
     _process: Running,
@@ -38,7 +38,7 @@ impl Browser {
             let _ = writeln!(std::io::stderr(), "skipped: there is no browser; `apt-get install chromium` brings one");
             return None;
         };
-        let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = BROWSER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let folder = tempfile::tempdir().expect("a folder");
         let mut process = Running::start(
             Command::new("sh")

@@ -230,7 +230,7 @@ fn no_crate_re_exports_another() {
 /// The supervisor and its core speak the state machine's words and never run it.
 #[test]
 fn the_supervisor_uses_only_the_vocabulary_of_the_state_machine() {
-    const WORDS: &[&str] = &[
+    const ALLOWED_MODULES: &[&str] = &[
         "agents",
         "apps",
         "backoff",
@@ -250,7 +250,7 @@ fn the_supervisor_uses_only_the_vocabulary_of_the_state_machine() {
         for (at, name) in code.match_indices("rekindle_statemachine::") {
             let word =
                 code[at + name.len()..].split(|letter: char| !letter.is_alphanumeric()).next().unwrap_or_default();
-            assert!(WORDS.contains(&word), "{} uses `{word}` of the state machine", path.display());
+            assert!(ALLOWED_MODULES.contains(&word), "{} uses `{word}` of the state machine", path.display());
         }
     }
 }

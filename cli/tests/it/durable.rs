@@ -1,7 +1,7 @@
 //! Retention `durable` with real processes: agents are killed under load and lose nothing, and one that an operator
 //! gives up costs no more than it has to.
 
-use crate::stream::{RECEIVES, Site, incarnations};
+use crate::stream::{RECEIVER_SCRIPT, Site, incarnations};
 use crate::support::{finish, last_json, wait_for};
 
 const DEPLOYMENT: &str = r#"
@@ -14,7 +14,7 @@ roles.B = { command = ["sh", "b.sh"], recovery = "replay" }
 
 #[test]
 fn killed_local_supervisors_lose_nothing() {
-    let site = Site::start(DEPLOYMENT, RECEIVES);
+    let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     let mut agents = [site.agent("east"), site.agent("west")];
     site.run();
     let (mut seen, mut kills) = (0, [0, 0]);
@@ -32,7 +32,7 @@ fn killed_local_supervisors_lose_nothing() {
 
 #[test]
 fn an_agent_that_is_given_up_is_not_waited_for() {
-    let site = Site::start(DEPLOYMENT, RECEIVES);
+    let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     let (mut east, _west) = (site.agent("east"), site.agent("west"));
     site.run();
     wait_for("progress", || site.seen() > 20);
@@ -48,7 +48,7 @@ fn an_agent_that_is_given_up_is_not_waited_for() {
 /// say so.
 #[test]
 fn an_older_copy_of_a_disk_counts_as_a_lost_one() {
-    let site = Site::start(DEPLOYMENT, RECEIVES);
+    let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     let (mut east, _west) = (site.agent("east"), site.agent("west"));
     let copy = |from: &str, to: &str| {
         let _ = std::fs::remove_dir_all(site.path(to));

@@ -58,13 +58,13 @@ done
 "#;
 
 /// A says nothing but that it is done, B writes down what it is told first.
-const READS: &str = "read start; echo \"$start\" > start; echo '{\"type\":\"receive\"}'; read message";
+const READER_SCRIPT: &str = "read start; echo \"$start\" > start; echo '{\"type\":\"receive\"}'; read message";
 
 /// The last hop of a deadline: see `node/tests/it/hops.rs` for those before it.
 #[test]
 fn a_worker_is_told_by_when_its_work_is_wanted() {
     let a = r#"echo '{"type":"send","to":"B","label":"done"}'"#;
-    let site = Site::with(&DEPLOYMENT.replace("checkpoint", "restart"), a, READS);
+    let site = Site::with(&DEPLOYMENT.replace("checkpoint", "restart"), a, READER_SCRIPT);
     let _agents = [site.agent("east"), site.agent("west")];
     site.wait_for_agents();
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis();

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::relays::{Behind, Network};
+use crate::relays::{Network, RelayTarget};
 use crate::support::{Running, finish, free_port, last_json, processes_with, rekindle, wait_for};
 
 const AGENTS: [&str; 2] = ["east", "west"];
@@ -31,7 +31,7 @@ impl Cluster {
     pub(crate) fn start(environment: impl FnOnce(&Path) -> Vec<(String, String)>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let (network, listening) = (Network::default(), vec![free_address(), free_address(), free_address()]);
-        let endpoints = listening.iter().map(|node| network.relay(Behind::Node, *node).to_string()).collect();
+        let endpoints = listening.iter().map(|node| network.relay(RelayTarget::Node, *node).to_string()).collect();
         let environment = environment(folder.path());
         let (nodes, agents) = (Vec::new(), Vec::new());
         let mut cluster = Cluster { folder, endpoints, listening, network, environment, nodes, agents };
@@ -62,7 +62,7 @@ impl Cluster {
     /// One of the two.
     pub(crate) fn agent(&self, number: usize) -> Running {
         let (name, listen) = (AGENTS[number], free_address());
-        let advertised = self.network.relay(Behind::Agent, listen).to_string();
+        let advertised = self.network.relay(RelayTarget::Agent, listen).to_string();
         let mut command = self.client(["agent", "start", "--name", name, "--listen", &listen.to_string()]);
         command
             .args(["--advertise", &advertised, "--data-dir"])

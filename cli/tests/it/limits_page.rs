@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 const PAGE: &str = include_str!("../../../docs/reference/limits.md");
 const CLUSTER: &str = include_str!("../../../statemachine/src/limits.rs");
 const APPLICATIONS: &str = include_str!("../../../statemachine/src/apps/limits.rs");
-const SUPERVISOR: &str = include_str!("../../../session/src/limits.rs");
+const AGENT: &str = include_str!("../../../session/src/limits.rs");
 
 /// The value of an expression such as `64 * 1_024` or `1 << 20`.
 fn value(expression: &str) -> u64 {
@@ -65,7 +65,7 @@ fn the_page_lists_every_limit_as_it_is() {
     assert_eq!(documented("## Cluster limits"), cluster);
     assert_eq!(documented("## Applications"), APPLICATIONS.lines().filter_map(constant).collect());
 
-    let (_, defaults) = SUPERVISOR.split_once("Limits {\n            ").expect("the defaults");
+    let (_, defaults) = AGENT.split_once("Limits {\n            ").expect("the defaults");
     let defaults = defaults.split('}').next().unwrap_or_default().lines();
     let supervisor: BTreeMap<String, u64> = defaults
         .filter_map(|line| line.trim().trim_end_matches(',').split_once(": "))

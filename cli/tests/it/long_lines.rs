@@ -8,9 +8,9 @@ use crate::stream::Site;
 use crate::support::wait_for;
 
 const MIB: u64 = 1 << 20;
-const LENGTH: u64 = 60 * MIB;
+const LINE_BYTES: u64 = 60 * MIB;
 /// Copies of it that an agent may hold at the same time.
-const COPIES: u64 = 3;
+const MAX_COPIES: u64 = 3;
 
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_line = \"64MiB\"\n\
      roles.A = { command = [\"sh\", \"a.sh\"], agent = \"east\" }\n\
@@ -41,18 +41,18 @@ fn peak(pid: Pid) -> u64 {
 
 #[test]
 fn a_long_message_takes_little_more_memory_than_itself() {
-    let site = Site::with(DEPLOYMENT, &A.replace("LENGTH", &LENGTH.to_string()), B);
+    let site = Site::with(DEPLOYMENT, &A.replace("LENGTH", &LINE_BYTES.to_string()), B);
     let agents = [site.agent("east"), site.agent("west")];
     site.wait_for_agents();
     let before = agents.each_ref().map(|agent| peak(agent.pid()));
     site.run();
     wait_for("the end", || site.session().is_some_and(|session| session["phase"] == "completed"));
     let seen = fs::read_to_string(site.path("seen")).expect("B has counted");
-    assert!(seen.trim().parse::<u64>().expect("a number") > LENGTH, "{seen}");
+    assert!(seen.trim().parse::<u64>().expect("a number") > LINE_BYTES, "{seen}");
     for ((agent, before), name) in agents.iter().zip(before).zip(["east", "west"]) {
         let grown = peak(agent.pid()) - before;
-        println!("{name}: {grown} MiB more for a message of {} MiB", LENGTH / MIB);
-        assert!(grown < COPIES * LENGTH / MIB + 16, "{name} took {grown} MiB more");
+        println!("{name}: {grown} MiB more for a message of {} MiB", LINE_BYTES / MIB);
+        assert!(grown < MAX_COPIES * LINE_BYTES / MIB + 16, "{name} took {grown} MiB more");
     }
 }
 

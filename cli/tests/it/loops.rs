@@ -31,7 +31,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("agent/src/apps/actor.rs", "run", &[For("inputs")]),
     ("agent/src/apps/delegated.rs", "feed", &[For("frames from the home agent")]),
     ("agent/src/apps/delegated.rs", "forward", &[For("events of a worker")]),
-    ("agent/src/apps/remote.rs", "attend", &[For("outputs of a worker on another agent")]),
+    ("agent/src/apps/remote.rs", "run_stream", &[For("outputs of a worker on another agent")]),
     ("agent/src/apps/link.rs", "follow", &[Retries("backoff.next_wait()")]),
     ("agent/src/apps/link.rs", "serve", &[For("directives")]),
     ("agent/src/apps/process.rs", "log", &[For("a worker's output")]),
@@ -40,7 +40,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("agent/src/apps/socket.rs", "write", &[For("frames for a worker")]),
     ("agent/src/apps/socket.rs", "write_large", &[For("a worker to read")]),
     ("agent/src/apps/store.rs", "collect", &[For("sessions to drop blobs")]),
-    ("agent/src/apps/store.rs", "obey", &[For("requests of the leader")]),
+    ("agent/src/apps/store.rs", "handle_requests", &[For("requests of the leader")]),
     ("agent/src/apps/store.rs", "sweep", &[For("history to be deleted")]),
     ("agent/src/apps/values.rs", "next", &[For("the blob store")]),
     ("agent/src/blobs/values.rs", "load_value", &[Retries("backoff.next_wait()")]),
@@ -135,7 +135,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/leases/leader.rs", "keep_leases", &[For("leases that end, looked at")]),
     ("node/src/leases/leader.rs", "settle_ttl", &[Retries("backoff.next_wait()")]),
     ("node/src/leases/leader.rs", "learn_ttl", &[For("the entry that says it")]),
-    ("node/src/leases/leader.rs", "take_turns", &[For("changes of the leadership")]),
+    ("node/src/leases/leader.rs", "follow_leadership", &[For("changes of the leadership")]),
     ("node/src/membership/feature_level.rs", "keep", &[For("everybody to speak a higher feature level, looked at")]),
     ("node/src/membership/members.rs", "run", &[For("nodes without a vote to keep up, looked at")]),
     ("node/src/state/metrics.rs", "follow", &[For("changes of the leadership")]),
@@ -145,13 +145,13 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/raft/directory.rs", "follow", &[For("changes of the nodes")]),
     ("node/src/raft/group_commit.rs", "commit", &[For("requests, and the group before, with a deadline")]),
     ("node/src/raft/heartbeat.rs", "beat", &[For("changes of the leadership"), For("the next heartbeat")]),
-    ("node/src/raft/network.rs", "next", &[For("answers, each with a deadline; `Reach` paces new streams")]),
+    ("node/src/raft/network.rs", "next", &[For("answers, each with a deadline; `PeerReachability` paces new streams")]),
     ("node/src/raft/network.rs", "with_commits_on_entries", &[For("entries to go with a commit, with a deadline")]),
     ("node/src/raft/reads.rs", "ask", &[For("a majority, with a deadline")]),
     ("node/src/raft/reads.rs", "confirm", &[For("readers, and a majority for them")]),
     ("node/src/raft/snapshot_receiver.rs", "expire", &[For("a snapshot that is abandoned, looked at")]),
     ("node/src/raft/snapshot_receiver.rs", "gather", &[For("chunks of a snapshot, each with a deadline")]),
-    ("node/src/raft/election_timer.rs", "listen", &[For("the leader, looked at")]),
+    ("node/src/raft/election_timer.rs", "run_election_timer", &[For("the leader, looked at")]),
     ("node/src/raft/state_store.rs", "apply", &[For("entries to apply")]),
     (
         "node/src/raft/submission.rs",
@@ -159,7 +159,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
         &[For("answers; what is handed over again waits for a majority, with a deadline")],
     ),
     ("node/src/membership/round_trips.rs", "run", &[For("the next measurement, once in a while")]),
-    ("node/src/services/agents/attached.rs", "in_turn", &[Retries("backoff.next_wait()")]),
+    ("node/src/services/agents/attached.rs", "retry_until_in_order", &[Retries("backoff.next_wait()")]),
     ("node/src/services/agents.rs", "register", &[For("answers to what was handed over together")]),
     ("node/src/services/agents/attached.rs", "serve", &[For("messages of an agent")]),
     ("node/src/services/agents/attached.rs", "take", &[For("nothing: what has arrived is read together")]),
@@ -185,32 +185,32 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("web/src/api/extract.rs", "read_body", &[For("the next piece of a request")]),
     ("net/src/secret/keyring.rs", "follow", &[For("a change of the secret file")]),
     ("net/src/transport.rs", "follow_files", &[For("new certificates, looked at")]),
-    ("agent/src/agent.rs", "outlive_processes", &[For("killed processes to end, with a deadline")]),
-    ("agent/src/blobs/mod.rs", "save_patiently", &[Retries("backoff.next_wait()")]),
+    ("agent/src/agent.rs", "wait_for_leftovers", &[For("killed processes to end, with a deadline")]),
+    ("agent/src/blobs/mod.rs", "save_with_retries", &[Retries("backoff.next_wait()")]),
     ("agent/src/blobs/copy.rs", "copy", &[For("the next piece of a state")]),
     ("agent/src/blobs/janitor.rs", "run", &[For("blobs to remove, and the next look for others")]),
-    ("agent/src/channel/acks.rs", "gather", &[For("answers that may go together")]),
+    ("agent/src/channel/acks.rs", "coalesce", &[For("answers that may go together")]),
     ("agent/src/channel/carrier.rs", "carry", &[For("messages and answers")]),
     ("agent/src/channel/carrier.rs", "run", &[Retries("backoff.next_wait()")]),
-    ("agent/src/channel/handover.rs", "ask", &[For("messages that are handed over, with a deadline")]),
+    ("agent/src/channel/handover.rs", "try_fetch", &[For("messages that are handed over, with a deadline")]),
     ("agent/src/channel/handover.rs", "fetch", &[Retries("backoff.next_wait()")]),
     ("agent/src/session/channel_service.rs", "take", &[For("room in a session's queue")]),
-    ("agent/src/worker/keeper.rs", "hear", &[Retries("backoff.next_wait()"), Retries("backoff.next_wait()")]),
+    ("agent/src/worker/keeper.rs", "read_events", &[Retries("backoff.next_wait()"), Retries("backoff.next_wait()")]),
     ("agent/src/link/mod.rs", "run", &[Retries("self.endpoints.pause()")]),
     ("agent/src/link/mod.rs", "serve", &[For("messages of the leader")]),
     ("agent/src/link/endpoints.rs", "attach", &[Retries("self.pause()")]),
     ("agent/src/worker/signals.rs", "answer", &[Retries("backoff.next_wait()")]),
     ("agent/src/worker/mod.rs", "end", &[For("the end of a process")]),
-    ("agent/src/worker/mod.rs", "listen", &[For("lines of a worker")]),
-    ("agent/src/worker/mod.rs", "outlive", &[For("the exit status of a process that is gone")]),
+    ("agent/src/worker/mod.rs", "read_output", &[For("lines of a worker")]),
+    ("agent/src/worker/mod.rs", "wait_after_close", &[For("the exit status of a process that is gone")]),
     ("agent/src/worker/input.rs", "run", &[For("lines to a worker")]),
     ("agent/src/worker/stderr.rs", "run", &[For("words of a worker")]),
     ("agent/src/session/actor.rs", "run", &[For("whatever comes to a session")]),
-    ("agent/src/session/registry.rs", "departed", &[For("roles that leave")]),
+    ("agent/src/session/registry.rs", "wait_drained", &[For("roles that leave")]),
 ];
 
-/// Folders whose loops are listed.
-const FOLDERS: [&str; 12] = [
+/// Directories whose loops are listed.
+const DIRECTORIES: [&str; 12] = [
     "agent/src",
     "bench/src",
     "cli/src",
@@ -225,15 +225,15 @@ const FOLDERS: [&str; 12] = [
     "web/src",
 ];
 /// A loop with any of these waits.
-const WAITING: [&str; 5] = [".await", "select!", "sleep(", ".spawn()", ".blocking_recv("];
+const WAIT_PATTERNS: [&str; 5] = [".await", "select!", "sleep(", ".spawn()", ".blocking_recv("];
 /// So does one over a number of things, if it lets time pass between them: most of them only wait for each in turn.
-const PAUSING: [&str; 2] = ["sleep(", "next_wait("];
+const SLEEP_PATTERNS: [&str; 2] = ["sleep(", "next_wait("];
 
 #[test]
 fn every_loop_that_waits_is_listed_and_retries_back_off() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let mut found: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
-    for file in FOLDERS.iter().flat_map(|folder| sources(&root.join(folder))) {
+    for file in DIRECTORIES.iter().flat_map(|folder| sources(&root.join(folder))) {
         let text = fs::read_to_string(&file).expect("a source file");
         let name = file.strip_prefix(root).expect("a file of the workspace").display().to_string();
         for (function, body) in loops(&text) {
@@ -298,7 +298,7 @@ fn loops(text: &str) -> Vec<(String, String)> {
         if !counts && !opens_loop(line) {
             continue;
         }
-        let waiting = if counts { &PAUSING[..] } else { &WAITING };
+        let waiting = if counts { &SLEEP_PATTERNS[..] } else { &WAIT_PATTERNS };
         let end = lines[number..].iter().position(|line| line.starts_with(&format!("{:indent$}}}", "")));
         let body = lines[number..=number + end.expect("a loop that ends")].join("\n");
         if waiting.iter().any(|wait| body.contains(wait)) {

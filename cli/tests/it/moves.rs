@@ -5,11 +5,11 @@ use std::process::Output;
 
 use nix::sys::signal::Signal;
 
-use crate::stream::{RECEIVES, Site, incarnations};
+use crate::stream::{RECEIVER_SCRIPT, Site, incarnations};
 use crate::support::{Running, finish, last_json, wait_for};
 
-/// B goes on where it saved its state, which is after each number.
-const SAVES: &str = r#"
+/// B checkpoints after each number, and resumes from its checkpoint.
+const CHECKPOINTING_WORKER: &str = r#"
 read start
 next() { while read message; do case "$message" in *'"type":"message"'*) return;; esac; done; exit 1; }
 while :; do
@@ -56,18 +56,18 @@ fn b_moves(recovery: &str, b: &str) {
 
 #[test]
 fn a_role_that_is_fed_again_leaves_a_drained_agent_and_goes_on() {
-    b_moves("replay", RECEIVES);
+    b_moves("replay", RECEIVER_SCRIPT);
 }
 
 #[test]
 fn a_role_that_saves_its_state_leaves_a_drained_agent_and_does_nothing_twice() {
-    b_moves("checkpoint", SAVES);
+    b_moves("checkpoint", CHECKPOINTING_WORKER);
 }
 
 /// One role goes where it is sent, and the agent that it leaves goes on with what else it has.
 #[test]
 fn a_role_goes_where_an_operator_sends_it_and_does_nothing_twice() {
-    let site = Site::start(&deployment("checkpoint"), SAVES);
+    let site = Site::start(&deployment("checkpoint"), CHECKPOINTING_WORKER);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
     wait_for("progress", || site.seen() > 20);
@@ -92,7 +92,7 @@ fn durable(b: &str) -> String {
 /// The first agent and its disk are lost permanently, and the second crashes: the replay needs the messages that moved.
 #[test]
 fn a_durable_role_takes_its_messages_to_the_next_disk() {
-    let site = Site::start(&durable("replay"), RECEIVES);
+    let site = Site::start(&durable("replay"), RECEIVER_SCRIPT);
     let mut agents = BTreeMap::from(["east", "west"].map(|name| (name.to_owned(), site.agent(name))));
     site.run();
     wait_for("progress", || site.seen() > 20);
@@ -114,7 +114,7 @@ fn has_settled_on(site: &Site, agent: &str) -> bool {
 
 #[test]
 fn a_durable_role_moves_with_its_checkpoint_when_its_agent_shuts_down() {
-    let site = Site::start(&durable("checkpoint"), SAVES);
+    let site = Site::start(&durable("checkpoint"), CHECKPOINTING_WORKER);
     let mut agents =
         BTreeMap::from(["east", "west"].map(|name| (name.to_owned(), site.agent_with(name, &["--drain", "10m"]))));
     site.run();
@@ -129,7 +129,10 @@ fn a_durable_role_moves_with_its_checkpoint_when_its_agent_shuts_down() {
 /// There is no other agent: the role stays, and goes on.
 #[test]
 fn a_role_that_can_go_nowhere_stays() {
-    let site = Site::start(&deployment("checkpoint").replace("}\nroles.B", ", agent = \"west\" }\nroles.B"), SAVES);
+    let site = Site::start(
+        &deployment("checkpoint").replace("}\nroles.B", ", agent = \"west\" }\nroles.B"),
+        CHECKPOINTING_WORKER,
+    );
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
     wait_for("progress", || site.seen() > 20);
@@ -142,7 +145,10 @@ fn a_role_that_can_go_nowhere_stays() {
 /// Its peer is connected to it for good: that keeps nothing of it open.
 #[test]
 fn an_agent_ends_whole_while_others_are_connected_to_it() {
-    let site = Site::start(&deployment("checkpoint").replace("}\nroles.B", ", agent = \"west\" }\nroles.B"), SAVES);
+    let site = Site::start(
+        &deployment("checkpoint").replace("}\nroles.B", ", agent = \"west\" }\nroles.B"),
+        CHECKPOINTING_WORKER,
+    );
     let west = site.agent("west");
     let mut east = site.agent("east");
     site.run();
@@ -157,7 +163,7 @@ fn an_agent_ends_whole_while_others_are_connected_to_it() {
 /// Leases last for ten minutes here, so only the agent's notice can end this one.
 #[test]
 fn an_agent_that_has_shut_down_gets_no_roles_after_an_uncordon() {
-    let site = Site::start(&deployment("checkpoint"), SAVES);
+    let site = Site::start(&deployment("checkpoint"), CHECKPOINTING_WORKER);
     let (mut east, _west) = (site.agent("east"), site.agent("west"));
     site.wait_for_agents();
     assert!(drain(&site, "east").status.success());
@@ -172,7 +178,7 @@ fn an_agent_that_has_shut_down_gets_no_roles_after_an_uncordon() {
 /// An agent of the previous release gives no notice either.
 #[test]
 fn an_uncordon_waits_for_an_agent_that_exited_without_notice() {
-    let site = Site::start(&deployment("checkpoint"), SAVES);
+    let site = Site::start(&deployment("checkpoint"), CHECKPOINTING_WORKER);
     let (mut east, _west) = (site.agent("east"), site.agent("west"));
     site.wait_for_agents();
     let change = |duty: &str| finish(&mut site.client(&["agent", duty, "east", "--timeout", "2s"]));
@@ -187,7 +193,7 @@ fn an_uncordon_waits_for_an_agent_that_exited_without_notice() {
 
 #[test]
 fn only_an_agent_that_is_there_can_be_drained_or_given_up_alive() {
-    let site = Site::start(&deployment("replay"), RECEIVES);
+    let site = Site::start(&deployment("replay"), RECEIVER_SCRIPT);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
     let refused = drain(&site, "eats");

@@ -120,20 +120,22 @@ fn a_dead_node_is_shown_as_unreachable_and_the_others_speak_for_themselves() {
 
 #[test]
 fn workers_leave_their_local_supervisor_some_descriptors() {
-    const LIMIT: usize = 128;
+    const MAX_OPEN_FILES: usize = 128;
     let sleeps = "exec sleep 1000";
     let site = Site::with(&DEPLOYMENT.replace("west", "east"), sleeps, sleeps);
     let (east, _west) = (site.agent("east"), site.agent("west"));
     site.wait_for_agents();
-    let limited = Command::new("prlimit").args([format!("--pid={}", east.pid()), format!("--nofile={LIMIT}")]).status();
+    let limited =
+        Command::new("prlimit").args([format!("--pid={}", east.pid()), format!("--nofile={MAX_OPEN_FILES}")]).status();
     assert!(limited.expect("prlimit").success());
-    for number in 0..LIMIT / 6 {
+    for number in 0..MAX_OPEN_FILES / 6 {
         site.start_session(&["--session", &format!("s{number}")]);
     }
     wait_for("a role to wait for descriptors", || {
         ask(&site, &["session", "list"]).0.contains("reserves the last ones for itself")
     });
     wait_for("some to be free", || {
-        fs::read_dir(format!("/proc/{}/fd", east.pid())).expect("it runs").count() <= LIMIT - LIMIT / 8
+        fs::read_dir(format!("/proc/{}/fd", east.pid())).expect("it runs").count()
+            <= MAX_OPEN_FILES - MAX_OPEN_FILES / 8
     });
 }

@@ -9,9 +9,9 @@ use std::thread;
 
 use nix::unistd::Pid;
 
-/// Who is behind a relay.
+/// The kind of process behind a relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Behind {
+pub(crate) enum RelayTarget {
     Node,
     Agent,
 }
@@ -37,7 +37,7 @@ struct State {
 
 impl Network {
     /// A relay to an address, which lasts as long as the test. Gives its own.
-    pub(crate) fn relay(&self, behind: Behind, to: SocketAddr) -> SocketAddr {
+    pub(crate) fn relay(&self, behind: RelayTarget, to: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let network = self.clone();
@@ -51,7 +51,7 @@ impl Network {
     }
 
     /// Carries a connection to its end.
-    fn carry(&self, behind: Behind, client: &TcpStream, to: SocketAddr) {
+    fn carry(&self, behind: RelayTarget, client: &TcpStream, to: SocketAddr) {
         let Ok(from) = client.peer_addr() else { return };
         // Nobody may be there: whoever connects finds that out from the end of the connection.
         let Ok(server) = TcpStream::connect(to) else { return };
@@ -62,7 +62,7 @@ impl Network {
         });
     }
 
-    fn copy(&self, behind: Behind, port: u16, mut from: &TcpStream, mut to: &TcpStream) {
+    fn copy(&self, behind: RelayTarget, port: u16, mut from: &TcpStream, mut to: &TcpStream) {
         let mut buffer = vec![0; 64 << 10];
         let mut unhurt = 0;
         while let Ok(count @ 1..) = from.read(&mut buffer) {
@@ -78,14 +78,14 @@ impl Network {
     }
 
     /// Waits until a connection is not cut, which comes from this port. `unhurt` is the last cut that did not concern it.
-    fn pass(&self, behind: Behind, port: u16, unhurt: &mut u64) {
+    fn pass(&self, behind: RelayTarget, port: u16, unhurt: &mut u64) {
         loop {
             let State { cut, number } = *self.state();
             let Some(cut) = cut.filter(|_| number != *unhurt) else { return };
             // That takes a while: nobody waits for it who has nothing to do with the cut.
             let hurts = match cut {
-                Cut::FromNodes(agent) => behind == Behind::Node && has_connection(agent, port),
-                Cut::FromEachOther => behind == Behind::Agent,
+                Cut::FromNodes(agent) => behind == RelayTarget::Node && has_connection(agent, port),
+                Cut::FromEachOther => behind == RelayTarget::Agent,
             };
             if !hurts {
                 *unhurt = number;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 
-use crate::stream::{RECEIVES, Site};
+use crate::stream::{RECEIVER_SCRIPT, Site};
 use crate::support::{Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
 
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_restarts = 100\n\
@@ -48,7 +48,7 @@ fn node(site: &Site, name: &str, arguments: &[&str]) -> Running {
 
 #[test]
 fn a_new_cluster_goes_on_with_the_sessions_of_a_saved_one() {
-    let mut site = Site::start(DEPLOYMENT, RECEIVES);
+    let mut site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     let mut agents = [site.agent("east"), site.agent("west")];
     site.run();
     wait_for("progress", || site.seen() > 20);
@@ -103,7 +103,7 @@ fn a_new_cluster_goes_on_with_the_sessions_of_a_saved_one() {
 
 #[test]
 fn a_file_that_was_changed_anywhere_is_refused() {
-    let site = Site::start(DEPLOYMENT, RECEIVES);
+    let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     let file = site.path("saved");
     let verify = || finish(rekindle(["cluster", "snapshot", "verify"]).arg(&file));
     let saved = finish(site.client(&["cluster", "snapshot", "save", "--timeout", "60s"]).arg(&file));
@@ -199,7 +199,7 @@ fn a_backup_contains_the_checkpoints_of_the_blob_store() {
 
 #[test]
 fn a_wiped_node_that_joins_at_the_address_of_a_voter_exits_with_status_10() {
-    let site = Site::start(DEPLOYMENT, RECEIVES);
+    let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     wait_for("a leader", || finish(&mut site.client(&["cluster", "status"])).status.success());
     let listen = format!("127.0.0.1:{}", free_port());
     let mut wiped =

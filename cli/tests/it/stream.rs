@@ -35,7 +35,7 @@ done
 echo '{"type":"send","to":"B","label":"done","payload":null}'
 "#;
 /// Writes down what comes, and under another name once that is all. It has to hear everything again when it starts anew.
-pub(crate) const RECEIVES: &str = r#"
+pub(crate) const RECEIVER_SCRIPT: &str = r#"
 read start
 : > seen.$$
 while :; do

@@ -146,8 +146,8 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
 /// A port is unbound while its process starts or restarts, so ports are handed out in turn. The probe connects instead of binding,
 /// because a child that another thread is spawning would hold on to a listener until its `exec`.
 pub(crate) fn free_port() -> u16 {
-    static NEXT: LazyLock<AtomicU16> = LazyLock::new(|| AtomicU16::new(rand::random_range(10_000..25_000)));
-    let mut ports = std::iter::repeat_with(|| NEXT.fetch_add(1, Ordering::Relaxed));
+    static NEXT_PORT: LazyLock<AtomicU16> = LazyLock::new(|| AtomicU16::new(rand::random_range(10_000..25_000)));
+    let mut ports = std::iter::repeat_with(|| NEXT_PORT.fetch_add(1, Ordering::Relaxed));
     ports.find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()).expect("an endless iterator")
 }
 

@@ -27,7 +27,7 @@ read -r total
 "#;
 
 /// Reads messages until there are three items, from `$count` and `$sum` on, and sends their sum.
-const ADDS: &str = r#"
+const SUM_SCRIPT: &str = r#"
 while [ "$count" -lt 3 ]; do
     echo '{"type":"receive"}'
     read -r message || exit 1
@@ -45,7 +45,7 @@ impl Job {
     /// With the script of B between `start` and the sum.
     fn new(recovery: &str, b: &str, says: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let b = format!("#!/bin/sh\nread -r start\nsum=0 count=0 save=:\n{b}{ADDS}{says}\n");
+        let b = format!("#!/bin/sh\nread -r start\nsum=0 count=0 save=:\n{b}{SUM_SCRIPT}{says}\n");
         for (name, text, mode) in [("sum.scr", PROTOCOL, 0o600), ("a.sh", A, 0o700), ("b.sh", &b, 0o700)] {
             fs::write(folder.path().join(name), text).expect("written");
             fs::set_permissions(folder.path().join(name), fs::Permissions::from_mode(mode)).expect("a mode");

@@ -48,7 +48,7 @@ impl Authority {
     }
 }
 
-const LONG: i32 = 4000;
+const FAR_FUTURE_YEAR: i32 = 4000;
 
 /// A node that speaks TLS, with certificates of an authority of its own.
 struct Site {
@@ -64,8 +64,8 @@ impl Site {
     /// Its certificate is for this host.
     fn start(host: &str) -> Self {
         let (folder, authority) = (tempfile::tempdir().expect("a folder"), Authority::new("ours"));
-        authority.certify(&folder.path().join("node"), host, LONG);
-        authority.certify(&folder.path().join("client"), "localhost", LONG);
+        authority.certify(&folder.path().join("node"), host, FAR_FUTURE_YEAR);
+        authority.certify(&folder.path().join("client"), "localhost", FAR_FUTURE_YEAR);
         let (endpoint, page) = (format!("127.0.0.1:{}", free_port()), free_port());
         let log = fs::File::create(folder.path().join("log")).expect("writable");
         let mut node =
@@ -127,7 +127,7 @@ fn who_has_no_certificate_of_the_authority_is_told_so() {
     site.refuses(Some("old"), "our certificate, which has expired", "its certificate has expired");
     // It believes us, and we do not believe it.
     let other = Authority::new("theirs");
-    other.certify(&site.path("foreign"), "localhost", LONG);
+    other.certify(&site.path("foreign"), "localhost", FAR_FUTURE_YEAR);
     site.refuses(Some("foreign"), "its certificate is from another CA", "from another CA");
     // The other way round.
     fs::copy(site.path("client").join("ca.pem"), site.path("foreign").join("ca.pem")).expect("copied");
@@ -169,7 +169,7 @@ fn garbage_and_who_never_ends_to_greet_are_shown_out() {
 fn new_certificates_are_taken_up_by_who_runs() {
     let site = Site::start("elsewhere");
     site.refuses(Some("client"), "its certificate is for other hosts", "it rejected our certificate");
-    site.authority.certify(&site.path("node"), "127.0.0.1", LONG);
+    site.authority.certify(&site.path("node"), "127.0.0.1", FAR_FUTURE_YEAR);
     wait_for("the node to show the new one", || site.serves());
     wait_for("the log line", || site.log().contains("reloaded the certificates: new"));
 }

@@ -6,10 +6,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::stream::{RECEIVES, Site};
+use crate::stream::{RECEIVER_SCRIPT, Site};
 use crate::support::{Lines, Running, finish, wait_for};
 
-const ALONE: &str = "protocol = \"stream.scr\"\n\
+const ONE_FOR_ONE_DEPLOYMENT: &str = "protocol = \"stream.scr\"\n\
      recovery = \"one-for-one\"\n\
      roles.A = { command = [\"sh\", \"a.sh\"], agent = \"east\" }\n\
      roles.B = { command = [\"sh\", \"b.sh\"], agent = \"west\" }\n";
@@ -49,7 +49,7 @@ fn so_do_those_that_rest_for_one_leaves_waiting() {
 
 #[test]
 fn nobody_waits_for_ever_if_all_start_over() {
-    let site = Site::start(&ALONE.replace("one-for-one", "all-for-one"), FAILS_ONCE);
+    let site = Site::start(&ONE_FOR_ONE_DEPLOYMENT.replace("one-for-one", "all-for-one"), FAILS_ONCE);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
     site.completed();
@@ -57,7 +57,7 @@ fn nobody_waits_for_ever_if_all_start_over() {
 }
 
 fn whoever_starts_over_alone_is_waited_for(strategy: &str) {
-    let site = Site::start(&ALONE.replace("one-for-one", strategy), FAILS_ONCE);
+    let site = Site::start(&ONE_FOR_ONE_DEPLOYMENT.replace("one-for-one", strategy), FAILS_ONCE);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
     let mut session = Value::Null;
@@ -80,7 +80,7 @@ fn whoever_starts_over_alone_is_waited_for(strategy: &str) {
 
 #[test]
 fn whoever_waits_for_a_process_that_was_stopped_is_told_so() {
-    let site = Site::start(&ALONE.replace("one-for-one", "protocol"), RECEIVES);
+    let site = Site::start(&ONE_FOR_ONE_DEPLOYMENT.replace("one-for-one", "protocol"), RECEIVER_SCRIPT);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
     let mut pid = 0;

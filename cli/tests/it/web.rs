@@ -24,7 +24,7 @@ const CHART: &str = "[document.querySelectorAll('.head').length, document.queryS
                      document.querySelectorAll('.recovery text.restarted').length, \
                      document.querySelectorAll('#sequence .undone').length > 0]";
 /// Elements that can be pressed or filled in, and that a screen reader has no name for.
-pub(crate) const NAMELESS: &str = "[...document.querySelectorAll('a, button, input, select')].filter((element) => \
+pub(crate) const COUNT_UNLABELLED: &str = "[...document.querySelectorAll('a, button, input, select')].filter((element) => \
                         !element.innerText && !element.ariaLabel && !element.labels?.length).length";
 
 /// The status, the headers and the body.
@@ -64,7 +64,7 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
         "[...document.querySelectorAll('.message title')].some((it) => it.textContent === 'done from M to F2')",
     );
     browser.reads("crawled 100 addresses");
-    assert_eq!(browser.value(NAMELESS), json!(0));
+    assert_eq!(browser.value(COUNT_UNLABELLED), json!(0));
     for width in [360, 1400] {
         browser.resize(width, 800);
         browser.wait_for(&format!("innerWidth === {width} && document.documentElement.scrollWidth <= {width}"));

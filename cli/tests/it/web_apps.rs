@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use crate::browser::Browser;
 use crate::support::{Lines, Running, finish, rekindle, root, wait_for};
-use crate::web::{NAMELESS, call};
+use crate::web::{COUNT_UNLABELLED, call};
 
 /// Markup, and the characters that have a meaning in a URL.
 const HOSTILE: &str = "<img src=x onerror=alert(1)> a/b?c#d%e&f";
 /// Above 2^53, so a double would round it.
-const LARGE: u64 = 9_007_199_254_740_993;
+const LARGE_INTEGER: u64 = 9_007_199_254_740_993;
 const FAMILIES: &str = include_str!("../../testdata/web/families.js");
 const COMPLETED: usize = 55;
 
@@ -84,7 +84,7 @@ fn shows(browser: &mut Browser, selector: &str, texts: &[&str]) {
 
 fn check_page(browser: &mut Browser) {
     assert_eq!(browser.value("document.querySelectorAll('main img').length"), json!(0));
-    assert_eq!(browser.value(NAMELESS), json!(0));
+    assert_eq!(browser.value(COUNT_UNLABELLED), json!(0));
     for width in [360, 1400] {
         browser.resize(width, 800);
         browser.wait_for(&format!("innerWidth === {width} && document.documentElement.scrollWidth <= {width}"));
@@ -92,27 +92,27 @@ fn check_page(browser: &mut Browser) {
 }
 
 fn finds_sessions(browser: &mut Browser) {
-    const LISTED: &str = "#of-apps tbody th";
+    const ROW_SELECTOR: &str = "#of-apps tbody th";
     shows(browser, "#attention tbody th", &["stuck", "failed"]);
-    browser.wait_for(&format!("document.querySelectorAll('{LISTED}').length === 50"));
+    browser.wait_for(&format!("document.querySelectorAll('{ROW_SELECTOR}').length === 50"));
     click(browser, "Next");
-    shows(browser, LISTED, &["done-5", "done-4", "done-3", "done-2", "done-1", HOSTILE, "failed", "stuck"]);
+    shows(browser, ROW_SELECTOR, &["done-5", "done-4", "done-3", "done-2", "done-1", HOSTILE, "failed", "stuck"]);
     check_page(browser);
     fill(browser, "#search", "done-5");
     shows(browser, "#exact tbody th", &["done-5"]);
-    shows(browser, LISTED, &["done-55", "done-54", "done-53", "done-52", "done-51", "done-50", "done-5"]);
+    shows(browser, ROW_SELECTOR, &["done-55", "done-54", "done-53", "done-52", "done-51", "done-50", "done-5"]);
     fill(browser, "#label", "order=done-52");
-    shows(browser, LISTED, &["done-52"]);
+    shows(browser, ROW_SELECTOR, &["done-52"]);
     fill(browser, "#status", "failed");
-    shows(browser, LISTED, &[]);
+    shows(browser, ROW_SELECTOR, &[]);
     click(browser, "Apps");
     browser.reads("of at most 500");
     browser.reads("Europe/Berlin");
     click(browser, "Paused and failed");
-    shows(browser, LISTED, &["failed", "stuck"]);
+    shows(browser, ROW_SELECTOR, &["failed", "stuck"]);
     fill(browser, "#status", "");
     fill(browser, "#search", "IMG SRC");
-    shows(browser, LISTED, &[HOSTILE]);
+    shows(browser, ROW_SELECTOR, &[HOSTILE]);
 }
 
 fn shows_a_session(browser: &mut Browser) {
@@ -121,7 +121,7 @@ fn shows_a_session(browser: &mut Browser) {
     for text in ["ordering", "no answer:", "the ledger is locked:"] {
         browser.reads(&format!("{text} {HOSTILE}"));
     }
-    browser.reads(&LARGE.to_string());
+    browser.reads(&LARGE_INTEGER.to_string());
     browser.reads("3 to 12 of 12");
     click(browser, "Earlier");
     shows(browser, "#outputs tbody th", &["1", "2", "3", "4", "5", "6", "7", "8", "9", "10"]);
@@ -134,7 +134,8 @@ fn app_sessions_are_found_inspected_and_controlled() {
     let shop = Shop::start();
     shop.order("stuck", &json!({"crashes": 1000}), true);
     shop.order("failed", &json!({"fail": true, "note": HOSTILE}), true);
-    let input = json!({"review": true, "flaky": true, "crashes": 1, "outputs": 12, "note": HOSTILE, "account": LARGE});
+    let input =
+        json!({"review": true, "flaky": true, "crashes": 1, "outputs": 12, "note": HOSTILE, "account": LARGE_INTEGER});
     shop.order(HOSTILE, &input, false);
     for number in 1..=COMPLETED {
         shop.order(&format!("done-{number}"), &json!({}), false);
@@ -152,9 +153,9 @@ fn app_sessions_are_found_inspected_and_controlled() {
     fill(&mut browser, "#signals article textarea", "not JSON");
     click(&mut browser, "Send");
     browser.reads("the payload is not JSON");
-    fill(&mut browser, "#signals article textarea", &format!("{{\"limit\": {LARGE}}}"));
+    fill(&mut browser, "#signals article textarea", &format!("{{\"limit\": {LARGE_INTEGER}}}"));
     click(&mut browser, "Send");
-    shows(&mut browser, "#result pre", &[&format!("[\"approve\",{{\"limit\":{LARGE}}}]")]);
+    shows(&mut browser, "#result pre", &[&format!("[\"approve\",{{\"limit\":{LARGE_INTEGER}}}]")]);
 
     // The address of a deployment file's session also finds an app session.
     browser.value("location.hash = '#/sessions/stuck'");

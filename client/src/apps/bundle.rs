@@ -27,13 +27,13 @@ const MARKERS: [&[&str]; 6] = [
     &["IDENTITY", "db"],
 ];
 const IGNORE_FILES: [&str; 2] = [".gitignore", ".rekindleignore"];
-const IGNORE_FILE_BYTES: u64 = 1 << 20;
+const MAX_IGNORE_FILE_BYTES: u64 = 1 << 20;
 const MAX_FILES: usize = 50_000;
 /// Agents unpack no more.
-const UNPACKED_BYTES: u64 = 500 << 20;
+const MAX_UNPACKED_BYTES: u64 = 500 << 20;
 const HINT: &str = "hint: list what the workers do not need in .rekindleignore, or give the app a directory of its own";
 
-type Escape = (PathBuf, PathBuf);
+type ExternalLink = (PathBuf, PathBuf);
 
 /// A file of a bundle.
 pub struct Entry {
@@ -43,7 +43,7 @@ pub struct Entry {
     pub(super) source: PathBuf,
     pub metadata: Metadata,
     /// The link by which it is reached and that link's target, if that is outside and no rule includes it.
-    escape: Option<Escape>,
+    escape: Option<ExternalLink>,
 }
 
 impl Entry {
@@ -87,7 +87,7 @@ impl Walk<'_> {
         relative: &Path,
         names: &[Vec<char>],
         ancestors: &[(u64, u64)],
-        escape: Option<&Escape>,
+        escape: Option<&ExternalLink>,
     ) -> Result<()> {
         let directory = self.root.join(relative);
         let unreadable = || format!("cannot read {}\n{HINT}", directory.display());
@@ -97,7 +97,7 @@ impl Walk<'_> {
         }
         let (ancestors, inherited) = ([ancestors, &[inode]].concat(), self.rules.len());
         for file in IGNORE_FILES.map(|name| directory.join(name)).iter().filter(|file| file.is_file()) {
-            let text = rekindle_files::read_document(file, IGNORE_FILE_BYTES);
+            let text = rekindle_files::read_document(file, MAX_IGNORE_FILE_BYTES);
             let text = text.with_context(|| format!("cannot read {}", file.display()))?;
             self.rules.extend(ignore::parse(&text, names.len()));
         }
@@ -166,8 +166,8 @@ fn check_contained(directory: &Path, files: &[Entry]) -> Result<()> {
 /// Packs files of a directory. Fails with [`NotPortable`] if they exceed the limit or reach outside it.
 pub fn pack(directory: &Path, files: &[Entry], limit: usize) -> Result<Vec<u8>> {
     check_contained(directory, files)?;
-    if files.iter().map(|file| file.metadata.len() + 1024).sum::<u64>() > UNPACKED_BYTES {
-        return Err(too_large(files, UNPACKED_BYTES, "before compression"));
+    if files.iter().map(|file| file.metadata.len() + 1024).sum::<u64>() > MAX_UNPACKED_BYTES {
+        return Err(too_large(files, MAX_UNPACKED_BYTES, "before compression"));
     }
     let mut buffer = vec![0; limit];
     match write(directory, files, &mut buffer) {

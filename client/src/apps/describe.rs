@@ -149,7 +149,7 @@ async fn describe_python(file: &Path, out: &Path) -> Result<()> {
 }
 
 /// Runs a command in the directory of `file`. If it fails, the error is its standard error.
-async fn run_beside(file: &Path, command: &mut Command, hint: &str) -> Result<()> {
+async fn run_in_directory_of(file: &Path, command: &mut Command, hint: &str) -> Result<()> {
     let program = Path::new(command.as_std().get_program()).display().to_string();
     let output = command.current_dir(file.parent().unwrap_or(file)).stdin(Stdio::null()).kill_on_drop(true).output();
     let output = output.await.with_context(|| format!("cannot run {program}\nhint: {hint}"))?;

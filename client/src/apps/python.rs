@@ -13,7 +13,7 @@ use super::bundle;
 use crate::terminal::output::{shell_word, shown};
 use crate::terminal::stderr_log::say;
 
-const CHOOSE: &str = "activate a virtual environment, or set REKINDLE_PYTHON to the interpreter";
+const INTERPRETER_HINT: &str = "activate a virtual environment, or set REKINDLE_PYTHON to the interpreter";
 
 /// The interpreter for the files of one directory.
 pub struct Python {
@@ -33,7 +33,7 @@ impl Python {
         let program = if program.components().count() > 1 { absolute(program)? } else { program };
         let cache = Cache::of_user().context("cannot create a cache directory")?;
         let interpreter = Interpreter::probe(&program, &Variables::new(), &cache);
-        let interpreter = interpreter.map_err(|error| anyhow!("{error}\nhint: {CHOOSE}"))?;
+        let interpreter = interpreter.map_err(|error| anyhow!("{error}\nhint: {INTERPRETER_HINT}"))?;
         let directory = absolute(file)?.parent().context("it is not a file")?.to_owned();
         Ok(Python { interpreter, directory, cache })
     }
@@ -100,7 +100,7 @@ fn lacks_module(error: &anyhow::Error) -> bool {
 async fn run(command: &mut Command) -> Result<Vec<u8>> {
     let python = shell_word(command.as_std().get_program().as_ref());
     let output = command.stdin(Stdio::null()).output().await;
-    let output = output.with_context(|| format!("cannot run {python}\nhint: {CHOOSE}"))?;
+    let output = output.with_context(|| format!("cannot run {python}\nhint: {INTERPRETER_HINT}"))?;
     if output.status.success() {
         return Ok(output.stdout);
     }

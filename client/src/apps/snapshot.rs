@@ -11,8 +11,8 @@ use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u32 = 1;
-/// Room for the state in base64.
-const FILE_BYTES: u64 = BLOB_BYTES as u64 * 3 / 2;
+/// Large enough for the state in base64.
+const MAX_FILE_BYTES: u64 = BLOB_BYTES as u64 * 3 / 2;
 
 #[derive(Serialize, Deserialize)]
 struct File {
@@ -40,8 +40,8 @@ pub fn write(session: &str, snapshot: &v1::AppSnapshot, path: &Path) -> Result<(
 /// Returns the state, for [`v1::AppRestoreRequest`].
 pub fn read(path: &Path) -> Result<Vec<u8>> {
     let name = path.display();
-    let text =
-        rekindle_files::read_document(path, FILE_BYTES).with_context(|| format!("cannot read the snapshot {name}"))?;
+    let text = rekindle_files::read_document(path, MAX_FILE_BYTES)
+        .with_context(|| format!("cannot read the snapshot {name}"))?;
     let file: File = match serde_json::from_str(&text) {
         Ok(file) => file,
         Err(_) if text.contains("\"rekindle_snapshot\"") => {

@@ -11,7 +11,7 @@ use rekindle_protocol::recovery::policy::Retention;
 use rekindle_statemachine::apps::limits::NAME_BYTES;
 use serde_json::{Value, json};
 
-use super::{CheckpointEvery, DeploymentFile, FILE_BYTES, PlaceTable, RoleTable, milliseconds};
+use super::{CheckpointEvery, DeploymentFile, MAX_FILE_BYTES, PlaceTable, RoleTable, milliseconds};
 use crate::{external_role, job_directory, protocols};
 
 /// The keys that have a meaning in an app.
@@ -38,7 +38,7 @@ pub fn is_app(path: &Path, sizes: &BTreeMap<String, u16>) -> bool {
 /// The app's manifest. Its paths start at the file's directory.
 pub fn manifest(path: &Path) -> Result<Value> {
     let (file, directory) = (DeploymentFile::read(path)?, job_directory::of(path)?);
-    let written: toml::Table = rekindle_files::read_document(path, FILE_BYTES)?.parse()?;
+    let written: toml::Table = rekindle_files::read_document(path, MAX_FILE_BYTES)?.parse()?;
     let manifest = check_keys(&written).and_then(|()| file.manifest(path, &directory));
     let mut manifest = manifest.with_context(|| format!("{} runs as an app", path.display()))?;
     // An app counts restarts without progress, so it has a default of its own.
@@ -121,7 +121,7 @@ impl DeploymentFile {
         directory: &Path,
         interval_ms: Option<u64>,
     ) -> Result<Value> {
-        if external_role::is_meant(&role.command.0) {
+        if external_role::is_external(&role.command.0) {
             return Ok(json!({"external": true, "count": role.count}));
         }
         role.command.check(directory)?;

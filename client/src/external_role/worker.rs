@@ -8,19 +8,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rekindle_agent::signals::{self, Answer, Question, Saying};
+use rekindle_agent::signals::{self, ExternalMessage, SignalReply, SignalRequest};
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::{Direction, Edge, StateId};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::Part;
+use super::RoleProgram;
 use crate::runtime::block_on;
 
-/// Between two looks for something to say.
-const PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// Initial delay between polls for a signal.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 struct Start {
@@ -42,29 +42,29 @@ struct Message {
 }
 
 /// Plays the role.
-pub fn run(part: &str) -> Result<ExitCode> {
-    let part: Part = serde_json::from_str(part)
+pub fn run(program: &str) -> Result<ExitCode> {
+    let program: RoleProgram = serde_json::from_str(program)
         .context("the argument of `rekindle outside` is not valid; only a deployment file starts this command")?;
     let own = |variable: &str| {
         std::env::var(variable).with_context(|| format!("`{variable}` is not set: only an agent starts this command"))
     };
     let (session, generation, socket) =
-        (own("REKINDLE_SESSION")?, own("REKINDLE_GENERATION")?.parse()?, own(signals::VARIABLE)?);
+        (own("REKINDLE_SESSION")?, own("REKINDLE_GENERATION")?.parse()?, own(signals::SOCKET_VARIABLE)?);
     let mut lines = io::stdin().lock().lines();
     let start: Start = serde_json::from_str(&lines.next().context("no start line")??)?;
-    let states = || (0..).map(StateId).zip(&part.machine.states);
+    let states = || (0..).map(StateId).zip(&program.machine.states);
     let (mut state, _) = states().find(|(_, state)| state.name == start.state).context("no such state")?;
-    let mut question = Question { session, generation, role: start.role, after: start.sent };
+    let mut question = SignalRequest { session, generation, role: start.role, after: start.sent };
     block_on(async {
         loop {
-            let edges = part.machine.state(state).map_or(&[][..], |state| &state.edges);
+            let edges = program.machine.state(state).map_or(&[][..], |state| &state.edges);
             let Some(first) = edges.first() else { return Ok(ExitCode::SUCCESS) };
             let taken = if first.action.direction == Direction::Send {
-                let edge = say(&socket, &question, edges, &part.roles).await?;
+                let edge = say(&socket, &question, edges, &program.roles).await?;
                 question.after += 1;
                 edge
             } else {
-                hear(&mut lines, edges, &part.roles, &socket, &question).await?
+                hear(&mut lines, edges, &program.roles, &socket, &question).await?
             };
             state = taken.to;
         }
@@ -72,22 +72,24 @@ pub fn run(part: &str) -> Result<ExitCode> {
 }
 
 /// Waits for the next message that is given, and says it.
-async fn say<'a>(socket: &str, question: &Question, edges: &'a [Edge], roles: &[String]) -> Result<&'a Edge> {
-    let mut backoff = Backoff::new(PAUSE, LONGEST_PAUSE);
+async fn say<'a>(socket: &str, question: &SignalRequest, edges: &'a [Edge], roles: &[String]) -> Result<&'a Edge> {
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut complained = false;
     loop {
         // Whoever does not answer now is asked again.
-        if let Ok(Answer { next: Some(Saying { to, label, payload }), .. }) = signals::ask(socket, question).await {
+        if let Ok(SignalReply { next: Some(ExternalMessage { to, label, payload }), .. }) =
+            signals::ask(socket, question).await
+        {
             let meant = |edge: &&Edge| edge.action.label == label && roles.get(edge.action.peer.index()) == Some(&to);
             if let Some(edge) = edges.iter().find(meant) {
                 let payload = RawValue::from_string(payload)?;
-                tell(&json!({"type": "send", "to": to, "label": label, "payload": payload}))?;
+                write_line(&json!({"type": "send", "to": to, "label": label, "payload": payload}))?;
                 return Ok(edge);
             }
             if !std::mem::replace(&mut complained, true) {
                 let text =
                     format!("the protocol does not allow `{label}` to {to} now, so this signal will never be sent");
-                tell(&json!({"type": "log", "text": text}))?;
+                write_line(&json!({"type": "log", "text": text}))?;
             }
         }
         tokio::time::sleep(backoff.next_wait()).await;
@@ -95,8 +97,8 @@ async fn say<'a>(socket: &str, question: &Question, edges: &'a [Edge], roles: &[
 }
 
 /// The number of the role's current question, which `session say --after` takes.
-async fn number(socket: &str, question: &Question) -> u64 {
-    let mut backoff = Backoff::new(PAUSE, LONGEST_PAUSE);
+async fn number(socket: &str, question: &SignalRequest) -> u64 {
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         if let Ok(answer) = signals::ask(socket, question).await {
             return question.after + answer.skipped_questions;
@@ -112,9 +114,9 @@ async fn hear<'a>(
     edges: &'a [Edge],
     roles: &[String],
     socket: &str,
-    question: &Question,
+    question: &SignalRequest,
 ) -> Result<&'a Edge> {
-    tell(&json!({"type": "receive"}))?;
+    write_line(&json!({"type": "receive"}))?;
     loop {
         let Some(line) = lines.next() else { bail!("the agent closed the worker's input") };
         let Message { kind, from, label, payload } = serde_json::from_str(&line?)?;
@@ -123,13 +125,13 @@ async fn hear<'a>(
         }
         let payload = payload.map_or_else(|| "null".to_owned(), |payload| payload.get().to_owned());
         let number = number(socket, question).await;
-        tell(&json!({"type": "log", "text": format!("[after {number}] {from}: {label} {payload}")}))?;
+        write_line(&json!({"type": "log", "text": format!("[after {number}] {from}: {label} {payload}")}))?;
         let meant = |edge: &&Edge| edge.action.label == label && roles.get(edge.action.peer.index()) == Some(&from);
         return edges.iter().find(meant).context("received a message that the protocol does not allow here");
     }
 }
 
-fn tell(line: &serde_json::Value) -> io::Result<()> {
+fn write_line(line: &serde_json::Value) -> io::Result<()> {
     let mut output = io::stdout().lock();
     writeln!(output, "{line}")?;
     output.flush()

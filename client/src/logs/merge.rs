@@ -13,9 +13,9 @@ use rekindle_proto::v1;
 /// A process: number of its role, incarnation.
 pub(super) type Process = (u32, u64);
 
-/// What a process said.
+/// A line of a worker log, or a gap in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Words {
+pub enum LogContent {
     /// One line.
     Line(v1::LogLine),
     /// So many lines that are not kept.
@@ -34,7 +34,7 @@ struct Log {
     /// Number of the line that is wanted next.
     next: u64,
     /// Read and not told, each with its time.
-    ready: VecDeque<(u64, Words)>,
+    ready: VecDeque<(u64, LogContent)>,
     /// There was no more when somebody looked last.
     drained: bool,
     /// Its agent did not answer when it was asked last.
@@ -69,13 +69,13 @@ impl Merge {
         for line in read.lines.into_iter().filter(|line| line.number >= wanted) {
             at = line.at_ms;
             if line.number > log.next {
-                log.ready.push_back((at, Words::Missing(line.number - log.next)));
+                log.ready.push_back((at, LogContent::Missing(line.number - log.next)));
             }
             log.next = line.number + 1;
-            log.ready.push_back((at, Words::Line(line)));
+            log.ready.push_back((at, LogContent::Line(line)));
         }
         if ends && read.next > log.next {
-            log.ready.push_back((at, Words::Missing(read.next - log.next)));
+            log.ready.push_back((at, LogContent::Missing(read.next - log.next)));
             log.next = read.next;
         }
         // An agent that says what was asked for already would be asked for ever.
@@ -83,16 +83,16 @@ impl Merge {
         (log.cut, log.over) = (false, read.over);
     }
 
-    /// An agent does not answer: nothing more of it for now.
-    pub(super) fn pass_over(&mut self, agent: &str) {
+    /// Skips the logs of an agent that does not answer, for now.
+    pub(super) fn skip_agent(&mut self, agent: &str) {
         for log in self.logs.values_mut().filter(|log| log.agent == agent && !log.drained) {
             (log.drained, log.cut) = (true, true);
         }
     }
 
-    /// Somebody looked which processes there are. Those that may have said more are read again: also those whose agent was not
-    /// asked.
-    pub(super) fn look_again(&mut self, seen: &BTreeMap<Process, (u64, bool)>) {
+    /// Applies a new listing of the processes. Logs that may have grown are read again, including those whose agent was
+    /// not queried.
+    pub(super) fn refresh(&mut self, seen: &BTreeMap<Process, (u64, bool)>) {
         for (process, log) in &mut self.logs {
             match seen.get(process) {
                 Some((next, over)) => (log.drained, log.over) = (*next <= log.next, *over),
@@ -102,12 +102,12 @@ impl Merge {
     }
 
     /// The earliest words that are not told yet.
-    pub(super) fn pop(&mut self) -> Option<(Process, String, Words)> {
+    pub(super) fn pop(&mut self) -> Option<(Process, String, LogContent)> {
         let ready = self.logs.iter().filter_map(|(process, log)| Some((log.ready.front()?.0, *process)));
         let (_, process) = ready.min()?;
         let log = self.logs.get_mut(&process)?;
-        let (_, words) = log.ready.pop_front()?;
-        Some((process, log.agent.clone(), words))
+        let (_, content) = log.ready.pop_front()?;
+        Some((process, log.agent.clone(), content))
     }
 
     /// Whether every process has said all that it ever will, and all of it was read.
@@ -120,8 +120,8 @@ impl Merge {
         self.logs.get(&process).is_some_and(Log::is_complete)
     }
 
-    /// Roles of which an agent did not give all that there may be.
-    pub(super) fn cut_by(&self, agent: &str) -> impl Iterator<Item = u32> {
+    /// The roles whose logs may be incomplete because this agent did not answer.
+    pub(super) fn incomplete_roles(&self, agent: &str) -> impl Iterator<Item = u32> {
         self.logs.iter().filter(move |(_, log)| log.agent == agent && log.cut).map(|((role, _), _)| *role)
     }
 }
@@ -146,11 +146,11 @@ mod tests {
 
     /// Role and number of each line, `-n` for n that are missing.
     fn told(merge: &mut Merge) -> Vec<(u32, i64)> {
-        let number = |words| match words {
-            Words::Line(line) => i64::try_from(line.number).expect("small"),
-            Words::Missing(count) => -i64::try_from(count).expect("small"),
+        let number = |content| match content {
+            LogContent::Line(line) => i64::try_from(line.number).expect("small"),
+            LogContent::Missing(count) => -i64::try_from(count).expect("small"),
         };
-        std::iter::from_fn(|| merge.pop().map(|((role, _), _, words)| (role, number(words)))).collect()
+        std::iter::from_fn(|| merge.pop().map(|((role, _), _, content)| (role, number(content)))).collect()
     }
 
     #[test]
@@ -174,12 +174,12 @@ mod tests {
     fn who_does_not_answer_holds_nothing_up_and_is_asked_again() {
         let mut merge = Merge::default();
         merge.add((0, 1), "east", 1);
-        merge.pass_over("east");
+        merge.skip_agent("east");
         assert!(merge.wanted().is_empty() && !merge.is_complete());
-        merge.look_again(&BTreeMap::from([((0, 1), (2, true))]));
+        merge.refresh(&BTreeMap::from([((0, 1), (2, true))]));
         assert_eq!(merge.wanted().len(), 1);
         merge.take(read(0, 2, &[line(1, 10)]));
-        merge.look_again(&BTreeMap::new());
+        merge.refresh(&BTreeMap::new());
         assert!(merge.is_complete());
     }
 }

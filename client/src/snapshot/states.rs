@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use blake3::{Hash, Hasher};
 use futures::future::try_join_all;
-use rekindle_agent::{BlobStore, Owner};
+use rekindle_agent::{BlobOwner, BlobStore};
 use rekindle_files::Links;
 use rekindle_proto::convert::saved;
 use rekindle_proto::v1;
@@ -23,9 +23,9 @@ use tempfile::TempPath;
 use crate::terminal::output::shown;
 use crate::terminal::stderr_log::say;
 
-/// What a snapshot says of such a state.
+/// A snapshot's reference to a large state.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Large {
+pub(super) struct LargeState {
     pub(super) bytes: u64,
     /// In hexadecimal digits.
     blake3: String,
@@ -33,10 +33,10 @@ pub(super) struct Large {
     is_file: bool,
 }
 
-impl Large {
+impl LargeState {
     pub(super) fn of(blob: &v1::SavedBlob) -> Result<Self> {
         let blake3 = Hash::from_slice(&blob.hash).context("a blob without a hash")?.to_string();
-        Ok(Large { bytes: blob.bytes, blake3, is_file: blob.is_file })
+        Ok(LargeState { bytes: blob.bytes, blake3, is_file: blob.is_file })
     }
 
     pub(super) fn as_blob(&self, store: u64, name: BlobName) -> Result<v1::SavedBlob> {
@@ -49,26 +49,26 @@ impl Large {
     }
 }
 
-/// The folder, which is there only while it holds something.
-pub(super) struct States(PathBuf);
+/// The directory of a snapshot's large states. It exists only while it is not empty.
+pub(super) struct StatesDirectory(PathBuf);
 
-impl States {
+impl StatesDirectory {
     pub(super) fn beside(snapshot: &Path) -> Self {
-        States(snapshot.with_added_extension("states"))
+        StatesDirectory(snapshot.with_added_extension("states"))
     }
 
     fn file(&self, hash: impl Into<Hash>) -> PathBuf {
         self.0.join(hash.into().to_string())
     }
 
-    /// Copies those of a session here, all at once: they stay in the store only until the session has later ones.
-    pub(super) async fn take_out(&self, store: &BlobStore, session: &v1::SavedSession) -> Result<()> {
-        rekindle_files::own_folder(&self.0, &[], Links::Followed)
+    /// Copies a session's large states here, concurrently: the store keeps them only until the session has later ones.
+    pub(super) async fn download(&self, store: &BlobStore, session: &v1::SavedSession) -> Result<()> {
+        rekindle_files::ensure_private_dir(&self.0, &[], Links::Followed)
             .with_context(|| format!("cannot create the directory {}", self.0.display()))?;
-        let copy = async |(role, owner, blob): (&v1::SavedRole, Owner, Blob)| {
+        let copy = async |(role, owner, blob): (&v1::SavedRole, BlobOwner, Blob)| {
             let whole = self.file(blob.hash);
             let part = TempPath::try_from_path(whole.with_extension(format!("{:08x}", rand::random::<u32>())))?;
-            let copied = store.take_out(&owner, &blob, &part).await;
+            let copied = store.export_blob(&owner, &blob, &part).await;
             copied.with_context(|| format!("cannot copy the state of role `{}`", shown(&role.role)))?;
             part.persist(&whole).with_context(|| format!("cannot write {}", whole.display()))
         };
@@ -79,15 +79,15 @@ impl States {
         synced.with_context(|| format!("cannot write {}", self.0.display()))
     }
 
-    /// Copies to the store those states of `wanted` on which a session still stands.
-    pub(super) async fn put_in(
+    /// Copies to the store those states of `wanted` that a session still depends on.
+    pub(super) async fn upload(
         &self,
         store: &BlobStore,
         wanted: &v1::SavedSession,
         session: &v1::SavedSession,
     ) -> Result<()> {
         for (role, owner, blob) in blobs(session)? {
-            if !blob.name.is_of_beginning() {
+            if !blob.name.is_initial() {
                 continue;
             }
             ensure!(
@@ -97,7 +97,7 @@ impl States {
                 session.session
             );
             say(&format!("copying the state of {}, {} bytes", shown(&role.role), blob.bytes));
-            store.put_in(&owner, &blob, &self.file(blob.hash)).await.with_context(|| {
+            store.import_blob(&owner, &blob, &self.file(blob.hash)).await.with_context(|| {
                 format!(
                     "session {0} waits for its states; the same command with --session {0} copies them",
                     session.session
@@ -108,7 +108,7 @@ impl States {
     }
 
     /// Refuses a state that is not here as it was written.
-    pub(super) fn check(&self, large: &Large) -> Result<()> {
+    pub(super) fn check(&self, large: &LargeState) -> Result<()> {
         let hash = large.hash()?;
         let (path, mut hasher) = (self.file(hash), Hasher::new());
         let read = rekindle_files::open(&path, Links::Refused).and_then(|mut file| io::copy(&mut file, &mut hasher));
@@ -118,7 +118,7 @@ impl States {
     }
 
     /// Removes the states of earlier snapshots, and what was left half done. Files of other names are somebody else's.
-    pub(super) fn keep_only<'a>(&self, kept: impl Iterator<Item = &'a Large>) -> Result<()> {
+    pub(super) fn keep_only<'a>(&self, kept: impl Iterator<Item = &'a LargeState>) -> Result<()> {
         let kept: BTreeSet<PathBuf> = kept.map(|large| Ok(self.file(large.hash()?))).collect::<Result<_>>()?;
         let files = match fs::read_dir(&self.0) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -138,9 +138,9 @@ impl States {
 }
 
 /// Of a session as the cluster gives it, whose roles are in the order of its protocol.
-fn blobs(session: &v1::SavedSession) -> Result<Vec<(&v1::SavedRole, Owner, Blob)>> {
+fn blobs(session: &v1::SavedSession) -> Result<Vec<(&v1::SavedRole, BlobOwner, Blob)>> {
     let named = (SessionId(session.session.clone()), Generation(session.generation));
-    let owner = |role| Owner { cluster: session.cluster.clone(), session: named.clone(), role };
+    let owner = |role| BlobOwner { cluster: session.cluster.clone(), session: named.clone(), role };
     let roles = session.roles.iter().zip((0..).map(RoleId));
     let large = roles.filter_map(|(role, id)| Some((role, owner(id), role.blob.as_ref()?)));
     large.map(|(role, owner, blob)| Ok((role, owner, saved::blob(blob)?))).collect()

@@ -17,11 +17,11 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::terminal::output::Output;
-use crate::terminal::queue::{Dropped, Queue};
+use crate::terminal::queue::{DropNotice, Queue};
 use crate::terminal::stderr_log;
 use table::Size;
 
-/// Between two looks at the session.
+/// How often the session is polled.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether there is a terminal to draw on, and nobody wants plain lines.
@@ -42,12 +42,12 @@ pub struct Live {
 
 impl Live {
     /// Starts the thread that writes to the terminal.
-    pub fn start(dropped: Dropped) -> io::Result<Self> {
+    pub fn start(dropped: DropNotice) -> io::Result<Self> {
         let lines = Lines::default();
         let screen = Screen { target: io::stdout(), lines: Arc::clone(&lines), text: Vec::new(), drawn: Vec::new() };
         let above = Queue::start("terminal", screen, dropped)?;
         if io::stderr().is_terminal() {
-            stderr_log::pass_to(Some(above.clone()));
+            stderr_log::redirect_to(Some(above.clone()));
         }
         Ok(Live { lines, above, keeper: None })
     }
@@ -59,7 +59,7 @@ impl Live {
 
     /// Shows this session from now on.
     pub fn show(&mut self, client: Client, session: &str, output: &Output) {
-        let shown = Shown {
+        let shown = TableUpdater {
             session: session.to_owned(),
             lines: Arc::clone(&self.lines),
             above: self.above.clone(),
@@ -77,32 +77,32 @@ impl Live {
         }
         if !stay {
             lock(&self.lines).clear();
-            self.above.insist(Vec::new());
+            self.above.force_push(Vec::new());
         }
         // A terminal that was stopped is not waited for.
         drop(timeout(REFRESH_INTERVAL, self.above.flushed()).await);
-        stderr_log::pass_to(None);
+        stderr_log::redirect_to(None);
     }
 }
 
-struct Shown {
+struct TableUpdater {
     session: String,
     lines: Lines,
     above: Queue,
     colour: bool,
 }
 
-impl Shown {
+impl TableUpdater {
     /// Looks at the session again and again. Whoever started this ends it.
     async fn keep(self, client: Client) {
-        let mut look = interval(REFRESH_INTERVAL);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = interval(REFRESH_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Without it, another size is seen a moment later.
         let mut resized = signal(SignalKind::window_change()).ok();
         let mut last = v1::Session::default();
         loop {
             tokio::select! {
-                _ = look.tick() => {
+                _ = ticker.tick() => {
                     // A cluster that does not answer now is asked again; what was seen last stands.
                     if let Ok(session) = client.get_session(&self.session, false).await {
                         last = session;

@@ -134,7 +134,7 @@ impl Output {
                 self.closed.store(true, Ordering::Relaxed);
                 Ok(())
             }
-            outcome => outcome.map_err(|error| not_whole(&error)),
+            outcome => outcome.map_err(|error| write_error(&error)),
         }
     }
 
@@ -160,7 +160,7 @@ impl Output {
 }
 
 /// The error for output that could not be written.
-pub fn not_whole(error: &io::Error) -> io::Error {
+pub fn write_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot write to standard output, so the output is incomplete: {error}"))
 }
 

@@ -24,8 +24,8 @@ const BATCH_BYTES: usize = 4 << 10;
 /// After the last text the thread looks once more, so much later, before it has to be woken: that costs more than a line.
 const LINGER: Duration = Duration::from_millis(1);
 
-/// What stands in the place of this many dropped texts.
-pub type Dropped = fn(u64) -> String;
+/// Formats the notice that replaces this many dropped texts.
+pub type DropNotice = fn(u64) -> String;
 
 /// A handle; the thread behind it lives as long as the process.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ struct State {
     /// Since the queue was full.
     dropped: u64,
     /// Since the start.
-    dropped_ever: u64,
+    dropped_total: u64,
     /// The thread has taken something that is not written yet.
     busy: bool,
     /// The thread has to be woken.
@@ -69,7 +69,7 @@ impl State {
 
 impl Queue {
     /// Starts the thread that writes to `target`.
-    pub fn start(name: &str, target: impl Write + Send + 'static, dropped: Dropped) -> io::Result<Self> {
+    pub fn start(name: &str, target: impl Write + Send + 'static, dropped: DropNotice) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             state: Mutex::default(),
             more: Condvar::new(),
@@ -87,7 +87,7 @@ impl Queue {
         // Once one was dropped, the next ones are too, until the place of the gap has been written.
         if state.dropped > 0 || state.bytes + text.len() > CAPACITY_BYTES {
             state.dropped += 1;
-            state.dropped_ever += 1;
+            state.dropped_total += 1;
         } else {
             self.push(&mut state, text);
         }
@@ -96,8 +96,8 @@ impl Queue {
         }
     }
 
-    /// Leaves a text that must not be dropped: the last one, of bounded size.
-    pub fn insist(&self, text: Vec<u8>) {
+    /// Enqueues a text that must not be dropped: the last one, of bounded size.
+    pub fn force_push(&self, text: Vec<u8>) {
         self.push(&mut self.shared.state(), text);
         self.shared.more.notify_one();
     }
@@ -108,11 +108,11 @@ impl Queue {
         state.waiting.push_back(text);
     }
 
-    /// Waits until everything is written, for as long as something is: gives up when nothing was for `patience`.
-    pub fn flush(&self, patience: Duration) {
+    /// Waits until everything is written, for as long as something is: gives up when nothing was for `timeout`.
+    pub fn flush(&self, timeout: Duration) {
         let mut state = self.shared.state();
         let mut seen = state.written;
-        let mut deadline = Instant::now() + patience;
+        let mut deadline = Instant::now() + timeout;
         while !state.idle() {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -121,7 +121,7 @@ impl Queue {
             state = self.shared.moved.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
             if state.written != seen {
                 seen = state.written;
-                deadline = Instant::now() + patience;
+                deadline = Instant::now() + timeout;
             }
         }
     }
@@ -138,8 +138,8 @@ impl Queue {
     }
 
     /// How many texts were dropped so far.
-    pub(crate) fn dropped_ever(&self) -> u64 {
-        self.shared.state().dropped_ever
+    pub(crate) fn dropped_total(&self) -> u64 {
+        self.shared.state().dropped_total
     }
 
     /// Why something could not be written, the first time; told once.
@@ -153,7 +153,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write_all(&self, mut target: impl Write, dropped: Dropped) {
+    fn write_all(&self, mut target: impl Write, dropped: DropNotice) {
         loop {
             let text = self.next(dropped);
             let outcome = target.write_all(&text).and_then(|()| target.flush());
@@ -170,7 +170,7 @@ impl Shared {
     }
 
     /// Waits for a text; when all that waited is taken and some were dropped, it is the words that say so.
-    fn next(&self, dropped: Dropped) -> Vec<u8> {
+    fn next(&self, dropped: DropNotice) -> Vec<u8> {
         let mut state = self.state();
         if state.idle() {
             state = self.more.wait_timeout(state, LINGER).unwrap_or_else(PoisonError::into_inner).0;
@@ -253,7 +253,7 @@ mod tests {
         for _ in 0..5 {
             queue.offer(vec![b'x'; CAPACITY_BYTES / 2]);
         }
-        queue.insist(b"last\n".to_vec());
+        queue.force_push(b"last\n".to_vec());
         drop(key);
         queue.flush(Duration::from_secs(60));
         assert!(texts.try_iter().any(|text| text == "last\n"));

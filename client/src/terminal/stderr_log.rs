@@ -18,8 +18,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 static QUEUE: OnceLock<Queue> = OnceLock::new();
-/// Set while somebody else writes to the terminal that standard error is.
-static INSTEAD: Mutex<Option<Queue>> = Mutex::new(None);
+/// Set while another queue writes to the terminal that standard error is attached to.
+static REDIRECT: Mutex<Option<Queue>> = Mutex::new(None);
 
 /// Starts the thread that writes.
 pub fn start(format: LogFormat) -> io::Result<()> {
@@ -35,12 +35,12 @@ pub fn start(format: LogFormat) -> io::Result<()> {
 
 /// One line.
 pub fn say(text: &str) {
-    leave(format!("{}\n", line(Level::INFO, text)).into_bytes());
+    enqueue(format!("{}\n", line(Level::INFO, text)).into_bytes());
 }
 
-/// Why a command ends.
-pub(crate) fn say_error(text: &str) {
-    leave(format!("{}\n", line(Level::ERROR, text)).into_bytes());
+/// Prints the error that ends a command.
+pub(crate) fn print_error(text: &str) {
+    enqueue(format!("{}\n", line(Level::ERROR, text)).into_bytes());
 }
 
 /// One line of a worker.
@@ -51,7 +51,7 @@ pub fn quote(said: &WorkerLog<'_>) {
     let mut object = object(Level::INFO, "worker", said.text);
     (object["session"], object["role"]) = (json!(said.session.0), json!(said.role));
     object["incarnation"] = json!(said.incarnation.0);
-    leave(format!("{object}\n").into_bytes());
+    enqueue(format!("{object}\n").into_bytes());
 }
 
 fn is_json() -> bool {
@@ -68,18 +68,18 @@ fn object(level: Level, target: &str, message: &str) -> Value {
     json!({ "timestamp": timestamp, "level": level.as_str(), "target": target, "message": message })
 }
 
-/// Has somebody else write what is said from now on; `None`: nobody.
-pub(crate) fn pass_to(queue: Option<Queue>) {
-    *INSTEAD.lock().unwrap_or_else(PoisonError::into_inner) = queue;
+/// Redirects further log lines to `queue`; `None` ends the redirection.
+pub(crate) fn redirect_to(queue: Option<Queue>) {
+    *REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) = queue;
 }
 
 /// How many lines nobody read in time.
 pub fn dropped() -> u64 {
-    QUEUE.get().map_or(0, Queue::dropped_ever)
+    QUEUE.get().map_or(0, Queue::dropped_total)
 }
 
-fn leave(text: Vec<u8>) {
-    if let Some(queue) = &*INSTEAD.lock().unwrap_or_else(PoisonError::into_inner) {
+fn enqueue(text: Vec<u8>) {
+    if let Some(queue) = &*REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) {
         return queue.offer(text);
     }
     match QUEUE.get() {
@@ -91,7 +91,7 @@ fn leave(text: Vec<u8>) {
 
 /// Writes what waits, unless nobody reads.
 pub fn finish() {
-    if let Some(queue) = &*INSTEAD.lock().unwrap_or_else(PoisonError::into_inner) {
+    if let Some(queue) = &*REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) {
         queue.flush(FLUSH_TIMEOUT);
     }
     if let Some(queue) = QUEUE.get() {
@@ -104,7 +104,7 @@ pub struct LogWriter;
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        leave(line.to_vec());
+        enqueue(line.to_vec());
         Ok(line.len())
     }
 

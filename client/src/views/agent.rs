@@ -1,6 +1,6 @@
 //! An agent, as listed.
 
-use rekindle_proto::convert::closed::{Closed, NoValue};
+use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;
 use rekindle_statemachine::command::Duty;
 use serde::Serialize;
@@ -21,9 +21,9 @@ pub struct Row {
 }
 
 impl TryFrom<v1::Agent> for Row {
-    type Error = NoValue;
+    type Error = EnumError;
 
-    fn try_from(agent: v1::Agent) -> Result<Self, NoValue> {
+    fn try_from(agent: v1::Agent) -> Result<Self, EnumError> {
         let duty = Duty::from_wire(agent.duty)?.word();
         let v1::Agent { id, address, live, roles, labels, capacity, .. } = agent;
         let capacity = Some(capacity).filter(|capacity| *capacity > 0);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::{Closed, NoValue, NodeRole};
+use rekindle_proto::convert::closed::{EnumError, NodeRole, WireEnum};
 use rekindle_proto::v1;
-use rekindle_statemachine::access::Right;
+use rekindle_statemachine::access::Permission;
 use serde::Serialize;
 
 use super::agent;
@@ -47,14 +47,14 @@ pub struct Node {
     /// How long ago the leader heard from it.
     pub heard_ms_ago: Option<u64>,
     /// What it says of itself.
-    pub itself: Option<Itself>,
+    pub itself: Option<NodeSelfReport>,
     /// Why it says nothing.
     pub error: Option<String>,
 }
 
-/// A node by its own account.
+/// A node's status as the node itself reports it.
 #[derive(Serialize)]
-pub struct Itself {
+pub struct NodeSelfReport {
     pub role: &'static str,
     pub leader_id: Option<u64>,
     pub term: u64,
@@ -67,11 +67,11 @@ pub struct Itself {
     pub highest_level: u32,
 }
 
-impl TryFrom<v1::Status> for Itself {
-    type Error = NoValue;
+impl TryFrom<v1::Status> for NodeSelfReport {
+    type Error = EnumError;
 
-    fn try_from(status: v1::Status) -> Result<Self, NoValue> {
-        Ok(Itself {
+    fn try_from(status: v1::Status) -> Result<Self, EnumError> {
+        Ok(NodeSelfReport {
             role: NodeRole::from_wire(status.role)?.word(),
             leader_id: known(status.leader_id),
             term: status.term,
@@ -90,11 +90,11 @@ fn known(leader: u64) -> Option<u64> {
 }
 
 /// What the cluster believes of a node, and what it says of itself.
-fn node(node: v1::Node, says: Option<Result<v1::Status, String>>) -> Result<Node, NoValue> {
+fn node(node: v1::Node, says: Option<Result<v1::Status, String>>) -> Result<Node, EnumError> {
     let says = says.unwrap_or_else(|| Err("it was not queried".to_owned()));
     let says = says.and_then(|status| {
         if status.node_id == node.id {
-            return Itself::try_from(status).map_err(|error| error.to_string());
+            return NodeSelfReport::try_from(status).map_err(|error| error.to_string());
         }
         Err(format!("node {} of cluster `{}` answers there", status.node_id, status.cluster))
     });
@@ -112,18 +112,18 @@ fn node(node: v1::Node, says: Option<Result<v1::Status, String>>) -> Result<Node
 }
 
 impl Status {
-    /// Asks the cluster, and each of its nodes.
-    pub async fn look(client: &Client, stale: bool) -> Result<Self> {
+    /// Queries the cluster and each of its nodes.
+    pub async fn fetch(client: &Client, stale: bool) -> Result<Self> {
         let status = client.get_status(v1::GetStatusRequest { stale, ..Default::default() }).await?;
         // A node with an empty folder knows no nodes, not even itself.
-        let says = match client.towards(status.nodes.iter().map(|node| &node.endpoint)) {
+        let says = match client.for_endpoints(status.nodes.iter().map(|node| &node.endpoint)) {
             Ok(nodes) => nodes.statuses(false).await.into_iter().collect(),
             Err(_) => BTreeMap::new(),
         };
         Ok(Status::new(status, says)?)
     }
 
-    fn new(status: v1::Status, mut says: BTreeMap<String, Result<v1::Status, String>>) -> Result<Self, NoValue> {
+    fn new(status: v1::Status, mut says: BTreeMap<String, Result<v1::Status, String>>) -> Result<Self, EnumError> {
         let nodes = status.nodes.into_iter().map(|known| {
             let said = says.remove(&known.endpoint);
             node(known, said)
@@ -139,7 +139,7 @@ impl Status {
             agents: status.agents.into_iter().map(agent::Row::try_from).collect::<Result<_, _>>()?,
             version: status.version,
             cluster: status.cluster,
-            right: Right::from_wire(status.right).ok().map(Closed::word),
+            right: Permission::from_wire(status.right).ok().map(WireEnum::word),
             sessions: status.sessions,
             level: known_level(status.level),
             level_waits_for: status.level_waits_for,

@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use crate::logs::{Said, Words};
+use crate::logs::{LogContent, LogEntry};
 
-/// Words of one process in JSON.
+/// A log entry as JSON.
 #[derive(Serialize)]
 pub struct LogRow<'a> {
     session: &'a str,
@@ -13,23 +13,23 @@ pub struct LogRow<'a> {
     incarnation: u64,
     agent: &'a str,
     #[serde(flatten)]
-    words: RowWords<'a>,
+    content: RowContent<'a>,
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum RowWords<'a> {
+enum RowContent<'a> {
     Line { line: u64, at_ms: u64, text: &'a str },
     Missing { missing: u64 },
 }
 
 impl<'a> LogRow<'a> {
-    pub fn new(session: &'a str, generation: u64, said: &'a Said) -> Self {
-        let Said { role, incarnation, agent, words } = said;
-        let words = match words {
-            Words::Line(line) => RowWords::Line { line: line.number, at_ms: line.at_ms, text: &line.text },
-            Words::Missing(missing) => RowWords::Missing { missing: *missing },
+    pub fn new(session: &'a str, generation: u64, entry: &'a LogEntry) -> Self {
+        let LogEntry { role, incarnation, agent, content } = entry;
+        let content = match content {
+            LogContent::Line(line) => RowContent::Line { line: line.number, at_ms: line.at_ms, text: &line.text },
+            LogContent::Missing(missing) => RowContent::Missing { missing: *missing },
         };
-        LogRow { session, generation, role, incarnation: *incarnation, agent, words }
+        LogRow { session, generation, role, incarnation: *incarnation, agent, content }
     }
 }

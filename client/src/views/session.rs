@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_proto::convert::closed::{Closed, NoValue, SessionPhase};
+use rekindle_proto::convert::closed::{EnumError, SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_protocol::recovery::policy::Mode;
 use serde::Serialize;
@@ -23,9 +23,9 @@ pub struct Row {
 }
 
 impl TryFrom<v1::SessionSummary> for Row {
-    type Error = NoValue;
+    type Error = EnumError;
 
-    fn try_from(summary: v1::SessionSummary) -> Result<Self, NoValue> {
+    fn try_from(summary: v1::SessionSummary) -> Result<Self, EnumError> {
         Ok(Row {
             session: summary.session,
             protocol: summary.protocol_id,
@@ -40,17 +40,17 @@ impl TryFrom<v1::SessionSummary> for Row {
 
 /// A session with its roles and recoveries.
 #[derive(Serialize)]
-pub struct Shown {
+pub struct SessionView {
     #[serde(flatten)]
     pub summary: Row,
     pub epoch: u64,
     pub ended_at_ms: Option<u64>,
-    pub roles: Vec<ShownRole>,
+    pub roles: Vec<RoleView>,
     pub recoveries_in_short: Vec<RecoverySummary>,
 }
 
 #[derive(Serialize)]
-pub struct ShownRole {
+pub struct RoleView {
     pub role: String,
     pub agent: String,
     pub incarnation: u64,
@@ -66,7 +66,7 @@ pub struct ShownRole {
     pub waiting: String,
     /// What its agent says of it, if it answered.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub now: Option<Now>,
+    pub now: Option<LiveStatus>,
     /// Its last failure, as long as it has got no further since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_failure: String,
@@ -94,7 +94,7 @@ pub struct Event {
 }
 
 #[derive(Serialize)]
-pub struct Now {
+pub struct LiveStatus {
     pub pid: u32,
     pub position: u64,
     pub sent: u64,
@@ -108,19 +108,19 @@ pub struct Now {
     pub border: u64,
 }
 
-impl From<v1::RoleNow> for Now {
+impl From<v1::RoleNow> for LiveStatus {
     fn from(now: v1::RoleNow) -> Self {
         let v1::RoleNow { pid, position, sent, state, next, idle_ms, waits_ms, kept_bytes, border, waits_for, .. } =
             now;
         let waits_ms = (!waits_for.is_empty()).then_some(waits_ms);
-        Now { pid, position, sent, state, next, idle_ms, waits_ms, kept_bytes, border }
+        LiveStatus { pid, position, sent, state, next, idle_ms, waits_ms, kept_bytes, border }
     }
 }
 
-impl TryFrom<v1::Session> for Shown {
-    type Error = NoValue;
+impl TryFrom<v1::Session> for SessionView {
+    type Error = EnumError;
 
-    fn try_from(session: v1::Session) -> Result<Self, NoValue> {
+    fn try_from(session: v1::Session) -> Result<Self, EnumError> {
         let event = |event: &v1::RoleEvent| {
             let peer = usize::try_from(event.peer).ok().and_then(|peer| session.roles.get(peer));
             let peer = peer.map(|peer| peer.name.clone()).unwrap_or_default();
@@ -128,7 +128,7 @@ impl TryFrom<v1::Session> for Shown {
             Event { position, sent, peer, label: label.clone(), message }
         };
         let roles = session.roles.iter().map(|role| {
-            Ok(ShownRole {
+            Ok(RoleView {
                 role: role.name.clone(),
                 agent: role.agent.clone(),
                 incarnation: role.incarnation,
@@ -138,7 +138,7 @@ impl TryFrom<v1::Session> for Shown {
                 stable: role.stable_position,
                 proven: role.proven_position,
                 waiting: role.waiting.clone(),
-                now: role.now.clone().map(Now::from),
+                now: role.now.clone().map(LiveStatus::from),
                 last_failure: role.trouble.clone(),
                 failures: role.failures,
                 last_warning: role.warning.clone(),
@@ -146,17 +146,17 @@ impl TryFrom<v1::Session> for Shown {
                 events: role.now.iter().flat_map(|now| &now.events).map(event).collect(),
             })
         });
-        Ok(Shown {
+        Ok(SessionView {
             epoch: session.epoch,
             ended_at_ms: (session.ended_at_ms > 0).then_some(session.ended_at_ms),
-            roles: roles.collect::<Result<_, NoValue>>()?,
+            roles: roles.collect::<Result<_, EnumError>>()?,
             recoveries_in_short: session.recoveries.iter().map(RecoverySummary::new).collect::<Result<_, _>>()?,
             summary: session.summary.unwrap_or_default().try_into()?,
         })
     }
 }
 
-impl Shown {
+impl SessionView {
     pub fn has_ended(&self) -> bool {
         self.ended_at_ms.is_some()
     }

@@ -1,6 +1,6 @@
 //! Events of a session as lines for people.
 
-use rekindle_proto::convert::closed::{Closed, NoValue};
+use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind;
 use rekindle_protocol::recovery::policy::FailureKind;
@@ -9,11 +9,11 @@ use rekindle_statemachine::recovery::{Scope, Stage};
 use super::{Summary, scope};
 use crate::terminal::output::{Output, Tone, columns, shown};
 
-/// Lines of last words that are shown: the end of most stack traces.
-const NEWEST: usize = 8;
+/// Lines of a stderr tail that are shown: enough for the end of most stack traces.
+const STDERR_TAIL_LINES: usize = 8;
 
 /// The line or lines for an event; nothing for events that say nothing new.
-pub(super) fn event(event: &v1::SessionEvent, output: &Output) -> Result<Option<String>, NoValue> {
+pub(super) fn event(event: &v1::SessionEvent, output: &Output) -> Result<Option<String>, EnumError> {
     let Some(kind) = &event.kind else { return Ok(None) };
     let body = match kind {
         Kind::Started(_) => "starting".to_owned(),
@@ -71,7 +71,7 @@ pub(super) fn event(event: &v1::SessionEvent, output: &Output) -> Result<Option<
 /// The newest of the last words of a process, indented; `None` if there are none.
 pub(super) fn last_words(words: &str) -> Option<impl Iterator<Item = String> + '_> {
     let lines = words.lines().count();
-    let newest = words.lines().skip(lines.saturating_sub(NEWEST));
+    let newest = words.lines().skip(lines.saturating_sub(STDERR_TAIL_LINES));
     (lines > 0).then(|| newest.map(|line| format!("              | {}", shown(line))))
 }
 
@@ -86,7 +86,7 @@ fn after_crash(recovery: &v1::Recovery, at_ms: Option<u64>) -> String {
     }
 }
 
-fn decided(recovery: &v1::Recovery, output: &Output) -> Result<String, NoValue> {
+fn decided(recovery: &v1::Recovery, output: &Output) -> Result<String, EnumError> {
     let head = format!("recovery {}: decided", recovery.number);
     let scope = match scope(recovery)? {
         None | Some(Scope::Minimal) => "",
@@ -149,7 +149,7 @@ pub(super) fn summary(summary: &Summary, output: &Output) -> String {
 }
 
 /// All of one recovery.
-pub(super) fn recovery(recovery: &v1::Recovery, output: &Output) -> Result<String, NoValue> {
+pub(super) fn recovery(recovery: &v1::Recovery, output: &Output) -> Result<String, EnumError> {
     let time = |ms: Option<u64>, by: u64| match ms {
         Some(ms) if by > 0 => format!("{ms} ms, node {by}"),
         Some(ms) => format!("{ms} ms"),
@@ -161,11 +161,11 @@ pub(super) fn recovery(recovery: &v1::Recovery, output: &Output) -> Result<Strin
     };
     let words = recovery.failed.iter().filter_map(|failed| last_words(&failed.last_words));
     let words: String = words.flatten().map(|line| line + "\n").collect();
-    let failed: Vec<_> = recovery.failed.iter().map(failed).collect::<Result<_, NoValue>>()?;
+    let failed: Vec<_> = recovery.failed.iter().map(failed).collect::<Result<_, EnumError>>()?;
     let rows = [
         ("recovery", recovery.number.to_string()),
         ("phase", Stage::from_wire(recovery.stage)?.word().to_owned()),
-        ("scope", scope(recovery)?.map_or("", Closed::word).to_owned()),
+        ("scope", scope(recovery)?.map_or("", WireEnum::word).to_owned()),
         ("epoch", recovery.epoch.to_string()),
         ("failed", failed.join("; ")),
         ("paused", if recovery.frozen.is_empty() { "nobody".to_owned() } else { recovery.frozen.join(", ") }),

@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, bail, ensure};
 
-/// Deepest nesting of parentheses and signs.
-const DEEPEST: usize = 200;
+/// Maximum nesting of parentheses and signs.
+const MAX_DEPTH: usize = 200;
 
 /// An expression.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,7 +51,7 @@ impl Parser<'_> {
 
     fn factor(&mut self) -> anyhow::Result<Expression> {
         self.depth += 1;
-        ensure!(self.depth <= DEEPEST, "nested too deeply");
+        ensure!(self.depth <= MAX_DEPTH, "nested too deeply");
         let factor = match self.peek() {
             Some('-') => {
                 self.advance(1);

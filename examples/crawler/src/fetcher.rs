@@ -16,7 +16,7 @@ use crate::robots::Robots;
 use crate::site::{self, Site};
 
 /// Name of this crawler in requests and in `robots.txt`.
-const ROBOT: &str = "rekindle-crawler";
+const USER_AGENT: &str = "rekindle-crawler";
 
 /// Longest page in bytes. As JSON text it may double, and a message must stay below 1 MiB.
 const PAGE_LIMIT: usize = 480 << 10;
@@ -26,8 +26,8 @@ const ROBOTS_LIMIT: u64 = 64 << 10;
 
 /// Pause before each request to a site of others, if nothing else is said.
 const DELAY_MS: u64 = 100;
-/// Time for one request, with everything.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Total time allowed for one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(worker: &mut Worker, parser: &str) -> anyhow::Result<()> {
     let fetcher = Fetcher::new(Cache::new(worker.session(), worker.role()))?;
@@ -65,8 +65,8 @@ impl Fetcher {
     fn new(cache: Cache) -> anyhow::Result<Self> {
         let site = Site::from_env()?;
         let mut config = Agent::config_builder()
-            .user_agent(format!("{ROBOT}/{} (an example of Rekindle)", env!("CARGO_PKG_VERSION")))
-            .timeout_global(Some(PATIENCE))
+            .user_agent(format!("{USER_AGENT}/{} (an example of Rekindle)", env!("CARGO_PKG_VERSION")))
+            .timeout_global(Some(REQUEST_TIMEOUT))
             .http_status_as_error(false)
             // A redirection is an answer like others: the parser takes it as a link.
             .max_redirects(0);
@@ -110,7 +110,7 @@ impl Fetcher {
             let Ok(mut response) = request.call() else { return Ok(Robots::nothing()) };
             let body = response.body_mut().with_config().limit(ROBOTS_LIMIT).lossy_utf8(true).read_to_string();
             Ok(match (response.status().as_u16(), body) {
-                (200..=299, Ok(text)) => Robots::parse(&text, ROBOT),
+                (200..=299, Ok(text)) => Robots::parse(&text, USER_AGENT),
                 (400..=499, _) => Robots::default(),
                 _ => Robots::nothing(),
             })

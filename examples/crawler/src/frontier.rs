@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::message::Links;
 
-/// Longest path in bytes that is followed: what is longer tends to be a trap for crawlers.
-const LONGEST: usize = 500;
+/// Longer paths are not followed, because they tend to be crawler traps.
+const MAX_PATH_BYTES: usize = 500;
 
 /// Pages known and pages to visit. The whole state of the master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +49,7 @@ impl Frontier {
     /// Ends a round with the links that were found in it.
     pub(crate) fn admit(&mut self, links: Links) {
         for link in links {
-            if self.known() < self.limit && link.len() <= LONGEST && !self.knows(&link) {
+            if self.known() < self.limit && link.len() <= MAX_PATH_BYTES && !self.knows(&link) {
                 self.further.insert(link);
             }
         }
@@ -131,7 +131,7 @@ mod tests {
     fn admits_no_more_than_its_limit_and_no_traps() {
         let mut frontier = Frontier::new("/".into(), 3);
         frontier.round(2);
-        frontier.admit(links(&[&format!("/{}", "0".repeat(LONGEST)), "/a", "/b", "/c"]));
+        frontier.admit(links(&[&format!("/{}", "0".repeat(MAX_PATH_BYTES)), "/a", "/b", "/c"]));
         assert_eq!(frontier.round(2), pair("/a", "/b"));
         assert!(frontier.is_empty());
     }

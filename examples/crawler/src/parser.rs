@@ -10,19 +10,18 @@ use url::Url;
 use crate::message::{Document, Fetched, Links, Page, Parsed};
 use crate::site;
 
-/// Most links of a page that count, and longest link in bytes. With `WORDS` and `WORD` they keep a message below 1 MiB.
-const LINKS: usize = 500;
-const LINK: usize = 500;
+/// Limits on the links of a page. With `MAX_WORDS` and `MAX_WORD_BYTES` they keep a message below 1 MiB.
+const MAX_LINKS: usize = 500;
+const MAX_LINK_BYTES: usize = 500;
 
-/// Most different words of a page that count, longest word in bytes.
-const WORDS: usize = 10_000;
-const WORD: usize = 40;
+/// Limits on the distinct words of a page.
+const MAX_WORDS: usize = 10_000;
+const MAX_WORD_BYTES: usize = 40;
 
-/// Longest title in characters.
-const TITLE: usize = 200;
+const MAX_TITLE_CHARS: usize = 200;
 
-/// Elements whose text nobody sees.
-const INVISIBLE: [&str; 6] = ["head", "script", "style", "noscript", "template", "svg"];
+/// Elements whose text is not displayed.
+const INVISIBLE_ELEMENTS: [&str; 6] = ["head", "script", "style", "noscript", "template", "svg"];
 
 pub(crate) fn run(worker: &mut Worker, fetcher: &str) -> anyhow::Result<()> {
     loop {
@@ -59,7 +58,7 @@ fn parse(page: Fetched) -> anyhow::Result<Parsed> {
 
 fn title(html: &Html) -> String {
     let text: String = elements(html, "title").next().map(|title| title.text().collect()).unwrap_or_default();
-    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(TITLE).collect()
+    text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_TITLE_CHARS).collect()
 }
 
 /// The pages of the same site that the page links to.
@@ -70,7 +69,7 @@ fn links(html: &Html, address: &Url) -> Links {
         .unwrap_or_else(|| address.clone());
     let mut links = Links::new();
     for target in elements(html, "a[href]").filter_map(|anchor| link(address, &base, anchor.attr("href")?)) {
-        if links.len() < LINKS {
+        if links.len() < MAX_LINKS {
             links.insert(target);
         }
     }
@@ -81,7 +80,7 @@ fn links(html: &Html, address: &Url) -> Links {
 fn link(address: &Url, base: &Url, target: &str) -> Option<String> {
     let target = base.join(target).ok().filter(|target| site::same_site(address, target))?;
     let path = site::relative(&target);
-    (path.len() <= LINK && path != site::relative(address)).then_some(path)
+    (path.len() <= MAX_LINK_BYTES && path != site::relative(address)).then_some(path)
 }
 
 /// How often each word stands in the visible text.
@@ -90,7 +89,7 @@ fn words(html: &Html) -> BTreeMap<String, u32> {
     for text in visible(html) {
         for word in text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()) {
             let word = word.to_lowercase();
-            if word.len() <= WORD && (words.len() < WORDS || words.contains_key(&word)) {
+            if word.len() <= MAX_WORD_BYTES && (words.len() < MAX_WORDS || words.contains_key(&word)) {
                 *words.entry(word).or_insert(0) += 1;
             }
         }
@@ -103,7 +102,7 @@ fn visible(html: &Html) -> impl Iterator<Item = &str> {
     // Elements come before what is in them, so one pass is enough.
     let mut hidden = HashSet::new();
     html.tree.root().descendants().filter_map(move |node| {
-        let invisible = node.value().as_element().is_some_and(|element| INVISIBLE.contains(&element.name()));
+        let invisible = node.value().as_element().is_some_and(|element| INVISIBLE_ELEMENTS.contains(&element.name()));
         if invisible || node.parent().is_some_and(|parent| hidden.contains(&parent.id())) {
             hidden.insert(node.id());
             return None;
@@ -198,14 +197,14 @@ mod tests {
     fn the_largest_document_fits_into_a_message() {
         use std::fmt::Write as _;
         let mut html = String::new();
-        for i in 0..2 * LINKS {
-            let _ = write!(html, "<a href='/{i:0width$}'>", width = LINK - 1);
+        for i in 0..2 * MAX_LINKS {
+            let _ = write!(html, "<a href='/{i:0width$}'>", width = MAX_LINK_BYTES - 1);
         }
-        for i in 0..2 * WORDS {
-            let _ = write!(html, "{i:0WORD$} ");
+        for i in 0..2 * MAX_WORDS {
+            let _ = write!(html, "{i:0MAX_WORD_BYTES$} ");
         }
         let page = parse(fetched(&html)).expect("parsed");
-        assert_eq!((page.links.len(), page.words.len()), (LINKS, WORDS));
+        assert_eq!((page.links.len(), page.words.len()), (MAX_LINKS, MAX_WORDS));
         assert!(serde_json::to_string(&page).expect("JSON").len() + 1024 < LINE_LIMIT);
     }
 

@@ -12,11 +12,11 @@ use axum::response::{IntoResponse as _, Response};
 use rekindle_examples::setting;
 use url::Url;
 
-/// What the site in the folder calls itself. It has a name, since the port it is served on changes with each process.
-const OWN_ADDRESS: &str = "http://www.saltmarrow.example/";
+/// The address that the bundled site uses for itself. It is a name, because the port changes with each process.
+const SAMPLE_SITE_ADDRESS: &str = "http://www.saltmarrow.example/";
 
-/// The folder, beside the deployment file: workers run there.
-const OWN_FOLDER: &str = "site";
+/// The bundled site's directory, next to the deployment file, where workers run.
+const SAMPLE_SITE_DIRECTORY: &str = "site";
 
 /// The site to crawl.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ impl Site {
     /// The site that the environment variable `SITE` names, or the example's own.
     pub(crate) fn from_env() -> anyhow::Result<Self> {
         let named = setting::text("SITE");
-        let text = named.as_deref().unwrap_or(OWN_ADDRESS);
+        let text = named.as_deref().unwrap_or(SAMPLE_SITE_ADDRESS);
         let mut address = Url::parse(text).with_context(|| format!("SITE is no address: `{text}`"))?;
         ensure!(matches!(address.scheme(), "http" | "https"), "SITE must begin with http:// or https://, not `{text}`");
         address.set_fragment(None);
@@ -69,7 +69,7 @@ pub(crate) fn same_site(a: &Url, b: &Url) -> bool {
 
 /// Serves the example's own site on a free port, in a thread, as long as the process lives.
 pub(crate) fn serve() -> anyhow::Result<SocketAddr> {
-    let folder = std::path::absolute(OWN_FOLDER)?;
+    let folder = std::path::absolute(SAMPLE_SITE_DIRECTORY)?;
     ensure!(folder.is_dir(), "there is no site to serve in {}", folder.display());
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("opening a port for the site")?;
     listener.set_nonblocking(true)?;

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use crate::process::{Process, Program, json, start};
 
-/// A worker that is silent for so long hangs.
-const PATIENCE: Duration = Duration::from_mins(2);
+/// A worker that is silent for this long is considered hung.
+const WORKER_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// When a message is delivered to a worker that asks for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl Run {
                 }
             }
             let (role, line) = lines
-                .recv_timeout(PATIENCE)
+                .recv_timeout(WORKER_TIMEOUT)
                 .unwrap_or_else(|_| panic!("no worker speaks, waiting: {:?}", self.waiting()));
             match line {
                 Some(line) => self.take(&role, &line),

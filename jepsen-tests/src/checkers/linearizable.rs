@@ -12,43 +12,45 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::{Judgement, Model};
+use super::{CheckResult, Model};
 use crate::history::{Operation, Outcome};
 
 /// States entered per key before the search gives up: about a second.
-const BUDGET: usize = 2_000_000;
+const MAX_STATES_PER_KEY: usize = 2_000_000;
 
 /// An operation on the object of a model.
-type Asked<M> = Operation<<M as Model>::Call, <M as Model>::Answer>;
+type ModelOperation<M> = Operation<<M as Model>::Call, <M as Model>::Answer>;
 
 /// Judges a history, apart for each key.
 pub fn check<M: Model, K: Ord + std::fmt::Display>(
     model: &M,
-    operations: &[Asked<M>],
+    operations: &[ModelOperation<M>],
     key: impl Fn(&M::Call) -> K,
-) -> Judgement {
-    let mut by_key: BTreeMap<K, Vec<&Asked<M>>> = BTreeMap::new();
+) -> CheckResult {
+    let mut by_key: BTreeMap<K, Vec<&ModelOperation<M>>> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| !matches!(operation.outcome, Outcome::Failed)) {
         by_key.entry(key(&operation.call)).or_default().push(operation);
     }
     let (mut findings, mut undecided) = (Vec::new(), Vec::new());
     for (key, operations) in &by_key {
         match Search::new(model, operations).run() {
-            Found::Order => {}
-            Found::NoOrder { stuck } => findings.push(format!("the history of `{key}` is not linearizable: {stuck}")),
-            Found::GaveUp => undecided.push(key.to_string()),
+            SearchOutcome::Order => {}
+            SearchOutcome::NoOrder { stuck } => {
+                findings.push(format!("the history of `{key}` is not linearizable: {stuck}"));
+            }
+            SearchOutcome::GaveUp => undecided.push(key.to_string()),
         }
     }
     if !findings.is_empty() {
-        return Judgement::Violated(findings);
+        return CheckResult::Violated(findings);
     }
     if !undecided.is_empty() {
-        return Judgement::Undecided(format!("more than {BUDGET} states for {}", undecided.join(", ")));
+        return CheckResult::Undecided(format!("more than {MAX_STATES_PER_KEY} states for {}", undecided.join(", ")));
     }
-    Judgement::Holds { examined: operations.len() }
+    CheckResult::Holds { examined: operations.len() }
 }
 
-enum Found {
+enum SearchOutcome {
     Order,
     NoOrder { stuck: String },
     GaveUp,
@@ -77,7 +79,7 @@ struct Event {
 
 struct Search<'a, M: Model> {
     model: &'a M,
-    operations: &'a [&'a Asked<M>],
+    operations: &'a [&'a ModelOperation<M>],
     /// Event `i` is place `i + 1` of `links`; place 0 is the head of the list.
     events: Vec<Event>,
     /// Place of the return of an operation, for those whose outcome is known.
@@ -90,7 +92,7 @@ struct Search<'a, M: Model> {
 const END: usize = usize::MAX;
 
 impl<'a, M: Model> Search<'a, M> {
-    fn new(model: &'a M, operations: &'a [&'a Asked<M>]) -> Self {
+    fn new(model: &'a M, operations: &'a [&'a ModelOperation<M>]) -> Self {
         let mut timed = Vec::new();
         for (number, operation) in operations.iter().enumerate() {
             timed.push((operation.invoked, false, number));
@@ -111,7 +113,7 @@ impl<'a, M: Model> Search<'a, M> {
         Search { model, operations, return_of, links: links.collect(), events }
     }
 
-    fn run(mut self) -> Found {
+    fn run(mut self) -> SearchOutcome {
         let mut waiting = self.return_of.iter().flatten().count();
         let mut state = self.model.initial();
         let mut done = Bits(vec![0; self.operations.len().div_ceil(64).max(1)]);
@@ -125,8 +127,8 @@ impl<'a, M: Model> Search<'a, M> {
                 if let Some(next) = self.step(&state, operation) {
                     done.set(operation);
                     if tried.insert((done.clone(), next.clone())) {
-                        if tried.len() > BUDGET {
-                            return Found::GaveUp;
+                        if tried.len() > MAX_STATES_PER_KEY {
+                            return SearchOutcome::GaveUp;
                         }
                         taken.push((place, std::mem::replace(&mut state, next)));
                         waiting -= usize::from(self.return_of[operation].is_some());
@@ -144,7 +146,7 @@ impl<'a, M: Model> Search<'a, M> {
                 furthest = (taken.len(), self.describe(operation, &state));
             }
             let Some((back, before)) = taken.pop() else {
-                return Found::NoOrder { stuck: furthest.1 };
+                return SearchOutcome::NoOrder { stuck: furthest.1 };
             };
             let operation = self.events[back - 1].operation;
             done.clear(operation);
@@ -153,7 +155,7 @@ impl<'a, M: Model> Search<'a, M> {
             self.put_back(back);
             place = self.links[back].1;
         }
-        Found::Order
+        SearchOutcome::Order
     }
 
     fn step(&self, state: &M::State, operation: usize) -> Option<M::State> {

@@ -1,11 +1,11 @@
 //! Liveness: after the last fault is over everything that was begun must end, and clients must be served again.
 
-use super::Judgement;
+use super::CheckResult;
 use super::stalls::Stalls;
 
-/// What was seen after the faults.
+/// What was observed after the faults ended.
 #[derive(Clone, Debug)]
-pub struct Aftermath {
+pub struct RecoveryObservations {
     /// Sessions that should have completed, each with how it was seen last.
     pub sessions: Vec<(String, String)>,
     /// Milliseconds from the end of the last fault to the first change that was acknowledged; `None` if none was.
@@ -15,7 +15,7 @@ pub struct Aftermath {
 }
 
 /// Judges the time after the faults.
-pub fn check(aftermath: &Aftermath) -> Judgement {
+pub fn check(aftermath: &RecoveryObservations) -> CheckResult {
     let mut findings = Vec::new();
     if aftermath.first_change_ms.is_none() {
         findings.push(format!("no change was acknowledged within {} ms of the end of the faults", aftermath.waited_ms));
@@ -26,7 +26,7 @@ pub fn check(aftermath: &Aftermath) -> Judgement {
             aftermath.waited_ms
         ));
     }
-    Judgement::from_findings(findings, aftermath.sessions.len() + 1)
+    CheckResult::from_findings(findings, aftermath.sessions.len() + 1)
 }
 
 /// A fault that leaves a majority which can reach each other.
@@ -42,7 +42,7 @@ pub struct Span {
 
 /// Judges the time during faults: with a majority there is progress, unless the disk under all nodes stood still.
 /// `successes` are in order, `limit` in nanoseconds.
-pub fn progress(successes: &[u64], spans: &[Span], limit: u64, stalls: &Stalls) -> Judgement {
+pub fn progress(successes: &[u64], spans: &[Span], limit: u64, stalls: &Stalls) -> CheckResult {
     let (mut findings, mut explained) = (Vec::new(), Vec::new());
     for span in spans {
         let inside = successes.iter().copied().filter(|at| (span.from..span.to).contains(at));
@@ -64,7 +64,7 @@ pub fn progress(successes: &[u64], spans: &[Span], limit: u64, stalls: &Stalls) 
             last = at;
         }
     }
-    Judgement::from_both(findings, explained, successes.len())
+    CheckResult::from_both(findings, explained, successes.len())
 }
 
 /// A time without any success.

@@ -12,7 +12,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::{Judgement, Model};
+use super::{CheckResult, Model};
 use crate::history::{Operation, Outcome};
 
 /// Judges a history by the indices that its answers carry.
@@ -20,7 +20,7 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
     model: &M,
     operations: &[Operation<M::Call, M::Answer>],
     key: impl Fn(&M::Call) -> K,
-) -> Judgement {
+) -> CheckResult {
     let mut indexed: Vec<_> = operations
         .iter()
         .filter_map(|operation| match (&operation.outcome, operation.index) {
@@ -29,7 +29,7 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
         })
         .collect();
     if indexed.is_empty() && !operations.is_empty() {
-        return Judgement::Undecided("no response carries the index of its log entry".to_owned());
+        return CheckResult::Undecided("no response carries the index of its log entry".to_owned());
     }
     let mut unplaced: HashMap<K, Vec<_>> = HashMap::new();
     for operation in operations.iter().filter(|it| it.index.is_none() && !matches!(it.outcome, Outcome::Failed)) {
@@ -72,7 +72,7 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
             *possible = next;
         }
     }
-    Judgement::from_findings(findings, indexed.len())
+    CheckResult::from_findings(findings, indexed.len())
 }
 
 /// Adds every state to which these calls may lead, in any order. The model has few.

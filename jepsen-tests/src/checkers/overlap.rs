@@ -5,21 +5,21 @@
 
 use std::collections::BTreeMap;
 
-use super::Judgement;
-use crate::outside::{Line, What};
+use super::CheckResult;
+use crate::outside::{Line, WorkerAction};
 
 /// (incarnation, process id) → (time of its first line, time of its last).
-type Lives = BTreeMap<(u64, u32), (u64, u64)>;
+type Lifetimes = BTreeMap<(u64, u32), (u64, u64)>;
 
 /// Judges what all workers wrote.
-pub fn check(lines: &[Line]) -> Judgement {
+pub fn check(lines: &[Line]) -> CheckResult {
     let mut findings = Vec::new();
-    let mut by_role: BTreeMap<(&str, &str), Lives> = BTreeMap::new();
+    let mut by_role: BTreeMap<(&str, &str), Lifetimes> = BTreeMap::new();
     for line in lines {
         let role = (line.session.as_str(), line.role.as_str());
         let life = by_role.entry(role).or_default().entry((line.incarnation, line.pid)).or_insert((line.at, line.at));
         *life = (life.0.min(line.at), life.1.max(line.at));
-        if let What::Start { alone: false, .. } = line.what {
+        if let WorkerAction::Start { alone: false, .. } = line.what {
             findings.push(format!(
                 "session `{}`: incarnation {} of role `{}` (process {} on {}) started while another process of the role could act",
                 line.session, line.incarnation, line.role, line.pid, line.host
@@ -44,5 +44,5 @@ pub fn check(lines: &[Line]) -> Judgement {
             }
         }
     }
-    Judgement::from_findings(findings, by_role.values().map(BTreeMap::len).sum())
+    CheckResult::from_findings(findings, by_role.values().map(BTreeMap::len).sum())
 }

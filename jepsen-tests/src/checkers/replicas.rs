@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Judgement;
+use super::CheckResult;
 
 /// What one node said of itself at one time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct Observation {
 }
 
 /// Judges all observations.
-pub fn check(observations: &[Observation]) -> Judgement {
+pub fn check(observations: &[Observation]) -> CheckResult {
     let mut findings = Vec::new();
     let mut digests: BTreeMap<u64, (&str, u64)> = BTreeMap::new();
     let mut leaders: BTreeMap<(u64, u64), u32> = BTreeMap::new();
@@ -71,5 +71,5 @@ pub fn check(observations: &[Observation]) -> Judgement {
     }
     findings.sort();
     findings.dedup();
-    Judgement::from_findings(findings, observations.len())
+    CheckResult::from_findings(findings, observations.len())
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::Judgement;
-use crate::outside::{Line, What};
+use super::CheckResult;
+use crate::outside::{Line, WorkerAction};
 
 /// An event of a role that stands.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,18 +36,18 @@ pub enum Event {
     Unseen,
 }
 
-/// What stands of one role.
+/// The part of one role's history that no recovery has undone.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Standing {
+pub struct SurvivingHistory {
     /// Its events.
     pub events: Vec<Event>,
     /// What it finished with, if the last process that acted has finished.
     pub result: Option<Value>,
 }
 
-/// A session as it was seen.
+/// A session as the harness observed it.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct ObservedSession {
     /// Its name.
     pub session: String,
     /// Whether the cluster calls it completed.
@@ -57,7 +57,7 @@ pub struct Seen {
 }
 
 /// What stands of each role, and what cannot be put together.
-pub fn standing(lines: &[Line]) -> (BTreeMap<String, Standing>, Vec<String>) {
+pub fn standing(lines: &[Line]) -> (BTreeMap<String, SurvivingHistory>, Vec<String>) {
     let mut by_role: BTreeMap<&str, Vec<&Line>> = BTreeMap::new();
     for line in lines {
         by_role.entry(&line.role).or_default().push(line);
@@ -66,28 +66,28 @@ pub fn standing(lines: &[Line]) -> (BTreeMap<String, Standing>, Vec<String>) {
     for (role, mut lines) in by_role {
         // A process that lingers may write after its successor began; its lines belong to its own time.
         lines.sort_by_key(|line| line.incarnation);
-        let mut stands = Standing::default();
+        let mut stands = SurvivingHistory::default();
         let mut asked = false;
         for line in lines {
-            if let What::Start { base, .. } = line.what
+            if let WorkerAction::Start { base, .. } = line.what
                 && let Err(finding) = begin(&mut stands, base, asked)
             {
                 findings.push(format!("role `{role}`, incarnation {}: {finding}", line.incarnation));
             }
-            asked = line.what == What::Ask;
+            asked = line.what == WorkerAction::Ask;
             match &line.what {
-                What::Start { .. } | What::Ask => {}
-                What::Send { peer, label, payload } => stands.events.push(Event::Send {
+                WorkerAction::Start { .. } | WorkerAction::Ask => {}
+                WorkerAction::Send { peer, label, payload } => stands.events.push(Event::Send {
                     peer: peer.clone(),
                     label: label.clone(),
                     payload: payload.clone(),
                 }),
-                What::Receive { peer, label, payload } => stands.events.push(Event::Receive {
+                WorkerAction::Receive { peer, label, payload } => stands.events.push(Event::Receive {
                     peer: peer.clone(),
                     label: label.clone(),
                     payload: payload.clone(),
                 }),
-                What::Finish { result } => stands.result = Some(result.clone()),
+                WorkerAction::Finish { result } => stands.result = Some(result.clone()),
             }
         }
         roles.insert(role.to_owned(), stands);
@@ -96,7 +96,7 @@ pub fn standing(lines: &[Line]) -> (BTreeMap<String, Standing>, Vec<String>) {
 }
 
 /// A process begins after `base` events; `asked`: the one before it died while it waited for a message.
-fn begin(stands: &mut Standing, base: u64, asked: bool) -> Result<(), String> {
+fn begin(stands: &mut SurvivingHistory, base: u64, asked: bool) -> Result<(), String> {
     let base = usize::try_from(base).unwrap_or(usize::MAX);
     let known = stands.events.len();
     stands.result = None;
@@ -110,7 +110,7 @@ fn begin(stands: &mut Standing, base: u64, asked: bool) -> Result<(), String> {
 }
 
 /// Judges sessions against the calm run that each is to equal.
-pub fn check(sessions: &[(Seen, BTreeMap<String, Standing>)]) -> Judgement {
+pub fn check(sessions: &[(ObservedSession, BTreeMap<String, SurvivingHistory>)]) -> CheckResult {
     let mut findings = Vec::new();
     let mut examined = 0;
     for (seen, calm) in sessions {
@@ -119,16 +119,16 @@ pub fn check(sessions: &[(Seen, BTreeMap<String, Standing>)]) -> Judgement {
         let mut found = broken;
         if seen.completed {
             for (role, calm) in calm {
-                compare(role, roles.get(role).unwrap_or(&Standing::default()), calm, &mut found);
+                compare(role, roles.get(role).unwrap_or(&SurvivingHistory::default()), calm, &mut found);
             }
             channels(&roles, &mut found);
         }
         findings.extend(found.into_iter().map(|finding| format!("session `{}`: {finding}", seen.session)));
     }
-    Judgement::from_findings(findings, examined)
+    CheckResult::from_findings(findings, examined)
 }
 
-fn compare(role: &str, stands: &Standing, calm: &Standing, findings: &mut Vec<String>) {
+fn compare(role: &str, stands: &SurvivingHistory, calm: &SurvivingHistory, findings: &mut Vec<String>) {
     let matches = |(one, other): (&Event, &Event)| {
         one == other || (*one == Event::Unseen && matches!(other, Event::Receive { .. }))
     };
@@ -153,7 +153,7 @@ fn compare(role: &str, stands: &Standing, calm: &Standing, findings: &mut Vec<St
 }
 
 /// What was received is what was sent: in order, nothing lost, nothing twice.
-fn channels(roles: &BTreeMap<String, Standing>, findings: &mut Vec<String>) {
+fn channels(roles: &BTreeMap<String, SurvivingHistory>, findings: &mut Vec<String>) {
     for (from, sender) in roles {
         for (to, receiver) in roles {
             if receiver.events.contains(&Event::Unseen) {

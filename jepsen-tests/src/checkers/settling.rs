@@ -5,15 +5,15 @@
 
 use std::collections::HashMap;
 
-use super::Judgement;
+use super::CheckResult;
 use super::names::{Answer, Call};
 use crate::history::{Operation, Outcome};
 
-type Asked = Operation<Call, Answer>;
+type NameOperation = Operation<Call, Answer>;
 
-/// What an entry can do to a name.
+/// How a log entry can change a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Deed {
+pub enum ChangeKind {
     /// It began a session.
     Started,
     /// It ended one.
@@ -28,7 +28,7 @@ pub struct Change {
     /// The name.
     pub name: String,
     /// What it did.
-    pub deed: Deed,
+    pub deed: ChangeKind,
     /// It was committed by then, on the clock of the history.
     pub seen: u64,
 }
@@ -42,40 +42,40 @@ pub struct Log {
     pub whole_since: u64,
 }
 
-impl Deed {
+impl ChangeKind {
     fn of(call: &Call) -> Option<Self> {
         match call {
-            Call::Start { .. } => Some(Deed::Started),
-            Call::Cancel { .. } => Some(Deed::Cancelled),
+            Call::Start { .. } => Some(ChangeKind::Started),
+            Call::Cancel { .. } => Some(ChangeKind::Cancelled),
             Call::Get { .. } => None,
         }
     }
 
     fn answer(self) -> Answer {
         match self {
-            Deed::Started => Answer::Started,
-            Deed::Cancelled => Answer::Cancelled,
+            ChangeKind::Started => Answer::Started,
+            ChangeKind::Cancelled => Answer::Cancelled,
         }
     }
 }
 
-/// The operations that ask for each deed to each name.
-struct Askers<'a>(HashMap<(&'a str, Deed), Vec<&'a Asked>>);
+/// The operations that request each kind of change to each name.
+struct OperationIndex<'a>(HashMap<(&'a str, ChangeKind), Vec<&'a NameOperation>>);
 
-impl<'a> Askers<'a> {
-    fn of(operations: &'a [Asked]) -> Self {
+impl<'a> OperationIndex<'a> {
+    fn of(operations: &'a [NameOperation]) -> Self {
         let mut askers: HashMap<_, Vec<_>> = HashMap::new();
         for operation in operations {
-            if let Some(deed) = Deed::of(&operation.call) {
+            if let Some(deed) = ChangeKind::of(&operation.call) {
                 askers.entry((operation.call.name(), deed)).or_default().push(operation);
             }
         }
-        Askers(askers)
+        OperationIndex(askers)
     }
 
     /// Those that may have made an entry: the one whose answer names it, if there is one.
-    fn authors(&self, change: &'a Change) -> Vec<&'a Asked> {
-        let may_have = |asked: &&Asked| {
+    fn authors(&self, change: &'a Change) -> Vec<&'a NameOperation> {
+        let may_have = |asked: &&NameOperation| {
             let outcome = asked.outcome == Outcome::Unknown || asked.outcome == Outcome::Known(change.deed.answer());
             outcome && asked.invoked <= change.seen
         };
@@ -86,17 +86,17 @@ impl<'a> Askers<'a> {
 }
 
 impl Log {
-    fn by_deed(&self) -> HashMap<(&str, Deed), &Change> {
+    fn by_deed(&self) -> HashMap<(&str, ChangeKind), &Change> {
         self.changes.iter().map(|change| ((change.name.as_str(), change.deed), change)).collect()
     }
 
     /// The history with what the log tells of unknown outcomes. One stays open if several may have made an entry, or if the log is not
     /// whole where it would be.
-    pub fn settle(&self, operations: &[Asked]) -> Vec<Asked> {
-        let (askers, changes) = (Askers::of(operations), self.by_deed());
-        let settled = |asked: &Asked| {
-            let deed = Deed::of(&asked.call).filter(|_| asked.outcome == Outcome::Unknown)?;
-            let idle = Asked { outcome: Outcome::Failed, ..asked.clone() };
+    pub fn settle(&self, operations: &[NameOperation]) -> Vec<NameOperation> {
+        let (askers, changes) = (OperationIndex::of(operations), self.by_deed());
+        let settled = |asked: &NameOperation| {
+            let deed = ChangeKind::of(&asked.call).filter(|_| asked.outcome == Outcome::Unknown)?;
+            let idle = NameOperation { outcome: Outcome::Failed, ..asked.clone() };
             let Some(change) = changes.get(&(asked.call.name(), deed)) else {
                 return (asked.invoked >= self.whole_since).then_some(idle);
             };
@@ -105,15 +105,20 @@ impl Log {
                 return Some(idle);
             }
             let outcome = Outcome::Known(deed.answer());
-            (authors.len() == 1).then_some(Asked { outcome, returned: change.seen, index: Some(change.index), ..idle })
+            (authors.len() == 1).then_some(NameOperation {
+                outcome,
+                returned: change.seen,
+                index: Some(change.index),
+                ..idle
+            })
         };
         operations.iter().map(|asked| settled(asked).unwrap_or_else(|| asked.clone())).collect()
     }
 
     /// Whether the log has what was acknowledged, once and in order, and no session that nobody may have started. The load also cancels
     /// without a record.
-    pub fn check(&self, operations: &[Asked]) -> Judgement {
-        let (askers, changes) = (Askers::of(operations), self.by_deed());
+    pub fn check(&self, operations: &[NameOperation]) -> CheckResult {
+        let (askers, changes) = (OperationIndex::of(operations), self.by_deed());
         let mut findings = Vec::new();
         for pair in self.changes.windows(2).filter(|pair| pair[0].index >= pair[1].index) {
             findings.push(format!("entry {} is delivered after entry {}", pair[1].index, pair[0].index));
@@ -122,7 +127,7 @@ impl Log {
             let last = changes[&(name.as_str(), *deed)].index;
             if last != *index {
                 findings.push(format!("`{name}` is {deed:?} twice, by the entries {index} and {last}"));
-            } else if *deed == Deed::Started && askers.authors(change).is_empty() {
+            } else if *deed == ChangeKind::Started && askers.authors(change).is_empty() {
                 findings.push(format!("entry {index} starts `{name}`, but no client request can have caused it"));
             }
         }
@@ -134,6 +139,6 @@ impl Log {
             }
         }
         findings.sort();
-        Judgement::from_findings(findings, self.changes.len())
+        CheckResult::from_findings(findings, self.changes.len())
     }
 }

@@ -6,14 +6,14 @@
 //!
 //! Invariant: only waiting is excused. No disk makes two digests of one index.
 
-use super::Judgement;
+use super::CheckResult;
 
 /// Exit status of a node whose disk failed or hung.
-const DISK_FAILED: i32 = 12;
-/// A node waits for longer than this before it gives a write up.
-const GIVEN_UP: u64 = 8_000_000_000;
-/// How long after the end of a node it may be noticed.
-const NOTICED: u64 = 5_000_000_000;
+const EXIT_DISK_FAILED: i32 = 12;
+/// A node waits longer than this before a write times out.
+const MIN_WRITE_TIMEOUT_NS: u64 = 8_000_000_000;
+/// How long after a node's exit the harness may detect it.
+const MAX_DETECTION_DELAY_NS: u64 = 5_000_000_000;
 
 /// When the disk took no writes: from and to, in nanoseconds of the run, in order and apart from each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,8 +40,10 @@ impl Stalls {
 
     /// Whether a node that ended had waited for the disk: one write of the harness waited for as long, just before.
     fn ended(&self, end: &End) -> bool {
-        let long = |(from, to): &(u64, u64)| to - from >= GIVEN_UP && *from < end.at && to + NOTICED >= end.at;
-        end.status == Some(DISK_FAILED) && self.0.iter().any(long)
+        let long = |(from, to): &(u64, u64)| {
+            to - from >= MIN_WRITE_TIMEOUT_NS && *from < end.at && to + MAX_DETECTION_DELAY_NS >= end.at
+        };
+        end.status == Some(EXIT_DISK_FAILED) && self.0.iter().any(long)
     }
 
     /// The same, with the times for which nodes were away that had ended so.
@@ -62,8 +64,8 @@ impl Stalls {
 }
 
 /// Judges ends of processes.
-pub fn ends(ends: &[End], stalls: &Stalls) -> Judgement {
+pub fn ends(ends: &[End], stalls: &Stalls) -> CheckResult {
     let (excused, wrong): (Vec<&End>, Vec<&End>) = ends.iter().partition(|end| stalls.ended(end));
     let texts = |ends: Vec<&End>| ends.into_iter().map(|end| end.text.clone()).collect();
-    Judgement::from_both(texts(wrong), texts(excused), ends.len() + 1)
+    CheckResult::from_both(texts(wrong), texts(excused), ends.len() + 1)
 }

@@ -3,29 +3,29 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
-use super::Judgement;
+use super::CheckResult;
 use crate::history::{Operation, Outcome};
-use crate::outside::{Line, What};
+use crate::outside::{Line, WorkerAction};
 
 /// Every request was answered, whatever the client had to do for that.
-pub fn requests<C: Debug, A>(operations: &[Operation<C, A>]) -> Judgement {
+pub fn requests<C: Debug, A>(operations: &[Operation<C, A>]) -> CheckResult {
     let open = operations.iter().filter(|operation| !matches!(operation.outcome, Outcome::Known(_)));
     let finding = |operation: &Operation<C, A>| {
         let (client, call, at) = (operation.client, &operation.call, operation.invoked / 1_000_000);
         format!("client {client} got no response to {call:?}, sent at {at} ms")
     };
-    Judgement::from_findings(open.map(finding).collect(), operations.len())
+    CheckResult::from_findings(open.map(finding).collect(), operations.len())
 }
 
 /// No worker was killed: whoever goes on with a role goes on from where the one before stood. Lines of each session in their order.
-pub fn workers(lines: &[Line]) -> Judgement {
+pub fn workers(lines: &[Line]) -> CheckResult {
     // Events that each role has done.
     let mut done: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     let (mut findings, mut processes) = (Vec::new(), 0);
     for Line { session, role, incarnation, host, what, .. } in lines {
         let known = done.entry((session, role)).or_default();
         match what {
-            What::Start { base, .. } => {
+            WorkerAction::Start { base, .. } => {
                 processes += 1;
                 // It writes a message down before it is sent: the last one may not have left.
                 if *known > base + 1 {
@@ -36,9 +36,9 @@ pub fn workers(lines: &[Line]) -> Judgement {
                 }
                 *known = *base;
             }
-            What::Send { .. } | What::Receive { .. } => *known += 1,
-            What::Ask | What::Finish { .. } => {}
+            WorkerAction::Send { .. } | WorkerAction::Receive { .. } => *known += 1,
+            WorkerAction::Ask | WorkerAction::Finish { .. } => {}
         }
     }
-    Judgement::from_findings(findings, processes)
+    CheckResult::from_findings(findings, processes)
 }

@@ -16,12 +16,12 @@ use tokio::task::JoinSet;
 
 use crate::checkers::names::{Answer, Call};
 use crate::history::{Operation, Outcome, Recorder};
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 /// The history of this load.
 pub type History = Recorder<Call, Answer>;
-/// One operation of it.
-pub type Asked = Operation<Call, Answer>;
+/// One operation of the history.
+pub type NameOperation = Operation<Call, Answer>;
 
 const PROTOCOL: &str = "module pair;
 
@@ -31,19 +31,20 @@ global protocol Pair(role X, role Y) {
 ";
 /// How all names of recorded operations begin.
 pub const PREFIX: &str = "k";
-/// How those begin that are started after all of them.
-pub(super) const LAST_NAME: &str = "k-last";
-/// Names in use at a time.
-const AT_A_TIME: usize = 8;
-/// Names of a short run.
-const NAMES: u32 = 120;
-/// What is still open after so many lives is cancelled: only so many sessions may wait for an agent.
-const LEFT_FOR: u128 = 24;
-/// How long one is in use at least, and at most.
-const LIFE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(8));
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two operations of a client.
-const PAUSE: Duration = Duration::from_millis(40);
+/// The prefix of the sessions that are started after all recorded operations.
+pub(super) const FINAL_NAME_PREFIX: &str = "k-last";
+/// Number of names in use at a time.
+const CONCURRENT_NAMES: usize = 8;
+/// Number of names that a short run uses.
+const SHORT_RUN_NAMES: u32 = 120;
+/// Sessions still open after this many name lifetimes are cancelled, because only a limited number may wait for an
+/// agent.
+const SWEEP_AFTER_LIFETIMES: u128 = 24;
+/// Minimum and maximum time for which a name is in use.
+const NAME_LIFETIME_RANGE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(8));
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause between two operations of a client.
+const OPERATION_INTERVAL: Duration = Duration::from_millis(40);
 
 /// The clients.
 #[derive(Clone, Debug)]
@@ -97,7 +98,7 @@ impl Clients {
                 // Who hears nothing asks again all the same.
                 let _ = client.start_session(starts.clone()).await;
                 let _ = client.cancel_session(cancels.clone()).await;
-                tokio::time::sleep(PAUSE * 5).await;
+                tokio::time::sleep(OPERATION_INTERVAL * 5).await;
             }
         }
         Ok(())
@@ -107,43 +108,45 @@ impl Clients {
     pub async fn mark_the_end(&self, attempt: u32) -> Result<()> {
         let client = self.client()?;
         let protocol = client.register_protocol(registration("pair.scr", PROTOCOL)).await?;
-        client.start_session(start(&format!("{LAST_NAME}-{attempt}"), 0, &protocol)).await?;
+        client.start_session(start(&format!("{FINAL_NAME_PREFIX}-{attempt}"), 0, &protocol)).await?;
         Ok(())
     }
 
     /// One of them.
     pub fn client(&self) -> Result<Client, ClientError> {
         let client = Client::connect(&self.endpoints)?.with_secret(Some(&self.secret));
-        Ok(client.with_transport(self.transport.clone()).with_timeout(PATIENCE))
+        Ok(client.with_transport(self.transport.clone()).with_timeout(REQUEST_TIMEOUT))
     }
 
     async fn ask(&self, number: u32, protocol: &str) -> Result<()> {
         let client = self.client()?;
-        let mut dice = Dice::new(self.seed ^ (u64::from(number) << 32));
+        let mut dice = SeededRng::new(self.seed ^ (u64::from(number) << 32));
         let mut swept = 0;
         while !self.stop.load(Ordering::Relaxed) {
-            if number == 1 && swept + LEFT_FOR < self.generation().0 && sweep(&client, swept).await {
+            if number == 1 && swept + SWEEP_AFTER_LIFETIMES < self.generation().0 && sweep(&client, swept).await {
                 swept += 1;
             }
             let call = self.draw(&mut dice, number);
             self.carry_out(&client, number, call, protocol).await?;
-            tokio::time::sleep(dice.between(PAUSE / 2, PAUSE * 3 / 2)).await;
+            tokio::time::sleep(dice.between(OPERATION_INTERVAL / 2, OPERATION_INTERVAL * 3 / 2)).await;
         }
         Ok(())
     }
 
     /// Which names are in use, and whether it is late in their life.
     fn generation(&self) -> (u128, bool) {
-        let life = (self.duration * u32::try_from(AT_A_TIME).unwrap_or(1) / NAMES).clamp(LIFE.0, LIFE.1).as_millis();
+        let life = (self.duration * u32::try_from(CONCURRENT_NAMES).unwrap_or(1) / SHORT_RUN_NAMES)
+            .clamp(NAME_LIFETIME_RANGE.0, NAME_LIFETIME_RANGE.1)
+            .as_millis();
         let now = Duration::from_nanos(self.history.now()).as_millis();
         (now / life, now % life * 10 >= life * 7)
     }
 
     /// Late in the life of a name it is cancelled more often than before. The first client only looks: who changes nothing
     /// does not notice that another node leads.
-    fn draw(&self, dice: &mut Dice, number: u32) -> Call {
+    fn draw(&self, dice: &mut SeededRng, number: u32) -> Call {
         let (generation, is_late) = self.generation();
-        let name = name(dice.below(AT_A_TIME), generation);
+        let name = name(dice.below(CONCURRENT_NAMES), generation);
         let cancels = if is_late { 8 } else { 1 };
         match dice.below(100) {
             _ if number == 0 => Call::Get { name },
@@ -181,7 +184,7 @@ impl Clients {
 }
 
 /// The operations that go through the log: reads are in no entry.
-pub fn logged(operations: &[Asked]) -> Vec<Asked> {
+pub fn logged(operations: &[NameOperation]) -> Vec<NameOperation> {
     operations.iter().filter(|asked| !matches!(asked.call, Call::Get { .. })).cloned().collect()
 }
 
@@ -191,7 +194,7 @@ fn name(number: usize, generation: u128) -> String {
 
 /// Cancels sessions that nobody asks for any more, so it is not recorded. Whether the cluster has answered for all.
 async fn sweep(client: &Client, generation: u128) -> bool {
-    for number in 0..AT_A_TIME {
+    for number in 0..CONCURRENT_NAMES {
         let request = v1::CancelSessionRequest { session: name(number, generation), ..Default::default() };
         if !matches!(client.cancel_session(request).await, Ok(()) | Err(ClientError::Refused { .. })) {
             return false;

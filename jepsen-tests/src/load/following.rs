@@ -10,11 +10,11 @@ use rekindle_proto::status::COMPACTED;
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind;
 
-use super::commands::{Clients, LAST_NAME, PREFIX};
-use crate::checkers::settling::{Change, Deed, Log};
+use super::commands::{Clients, FINAL_NAME_PREFIX, PREFIX};
+use crate::checkers::settling::{Change, ChangeKind, Log};
 
-/// Before a cluster that nobody leads is asked again.
-const PAUSE: Duration = Duration::from_millis(100);
+/// Delay before retrying while the cluster has no leader.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Until an entry of [`Clients::mark_the_end`].
 pub async fn follow(clients: Clients) -> Result<Log> {
@@ -29,7 +29,7 @@ pub async fn follow(clients: Clients) -> Result<Log> {
                         log.whole_since = now;
                     }
                     for told in changes {
-                        if told.session.starts_with(LAST_NAME) {
+                        if told.session.starts_with(FINAL_NAME_PREFIX) {
                             return Ok(log);
                         }
                         log.changes.extend(change(told, now));
@@ -37,7 +37,7 @@ pub async fn follow(clients: Clients) -> Result<Log> {
                 }
                 // The node that was left to ask has begun with a snapshot.
                 Err(ClientError::Refused { reason, .. }) if reason == COMPACTED => after = None,
-                Err(ClientError::NoLeader { .. }) => tokio::time::sleep(PAUSE).await,
+                Err(ClientError::NoLeader { .. }) => tokio::time::sleep(RETRY_DELAY).await,
                 Err(error) => return Err(error).context("cannot watch the log"),
             }
         }
@@ -46,8 +46,8 @@ pub async fn follow(clients: Clients) -> Result<Log> {
 
 fn change(told: v1::Change, seen: u64) -> Option<Change> {
     let deed = match told.event?.kind? {
-        Kind::Started(_) => Deed::Started,
-        Kind::Ended(_) => Deed::Cancelled,
+        Kind::Started(_) => ChangeKind::Started,
+        Kind::Ended(_) => ChangeKind::Cancelled,
         _ => return None,
     };
     Some(Change { index: told.revision, name: told.session, deed, seen })

@@ -12,7 +12,7 @@ use rekindle_worker::{Message, Mode, Worker};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::outside::{Pen, What};
+use crate::outside::{EventLogWriter, WorkerAction};
 
 /// The protocol.
 pub const PROTOCOL: &str = "module relay;
@@ -39,7 +39,7 @@ const SAVE_EVERY: u64 = 8;
 
 /// What the worker is told on its command line.
 #[derive(Clone, Debug, clap::Args)]
-pub struct Part {
+pub struct WorkerArgs {
     /// Directory for the workers' event logs
     #[arg(long)]
     pub folder: PathBuf,
@@ -51,21 +51,21 @@ pub struct Part {
     pub pause: u64,
 }
 
-/// What a role knows between rounds, and saves.
+/// The state that a role keeps between rounds, and checkpoints.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Memory {
+struct RoleState {
     rounds: u64,
     sum: u64,
 }
 
 /// Plays the role that the supervisor asks for, over these streams.
-pub fn play(part: &Part, input: impl BufRead, output: impl Write) -> Result<()> {
+pub fn play(part: &WorkerArgs, input: impl BufRead, output: impl Write) -> Result<()> {
     let worker = Worker::new(input, output)?;
     let host = std::env::var("REKINDLE_JEPSEN_HOST").unwrap_or_default();
-    let mut pen = Pen::open(&part.folder, worker.session(), worker.role(), worker.incarnation(), &host)?;
-    let start = What::Start { base: worker.base(), position: worker.position(), alone: pen.alone() };
+    let mut pen = EventLogWriter::open(&part.folder, worker.session(), worker.role(), worker.incarnation(), &host)?;
+    let start = WorkerAction::Start { base: worker.base(), position: worker.position(), alone: pen.alone() };
     pen.write(start)?;
-    let memory = worker.checkpoint::<Memory>()?.unwrap_or_default();
+    let memory = worker.checkpoint::<RoleState>()?.unwrap_or_default();
     let role = worker.role().to_owned();
     let mut player = Player { worker, pen, memory };
     let result = match role.as_str() {
@@ -74,18 +74,18 @@ pub fn play(part: &Part, input: impl BufRead, output: impl Write) -> Result<()> 
         "C" => player.third(),
         other => bail!("Relay has no role `{other}`"),
     }?;
-    player.pen.write(What::Finish { result })?;
+    player.pen.write(WorkerAction::Finish { result })?;
     Ok(())
 }
 
 struct Player<R, W> {
     worker: Worker<R, W>,
-    pen: Pen,
-    memory: Memory,
+    pen: EventLogWriter,
+    memory: RoleState,
 }
 
 impl<R: BufRead, W: Write> Player<R, W> {
-    fn first(&mut self, part: &Part) -> Result<Value> {
+    fn first(&mut self, part: &WorkerArgs) -> Result<Value> {
         while self.memory.rounds < part.rounds {
             std::thread::sleep(Duration::from_millis(part.pause));
             self.send("B", "work", &json!(self.memory.rounds * 7 + 1))?;
@@ -131,15 +131,15 @@ impl<R: BufRead, W: Write> Player<R, W> {
     }
 
     fn send(&mut self, to: &str, label: &str, payload: &Value) -> Result<()> {
-        let what = What::Send { peer: to.to_owned(), label: label.to_owned(), payload: payload.clone() };
+        let what = WorkerAction::Send { peer: to.to_owned(), label: label.to_owned(), payload: payload.clone() };
         self.pen.write(what)?;
         self.worker.send(to, label, payload).with_context(|| format!("cannot send `{label}`"))
     }
 
     fn receive(&mut self, from: &str) -> Result<Message> {
-        self.pen.write(What::Ask)?;
+        self.pen.write(WorkerAction::Ask)?;
         let message = self.worker.receive_from(from)?;
-        let what = What::Receive {
+        let what = WorkerAction::Receive {
             peer: message.from.clone(),
             label: message.label.clone(),
             payload: message.payload.clone(),
@@ -158,6 +158,6 @@ impl<R: BufRead, W: Write> Player<R, W> {
 }
 
 /// Plays over standard input and output.
-pub fn play_stdio(part: &Part) -> Result<()> {
+pub fn play_stdio(part: &WorkerArgs) -> Result<()> {
     play(part, io::stdin().lock(), io::stdout())
 }

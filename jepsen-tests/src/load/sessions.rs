@@ -9,19 +9,19 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_proto::client::{Client, ClientError};
-use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::commands::registration;
 use super::relay;
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
-const PATIENCE: Duration = Duration::from_secs(5);
-/// For the calm session, on a busy machine too.
-const CALM: Duration = Duration::from_secs(180);
-const LOOK: Duration = Duration::from_millis(200);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time allowed for the fault-free reference session, even on a busy machine.
+const REFERENCE_SESSION_TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MODES: [v1::Mode; 3] = [v1::Mode::Restart, v1::Mode::Checkpoint, v1::Mode::Replay];
 
 /// The sessions of a run.
@@ -61,18 +61,18 @@ impl Sessions {
             .start_session(self.request("calm", 0, &protocol)?)
             .await
             .context("cannot start the fault-free reference session")?;
-        let deadline = begin + CALM;
+        let deadline = begin + REFERENCE_SESSION_TIMEOUT;
         loop {
             let phase = phase(&client, "calm").await;
             if phase == Some(SessionPhase::Completed) {
                 return Ok(begin.elapsed());
             }
-            let word = phase.map_or("unavailable", Closed::word);
+            let word = phase.map_or("unavailable", WireEnum::word);
             ensure!(
                 Instant::now() < deadline,
-                "the fault-free reference session is {word} after {CALM:?}; expected it to complete"
+                "the fault-free reference session is {word} after {REFERENCE_SESSION_TIMEOUT:?}; expected it to complete"
             );
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -104,11 +104,11 @@ impl Sessions {
                     Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN" => break,
                     // The leader has no room, and hands over to one that has.
                     Err(ClientError::Refused { reason, .. }) if reason == "DISK_FULL" || reason == "OVERLOADED" => {
-                        sleep(LOOK).await;
+                        sleep(POLL_INTERVAL).await;
                     }
                     Err(ClientError::NoLeader { .. } | ClientError::OutcomeUnknown { .. }) => {
                         // The same content under the same name is the same session.
-                        sleep(LOOK).await;
+                        sleep(POLL_INTERVAL).await;
                     }
                     Err(error) => return Err(error).with_context(|| format!("cannot start session `{name}`")),
                 }
@@ -126,10 +126,10 @@ impl Sessions {
                         let request = v1::ResumeSessionRequest { session: name.clone(), ..Default::default() };
                         // It is asked again for as long as it is paused.
                         drop(client.resume_session(request).await);
-                        sleep(LOOK).await;
+                        sleep(POLL_INTERVAL).await;
                     }
                     Some(SessionPhase::Starting | SessionPhase::Running | SessionPhase::Recovering) | None => {
-                        sleep(LOOK).await;
+                        sleep(POLL_INTERVAL).await;
                     }
                 }
             }
@@ -139,7 +139,7 @@ impl Sessions {
 
     /// A client of the cluster.
     pub fn client(&self) -> Result<Client> {
-        Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)).with_timeout(PATIENCE))
+        Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)).with_timeout(REQUEST_TIMEOUT))
     }
 
     async fn register(&self, client: &Client) -> Result<String> {
@@ -148,7 +148,7 @@ impl Sessions {
     }
 
     fn request(&self, name: &str, number: u64, protocol: &str) -> Result<v1::StartSessionRequest> {
-        let mut dice = Dice::new(self.seed ^ (number << 16));
+        let mut dice = SeededRng::new(self.seed ^ (number << 16));
         let own = std::env::current_exe()?.to_string_lossy().into_owned();
         let folder = self.folder.to_string_lossy().into_owned();
         let (rounds, pause) = (self.rounds.to_string(), self.pause.as_millis().to_string());

@@ -4,7 +4,7 @@
 //! dropped at `at`.
 
 use crate::faults::Fault;
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 /// Which hosts a partition is about.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +18,7 @@ pub struct Hosts {
 }
 
 /// The pairs of a partition, and in words what it is. `None`: the fault is none.
-pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut Dice) -> Option<(Vec<(usize, usize)>, String)> {
+pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut SeededRng) -> Option<(Vec<(usize, usize)>, String)> {
     let Hosts { nodes, agents, leader } = hosts;
     let order = dice.shuffled(nodes);
     let others: Vec<usize> = order.iter().copied().filter(|place| *place != leader).collect();

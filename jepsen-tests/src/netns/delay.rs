@@ -13,20 +13,20 @@ use tappers::{Interface, Tun};
 
 use super::net::{BRIDGE, HUB, Host};
 use super::process::done;
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 const DEVICE: &str = "slow";
 /// Of the routes for what comes from hosts.
 const TABLE: u32 = 77;
-const SHORTEST: Duration = Duration::from_millis(2);
-const LONGEST: Duration = Duration::from_millis(50);
-/// One of so many comes twice.
-const DOUBLED: usize = 20;
-const LOOK: Duration = Duration::from_millis(1);
+const MIN_DELAY: Duration = Duration::from_millis(2);
+const MAX_DELAY: Duration = Duration::from_millis(50);
+/// One packet in this many is duplicated.
+const DUPLICATE_ONE_IN: usize = 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What was done to packets.
+/// Counts of what was done to packets.
 #[derive(Debug, Default)]
-pub struct Delayed {
+pub struct DelayStats {
     /// Passed on.
     pub packets: u64,
     /// Of those, after one that had come later.
@@ -34,7 +34,7 @@ pub struct Delayed {
 }
 
 /// Holds up what these hosts send to each other, for so long. Blocks; what is under way at the end is lost.
-pub fn delay(hosts: &[Host], lasts: Duration, dice: &mut Dice) -> Result<Delayed> {
+pub fn delay(hosts: &[Host], lasts: Duration, dice: &mut SeededRng) -> Result<DelayStats> {
     let mut device = Tun::new_named(Interface::new(DEVICE)?).context("cannot create a TUN device")?;
     device.set_nonblocking(true)?;
     for link in ["all", BRIDGE, DEVICE] {
@@ -58,20 +58,20 @@ pub fn delay(hosts: &[Host], lasts: Duration, dice: &mut Dice) -> Result<Delayed
     delayed
 }
 
-fn hold_up(device: &Tun, end: Instant, dice: &mut Dice) -> Result<Delayed> {
+fn hold_up(device: &Tun, end: Instant, dice: &mut SeededRng) -> Result<DelayStats> {
     // By when they are due, then by when they came.
     let mut held: BTreeMap<(Instant, u64), Vec<u8>> = BTreeMap::new();
-    let (mut delayed, mut came, mut newest) = (Delayed::default(), 0, 0);
+    let (mut delayed, mut came, mut newest) = (DelayStats::default(), 0, 0);
     let mut packet = vec![0; usize::from(u16::MAX)];
     while Instant::now() < end {
         match device.recv(&mut packet) {
             Ok(length) => {
-                for _ in 0..=usize::from(dice.below(DOUBLED) == 0) {
+                for _ in 0..=usize::from(dice.below(DUPLICATE_ONE_IN) == 0) {
                     came += 1;
-                    held.insert((Instant::now() + dice.between(SHORTEST, LONGEST), came), packet[..length].to_vec());
+                    held.insert((Instant::now() + dice.between(MIN_DELAY, MAX_DELAY), came), packet[..length].to_vec());
                 }
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(LOOK),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => std::thread::sleep(POLL_INTERVAL),
             Err(error) => return Err(error).context("cannot read the TUN device"),
         }
         while let Some(due) = held.first_entry().filter(|first| first.key().0 <= Instant::now()) {

@@ -11,12 +11,12 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::process::{done, output};
 use crate::faults::Disk;
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 /// Space for a node's data. What is not used takes no space on the machine.
 const SIZE: &str = "256m";
-/// How long processes that were killed may still use a disk.
-const LAST_USE: Duration = Duration::from_secs(10);
+/// How long killed processes may still use a disk.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// `EXT4_IOC_SHUTDOWN` without flushing the journal: what the power going away does.
 const POWER_LOSS: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
@@ -98,7 +98,7 @@ impl NodeDisk {
 
     /// The power is back. Nobody may use the disk in between: what is being killed has a moment for it.
     pub fn restore_power(&self) -> Result<()> {
-        let end = Instant::now() + LAST_USE;
+        let end = Instant::now() + RELEASE_TIMEOUT;
         while let Err(error) = done(Command::new("umount").arg(&self.folder)) {
             if Instant::now() > end {
                 return Err(error);
@@ -131,7 +131,7 @@ impl NodeDisk {
     }
 
     /// Changes one bit in a file of the database: its log, a table or its manifest. Says where. Nobody may use it.
-    pub fn flip_bit(&self, dice: &mut Dice) -> Result<String> {
+    pub fn flip_bit(&self, dice: &mut SeededRng) -> Result<String> {
         let kinds = ["(", "-name", "*.log", "-o", "-name", "*.sst", "-o", "-name", "MANIFEST-*", ")", "-size", "+0"];
         let found = output(Command::new("find").arg(self.data()).args(kinds))?;
         let mut files: Vec<&Path> = found.lines().map(Path::new).collect();

@@ -12,8 +12,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::site::FAKETIME;
 use crate::faults::Fault;
 
-/// Set for the process inside.
-const INSIDE: &str = "REKINDLE_JEPSEN_INSIDE";
+/// Set for the process inside the namespaces.
+const INSIDE_ENV_VAR: &str = "REKINDLE_JEPSEN_INSIDE";
 const TOOLS: [&str; 6] = ["unshare", "nsenter", "ip", "nft", "mount", "sh"];
 
 /// Why a run is not possible here; `None` if it is.
@@ -61,7 +61,7 @@ pub fn is_there(tool: &str) -> bool {
 
 /// Whether this process is the one inside.
 pub fn is_inside() -> bool {
-    std::env::var_os(INSIDE).is_some()
+    std::env::var_os(INSIDE_ENV_VAR).is_some()
 }
 
 /// Starts this program again with the same arguments in namespaces of its own, and returns what it exits with.
@@ -75,7 +75,7 @@ pub async fn go_inside(arguments: impl Iterator<Item = OsString>) -> Result<Exit
         .args(["sh", "-c", "\"$@\"; exit $?", "sh"])
         .arg(own)
         .args(arguments)
-        .env(INSIDE, "1")
+        .env(INSIDE_ENV_VAR, "1")
         .stdin(Stdio::piped())
         .spawn()
         .context("cannot start unshare")?;

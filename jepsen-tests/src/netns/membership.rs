@@ -3,33 +3,32 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use rekindle_node::Ending;
+use rekindle_node::ExitKind;
 use rekindle_proto::v1::GetStatusRequest;
 use tokio::time::sleep;
 
-use super::site::{Member, Site};
-use crate::run::Struck;
-use crate::schedule::Dice;
+use super::site::{Cluster, Member};
+use crate::run::FaultOutcome;
+use crate::schedule::SeededRng;
 
-const LOOK: Duration = Duration::from_millis(100);
-/// For each step.
-const PATIENCE: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node is removed while it runs, and has to end by itself. Then a new one joins at its address.
-pub(super) async fn renew(site: &Site, node: &Member) -> Result<Struck> {
+pub(super) async fn renew(site: &Cluster, node: &Member) -> Result<FaultOutcome> {
     let (client, old) = (site.contact.client()?, number(site, node).await?);
     until("the node is removed", async || Ok(client.remove_node(old).await?)).await?;
     until("the removed node exits", async || (!node.process().is_running()?).then_some(()).context("still running"))
         .await?;
     let status = node.process().take_ends().pop().and_then(|end| end.status.code());
-    ensure!(status == Some(Ending::Removed.exit_status().into()), "the removed node {old} exited with {status:?}");
+    ensure!(status == Some(ExitKind::Removed.exit_status().into()), "the removed node {old} exited with {status:?}");
     let new = join(site, node).await?;
     Ok((node.host.name.clone(), Some(format!("node {old} exited, node {new} replaced it as a voter"))))
 }
 
 /// A node is started on files with a wrong bit. It may refuse them, or go on if that bit means nothing: digests tell if it does.
 /// Such a disk is not trusted again, so the node is replaced.
-pub(super) async fn flip(site: &Site, node: &Member, lasts: Duration, dice: &mut Dice) -> Result<Struck> {
+pub(super) async fn flip(site: &Cluster, node: &Member, lasts: Duration, dice: &mut SeededRng) -> Result<FaultOutcome> {
     let (client, old) = (site.contact.client()?, number(site, node).await?);
     node.process().kill()?;
     let flipped = node.disk.flip_bit(dice)?;
@@ -43,14 +42,14 @@ pub(super) async fn flip(site: &Site, node: &Member, lasts: Duration, dice: &mut
 }
 
 /// Another node leads.
-pub(super) async fn transfer(site: &Site) -> Result<Struck> {
+pub(super) async fn transfer(site: &Cluster) -> Result<FaultOutcome> {
     let client = site.contact.client()?;
     let to = until("another node leads", async || Ok(client.transfer_leader(None).await?)).await?;
     Ok(("the leader".to_owned(), Some(format!("node {to} leads"))))
 }
 
 /// Starts a node on an empty folder, and gives it its vote. Its number.
-async fn join(site: &Site, node: &Member) -> Result<u64> {
+async fn join(site: &Cluster, node: &Member) -> Result<u64> {
     std::fs::remove_dir_all(node.disk.data())?;
     node.joins(&site.contact.endpoints);
     node.start()?;
@@ -59,7 +58,7 @@ async fn join(site: &Site, node: &Member) -> Result<u64> {
     Ok(new)
 }
 
-async fn number(site: &Site, node: &Member) -> Result<u64> {
+async fn number(site: &Cluster, node: &Member) -> Result<u64> {
     let client = site.contact.client()?;
     until("the cluster has a node at that endpoint", async || {
         let nodes = client.get_status(GetStatusRequest::default()).await?.nodes;
@@ -70,10 +69,10 @@ async fn number(site: &Site, node: &Member) -> Result<u64> {
 
 /// Repeats a step until it succeeds: each of them may be repeated.
 async fn until<T>(what: &str, step: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + STEP_TIMEOUT;
     loop {
         match step().await {
-            Err(_) if Instant::now() < end => sleep(LOOK).await,
+            Err(_) if Instant::now() < end => sleep(POLL_INTERVAL).await,
             outcome => return outcome.with_context(|| format!("timed out waiting until {what}")),
         }
     }

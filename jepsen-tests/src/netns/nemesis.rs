@@ -11,29 +11,29 @@ use rekindle_proto::v1::GetStatusRequest;
 use tokio::time::sleep;
 
 use super::cuts::{self, Hosts};
-use super::delay::{Delayed, delay};
+use super::delay::{DelayStats, delay};
 use super::disk::NodeDisk;
 use super::membership;
-use super::net::{self, LOSS};
+use super::net::{self, LOSS_PERCENT};
 use super::process::{self, find, thread_states};
-use super::site::{Member, Site};
+use super::site::{Cluster, Member};
 use super::upgrade::{self, Upgrade};
 use crate::checkers::stalls::End;
 use crate::faults::Fault;
-use crate::run::{Contact, Struck, Testbed};
-use crate::schedule::{Dice, Planned};
-use crate::verdict::Bite;
+use crate::run::{ClusterAccess, FaultOutcome, Testbed};
+use crate::schedule::{PlannedFault, SeededRng};
+use crate::verdict::FaultRecord;
 
-/// How often an effect is looked for while a fault lasts.
-const LOOK: Duration = Duration::from_millis(100);
-/// For how long a worker to kill is looked for.
-const SEARCH: Duration = Duration::from_secs(3);
-const YEARS: u64 = 10;
+/// How often to check for an effect while a fault lasts.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long to search for a worker to kill.
+const WORKER_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+const CLOCK_JUMP_YEARS: u64 = 10;
 
 /// Breaks things.
 #[derive(Debug)]
 pub struct Nemesis {
-    site: Site,
+    site: Cluster,
     upgrade: Option<Upgrade>,
     findings: Mutex<Vec<String>>,
 }
@@ -49,7 +49,7 @@ impl Drop for Frozen<'_> {
 }
 
 impl Testbed for Nemesis {
-    fn contact(&self) -> &Contact {
+    fn contact(&self) -> &ClusterAccess {
         &self.site.contact
     }
 
@@ -60,20 +60,20 @@ impl Testbed for Nemesis {
         Ok(process.run)
     }
 
-    async fn prelude(&self, begin: Instant) -> Result<Vec<Bite>> {
+    async fn prelude(&self, begin: Instant) -> Result<Vec<FaultRecord>> {
         let Some(upgrade) = &self.upgrade else { return Ok(Vec::new()) };
         let bites = upgrade::roll(&self.site, upgrade, begin).await?;
         self.site.start()?;
         Ok(bites)
     }
 
-    async fn strike(&self, planned: &Planned) -> Result<Struck> {
+    async fn strike(&self, planned: &PlannedFault) -> Result<FaultOutcome> {
         // Whoever has ended by itself before is not excused by this fault.
         for member in self.site.members() {
             member.process().hold_ends()?;
         }
         let leader = self.site.contact.leader().await?;
-        let struck = self.carry_out(planned, leader, &mut Dice::new(planned.draw)).await?;
+        let struck = self.carry_out(planned, leader, &mut SeededRng::new(planned.draw)).await?;
         self.site.heal()?;
         self.site.start()?;
         Ok(struck)
@@ -102,11 +102,16 @@ impl Testbed for Nemesis {
 
 impl Nemesis {
     /// One that breaks this site, after it has upgraded it.
-    pub fn new(site: Site, upgrade: Option<Upgrade>) -> Self {
+    pub fn new(site: Cluster, upgrade: Option<Upgrade>) -> Self {
         Nemesis { site, upgrade, findings: Mutex::default() }
     }
 
-    async fn carry_out(&self, planned: &Planned, leader: Option<(usize, u64)>, dice: &mut Dice) -> Result<Struck> {
+    async fn carry_out(
+        &self,
+        planned: &PlannedFault,
+        leader: Option<(usize, u64)>,
+        dice: &mut SeededRng,
+    ) -> Result<FaultOutcome> {
         let nodes = self.site.nodes.len();
         let place = dice.below(nodes);
         let leading = leader.map_or(place, |(place, _)| place);
@@ -147,7 +152,7 @@ impl Nemesis {
             Fault::Wipe => self.wipe(place, planned.lasts, dice).await,
             Fault::Delay => {
                 let delayed = tokio::task::block_in_place(|| delay(&self.site.hosts(), planned.lasts, dice));
-                let Delayed { packets, overtaken } = delayed?;
+                let DelayStats { packets, overtaken } = delayed?;
                 Ok((
                     "all hosts".to_owned(),
                     (overtaken > 0).then(|| format!("{packets} packets delayed, {overtaken} reordered")),
@@ -160,7 +165,7 @@ impl Nemesis {
         }
     }
 
-    async fn partition(&self, planned: &Planned, pairs: &[(usize, usize)], words: String) -> Result<Struck> {
+    async fn partition(&self, planned: &PlannedFault, pairs: &[(usize, usize)], words: String) -> Result<FaultOutcome> {
         let members: Vec<&Arc<Member>> = self.site.members().collect();
         let before = net::dropped(&self.site.hosts())?;
         net::cut(&self.site.hosts(), pairs)?;
@@ -177,19 +182,19 @@ impl Nemesis {
         Ok((words, (dropped > 0 && !open).then(|| format!("{dropped} packets dropped, {stays}"))))
     }
 
-    async fn lose(&self, planned: &Planned) -> Result<Struck> {
+    async fn lose(&self, planned: &PlannedFault) -> Result<FaultOutcome> {
         let before = net::dropped(&self.site.hosts())?;
         net::lose(&self.site.hosts()[..self.site.nodes.len()])?;
         sleep(planned.lasts).await;
         let dropped = net::dropped(&self.site.hosts())? - before;
-        Ok((format!("{LOSS} % between nodes"), (dropped > 0).then(|| format!("{dropped} packets dropped"))))
+        Ok((format!("{LOSS_PERCENT} % between nodes"), (dropped > 0).then(|| format!("{dropped} packets dropped"))))
     }
 
-    async fn kill_leader(&self, leader: Option<(usize, u64)>) -> Result<Struck> {
+    async fn kill_leader(&self, leader: Option<(usize, u64)>) -> Result<FaultOutcome> {
         let mut found = leader;
-        let deadline = Instant::now() + SEARCH;
+        let deadline = Instant::now() + WORKER_SEARCH_TIMEOUT;
         while found.is_none() && Instant::now() < deadline {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             found = self.site.contact.leader().await?;
         }
         let Some((place, term)) = found else { return Ok(("no leader".to_owned(), None)) };
@@ -200,7 +205,7 @@ impl Nemesis {
 
     /// A node without its disk knows nothing of what it acknowledged. So many others stand still that only with it
     /// there would be a majority: nothing must be answered then. Later it has its disk again.
-    async fn wipe(&self, place: usize, lasts: Duration, dice: &mut Dice) -> Result<Struck> {
+    async fn wipe(&self, place: usize, lasts: Duration, dice: &mut SeededRng) -> Result<FaultOutcome> {
         let nodes = self.site.nodes.len();
         let node = &self.site.nodes[place];
         let others: Vec<_> = dice.shuffled(nodes).into_iter().filter(|other| *other != place).collect();
@@ -234,7 +239,7 @@ impl Nemesis {
     }
 
     /// Kills these, and starts them again: the first one first.
-    fn kill_nodes(&self, first: usize, all: &[usize]) -> Result<Struck> {
+    fn kill_nodes(&self, first: usize, all: &[usize]) -> Result<FaultOutcome> {
         let mut order = vec![first];
         order.extend(all.iter().copied().filter(|place| *place != first));
         let mut killed = 0;
@@ -249,7 +254,7 @@ impl Nemesis {
     }
 }
 
-async fn pause(node: &Member, lasts: Duration) -> Result<Struck> {
+async fn pause(node: &Member, lasts: Duration) -> Result<FaultOutcome> {
     let pid = node.process().pid().context("the node is not running")?;
     node.process().signal(Signal::SIGSTOP)?;
     sleep(lasts).await;
@@ -259,8 +264,8 @@ async fn pause(node: &Member, lasts: Duration) -> Result<Struck> {
     Ok((node.host.name.clone(), stood.then(|| format!("all {} threads were stopped", states.len()))))
 }
 
-async fn kill_worker(dice: &mut Dice) -> Result<Struck> {
-    let deadline = Instant::now() + SEARCH;
+async fn kill_worker(dice: &mut SeededRng) -> Result<FaultOutcome> {
+    let deadline = Instant::now() + WORKER_SEARCH_TIMEOUT;
     loop {
         let workers = find(&["worker", "--rounds"]);
         if !workers.is_empty() {
@@ -273,17 +278,17 @@ async fn kill_worker(dice: &mut Dice) -> Result<Struck> {
         if Instant::now() > deadline {
             return Ok(("no worker is running".to_owned(), None));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn fill(node: &Member, lasts: Duration) -> Result<Struck> {
+async fn fill(node: &Member, lasts: Duration) -> Result<FaultOutcome> {
     let bytes = node.disk.fill()?;
     let mut refused = false;
     let deadline = Instant::now() + lasts;
     while Instant::now() < deadline {
         refused |= !node.disk.takes_writes();
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     let ran = node.process().is_running()?;
     node.disk.unfill()?;
@@ -293,7 +298,7 @@ async fn fill(node: &Member, lasts: Duration) -> Result<Struck> {
     Ok((node.host.name.clone(), refused.then(|| format!("full after {bytes} bytes, {words}"))))
 }
 
-async fn freeze(node: &Member, lasts: Duration) -> Result<Struck> {
+async fn freeze(node: &Member, lasts: Duration) -> Result<FaultOutcome> {
     let pid = node.process().pid().context("the node is not running")?;
     node.disk.freeze()?;
     let frozen = Frozen(&node.disk);
@@ -301,17 +306,17 @@ async fn freeze(node: &Member, lasts: Duration) -> Result<Struck> {
     let deadline = Instant::now() + lasts;
     while Instant::now() < deadline {
         waited |= thread_states(pid).contains(&'D');
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     drop(frozen);
-    sleep(LOOK).await;
+    sleep(POLL_INTERVAL).await;
     let ran = node.process().is_running()?;
     node.process().take_ends();
     let words = if ran { "the node kept running" } else { "the node exited" };
     Ok((node.host.name.clone(), waited.then(|| format!("a write blocked, {words}"))))
 }
 
-fn cut_power(member: &Member) -> Result<Struck> {
+fn cut_power(member: &Member) -> Result<FaultOutcome> {
     member.disk.cut_power()?;
     let gone = !member.disk.takes_writes();
     // It may have noticed and ended by itself.
@@ -322,12 +327,12 @@ fn cut_power(member: &Member) -> Result<Struck> {
     Ok((member.host.name.clone(), gone.then(|| "unsynced data was lost; restarted from the synced data".to_owned())))
 }
 
-async fn jump(node: &Member, lasts: Duration, dice: &mut Dice) -> Result<Struck> {
+async fn jump(node: &Member, lasts: Duration, dice: &mut SeededRng) -> Result<FaultOutcome> {
     let Some(clock) = &node.clock else {
         bail!("the node was started without libfaketime, so its clock cannot be changed")
     };
     let sign = if dice.below(2) == 0 { '+' } else { '-' };
-    std::fs::write(clock, format!("{sign}{}", YEARS * 365 * 24 * 3600))?;
+    std::fs::write(clock, format!("{sign}{}", CLOCK_JUMP_YEARS * 365 * 24 * 3600))?;
     sleep(lasts).await;
     let pid = node.process().pid().context("the node is not running")?;
     let loaded = std::fs::read_to_string(format!("/proc/{pid}/maps"))?.contains("libfaketime");

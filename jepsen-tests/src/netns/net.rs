@@ -13,8 +13,8 @@ pub(super) const BRIDGE: &str = "hub";
 /// Of the harness on that bridge.
 pub(super) const HUB: &str = "10.77.0.254";
 
-/// Packets of a hundred that [`lose`] drops.
-pub const LOSS: u32 = 30;
+/// The share of packets that [`lose`] drops.
+pub const LOSS_PERCENT: u32 = 30;
 
 /// A host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl Host {
                 chain in {{
                     type filter hook input priority 0; policy accept;
                     ip saddr @cut counter name dropped drop
-                    ip saddr @lossy numgen random mod 100 < {LOSS} counter name dropped drop
+                    ip saddr @lossy numgen random mod 100 < {LOSS_PERCENT} counter name dropped drop
                 }}
             }}\n"
         ))?;

@@ -22,9 +22,9 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// An end that nobody brought about.
+/// An exit that the harness did not cause.
 #[derive(Debug)]
-pub struct Ended {
+pub struct UnexpectedExit {
     /// When it was noticed.
     pub at: Instant,
     /// When it was started again, if it was.
@@ -46,7 +46,7 @@ pub struct Process {
     child: Option<Child>,
     /// Whether it was asked to end.
     dismissed: bool,
-    ends: Vec<Ended>,
+    ends: Vec<UnexpectedExit>,
     /// How many of them came before the fault that is under way.
     held: usize,
 }
@@ -86,7 +86,7 @@ impl Process {
         if let Some(status) = child.try_wait()? {
             let text = format!("{} exited unexpectedly: {}", self.name, words(status));
             if !self.dismissed || !status.success() {
-                self.ends.push(Ended { at: Instant::now(), back: None, status, text });
+                self.ends.push(UnexpectedExit { at: Instant::now(), back: None, status, text });
             }
             self.child = None;
         }
@@ -125,12 +125,12 @@ impl Process {
     }
 
     /// Takes out how it has ended by itself since then.
-    pub fn take_ends(&mut self) -> Vec<Ended> {
+    pub fn take_ends(&mut self) -> Vec<UnexpectedExit> {
         self.ends.split_off(self.held)
     }
 
     /// Takes out the ends that no fault has taken for its own.
-    pub fn take_all_ends(&mut self) -> Vec<Ended> {
+    pub fn take_all_ends(&mut self) -> Vec<UnexpectedExit> {
         self.held = 0;
         self.take_ends()
     }

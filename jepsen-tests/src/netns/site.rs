@@ -13,7 +13,7 @@ use super::net::{self, Host};
 use super::process::Process;
 use super::upgrade::Build;
 use crate::faults::{Disk, Fault};
-use crate::run::{Contact, Options};
+use crate::run::{ClusterAccess, Options};
 
 const NODE_PORT: u16 = 7100;
 const AGENT_PORT: u16 = 7200;
@@ -41,13 +41,13 @@ pub struct Member {
 
 /// The cluster.
 #[derive(Debug)]
-pub struct Site {
+pub struct Cluster {
     /// Node `i + 1` is at place `i`, until another one takes it.
     pub nodes: Vec<Arc<Member>>,
     /// Agents.
     pub agents: Vec<Arc<Member>>,
     /// How it is reached.
-    pub contact: Contact,
+    pub contact: ClusterAccess,
 }
 
 impl Member {
@@ -128,7 +128,7 @@ fn secret(rekindle: &Path, folder: &Path) -> Result<(String, ClusterSecret)> {
     Ok((file.to_string_lossy().into_owned(), ClusterSecret::read(&file)?))
 }
 
-impl Site {
+impl Cluster {
     /// Makes hosts and disks; nothing runs yet.
     pub fn new(options: &Options, layout: &Layout, mounts: &Path) -> Result<Self> {
         net::bridge()?;
@@ -203,8 +203,8 @@ impl Site {
             agents.push(Arc::new(member(name, 100 + number, AGENT_PORT, disk, arguments)?));
         }
         let contact =
-            Contact { endpoints, agents: agents.iter().map(|agent| agent.host.name.clone()).collect(), secret };
-        Ok(Site { nodes, agents, contact })
+            ClusterAccess { endpoints, agents: agents.iter().map(|agent| agent.host.name.clone()).collect(), secret };
+        Ok(Cluster { nodes, agents, contact })
     }
 
     /// Starts what does not run.

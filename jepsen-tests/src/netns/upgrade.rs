@@ -10,14 +10,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use super::site::{AGENT_METRICS_PORT, Member, Site};
+use super::site::{AGENT_METRICS_PORT, Cluster, Member};
 use crate::history::nanos;
 use crate::run::note_bite;
-use crate::verdict::Bite;
+use crate::verdict::FaultRecord;
 
-const LOOK: Duration = Duration::from_millis(100);
-/// For a process to end, with all that it lets go before, or to be back.
-const PATIENCE: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Time allowed for a process to shut down gracefully, or to come back.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A build of the program under test.
 #[derive(Clone, Debug)]
@@ -40,16 +40,16 @@ pub struct Upgrade {
 }
 
 /// Upgrades a cluster that runs.
-pub async fn roll(site: &Site, Upgrade { from, to }: &Upgrade, begin: Instant) -> Result<Vec<Bite>> {
+pub async fn roll(site: &Cluster, Upgrade { from, to }: &Upgrade, begin: Instant) -> Result<Vec<FaultRecord>> {
     let mut bites = Vec::new();
-    let mut note = |bite: Bite| {
+    let mut note = |bite: FaultRecord| {
         note_bite(&bite);
         bites.push(bite);
     };
     for build in [to, from, to] {
         let bite = |target: &Member, from| {
             let (target, effect) = (target.host.name.clone(), Some(format!("runs the {} build", build.name)));
-            Bite { fault: "upgrade".to_owned(), target, from, to: nanos(begin), effect }
+            FaultRecord { fault: "upgrade".to_owned(), target, from, to: nanos(begin), effect }
         };
         for node in &site.nodes {
             let from = nanos(begin);
@@ -65,19 +65,19 @@ pub async fn roll(site: &Site, Upgrade { from, to }: &Upgrade, begin: Instant) -
     let before = nanos(begin);
     let level = raise(site).await?;
     let effect = Some(format!("feature level {level} is in force on all nodes"));
-    note(Bite { fault: "raise".to_owned(), target: "all".to_owned(), from: before, to: nanos(begin), effect });
+    note(FaultRecord { fault: "raise".to_owned(), target: "all".to_owned(), from: before, to: nanos(begin), effect });
     note(go_back(site, &site.nodes[0], from, to, begin).await?);
     Ok(bites)
 }
 
 async fn within<T>(what: &str, mut look: impl AsyncFnMut() -> Result<Option<T>>) -> Result<T> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + RESTART_TIMEOUT;
     loop {
         if let Some(seen) = look().await? {
             return Ok(seen);
         }
-        ensure!(Instant::now() < deadline, "{what} after {} s", PATIENCE.as_secs());
-        sleep(LOOK).await;
+        ensure!(Instant::now() < deadline, "{what} after {} s", RESTART_TIMEOUT.as_secs());
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -88,7 +88,7 @@ async fn ended(member: &Member) -> Result<()> {
 }
 
 /// Ends a node, and starts it with another build.
-async fn replace_node(site: &Site, node: &Member, build: &Build) -> Result<()> {
+async fn replace_node(site: &Cluster, node: &Member, build: &Build) -> Result<()> {
     ended(node).await?;
     node.run_with(build);
     node.start()?;
@@ -96,7 +96,7 @@ async fn replace_node(site: &Site, node: &Member, build: &Build) -> Result<()> {
 }
 
 /// The same of an agent, once all its roles have left.
-async fn replace_agent(site: &Site, agent: &Member, build: &Build) -> Result<()> {
+async fn replace_agent(site: &Cluster, agent: &Member, build: &Build) -> Result<()> {
     let (client, name) = (site.contact.client()?, &agent.host.name);
     let is_to = async |duty: Duty| {
         let request = CordonAgentRequest { agent: name.clone(), duty: duty.into(), ..Default::default() };
@@ -133,8 +133,8 @@ async fn is_ready(agent: &Member) -> Result<bool> {
 }
 
 /// Waits until a node has what the leader had.
-async fn follows(site: &Site, node: &Member) -> Result<()> {
-    let (cluster, own) = (site.contact.client()?, site.contact.client()?.towards([node.endpoint()])?);
+async fn follows(site: &Cluster, node: &Member) -> Result<()> {
+    let (cluster, own) = (site.contact.client()?, site.contact.client()?.for_endpoints([node.endpoint()])?);
     let name = &node.host.name;
     let end = within("no leader", async || {
         Ok(cluster.get_status(GetStatusRequest::default()).await.ok().map(|status| status.last_log_index))
@@ -150,7 +150,7 @@ async fn follows(site: &Site, node: &Member) -> Result<()> {
 }
 
 /// Raises the level, and waits until it is in force everywhere.
-async fn raise(site: &Site) -> Result<u32> {
+async fn raise(site: &Cluster) -> Result<u32> {
     let client = site.contact.client()?;
     let mut refused = None;
     let raised = within("the feature level is not raised", async || match client.raise_level().await {
@@ -172,7 +172,7 @@ async fn raise(site: &Site) -> Result<u32> {
 }
 
 /// The build before ends when it meets the level. Then the new one takes its place again.
-async fn go_back(site: &Site, node: &Member, from: &Build, to: &Build, begin: Instant) -> Result<Bite> {
+async fn go_back(site: &Cluster, node: &Member, from: &Build, to: &Build, begin: Instant) -> Result<FaultRecord> {
     let (before, target) = (nanos(begin), node.host.name.clone());
     ended(node).await?;
     node.run_with(from);
@@ -186,5 +186,5 @@ async fn go_back(site: &Site, node: &Member, from: &Build, to: &Build, begin: In
     node.start()?;
     follows(site, node).await?;
     let effect = Some(format!("with the {} build, {}", from.name, ends.join(", ")));
-    Ok(Bite { fault: "go back".to_owned(), target, from: before, to: nanos(begin), effect })
+    Ok(FaultRecord { fault: "go back".to_owned(), target, from: before, to: nanos(begin), effect })
 }

@@ -7,29 +7,29 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::{Options, note};
-use crate::checkers::liveness::{self, Aftermath, Span};
+use crate::checkers::liveness::{self, RecoveryObservations, Span};
 use crate::checkers::names::{Answer, Call, Names};
-use crate::checkers::sessions::{self, Seen};
+use crate::checkers::sessions::{self, ObservedSession};
 use crate::checkers::settling::Log;
 use crate::checkers::stalls::{self, End, Stalls};
-use crate::checkers::{Judgement, linearizable, order, overlap, replicas, upgrades};
+use crate::checkers::{CheckResult, linearizable, order, overlap, replicas, upgrades};
 use crate::faults::Fault;
 use crate::history::{Outcome, edn};
-use crate::load::commands::{Asked, logged};
-use crate::verdict::{Bite, Verdict, guarded};
+use crate::load::commands::{NameOperation, logged};
+use crate::verdict::{FaultRecord, Verdict, guarded};
 use crate::{outside, timeline};
 
-/// A connected majority elects and goes on well within this, on a busy machine too.
-const STALL: Duration = Duration::from_secs(8);
+/// A connected majority elects a leader and resumes well within this, even on a busy machine.
+const MAX_UNAVAILABILITY: Duration = Duration::from_secs(8);
 
 /// Everything that a run has seen.
 pub(super) struct Evidence {
-    pub(super) operations: Vec<Asked>,
+    pub(super) operations: Vec<NameOperation>,
     /// Or why it could not be read to its end.
     pub(super) log: Result<Log, String>,
     pub(super) observations: Vec<replicas::Observation>,
-    pub(super) aftermath: Aftermath,
-    pub(super) bites: Vec<Bite>,
+    pub(super) aftermath: RecoveryObservations,
+    pub(super) bites: Vec<FaultRecord>,
     /// What processes did during faults and must not.
     pub(super) findings: Vec<String>,
     /// Ends of processes that no fault brought about.
@@ -40,20 +40,20 @@ pub(super) struct Evidence {
     pub(super) agreed: Option<u64>,
 }
 
-pub(super) fn is_change(operation: &Asked) -> bool {
+pub(super) fn is_change(operation: &NameOperation) -> bool {
     let acknowledged = matches!(operation.outcome, Outcome::Known(Answer::Started | Answer::Cancelled));
     acknowledged && !matches!(operation.call, Call::Get { .. })
 }
 
 /// What the checkers `sessions`, `overlap` and `workers` say. One session is read at a time: those of an hour fit into no memory.
-fn judge_workers(options: &Options, aftermath: &Aftermath) -> Result<[Result<Judgement, String>; 3]> {
+fn judge_workers(options: &Options, aftermath: &RecoveryObservations) -> Result<[Result<CheckResult, String>; 3]> {
     let folder = options.outside();
     let read = |name: &str| {
         outside::read(&folder, name).with_context(|| format!("the workers' event log of session `{name}` is missing"))
     };
     let (calm, broken) = sessions::standing(&read("calm")?);
     ensure!(broken.is_empty() && calm.len() == 3, "the fault-free reference session is inconsistent: {broken:?}");
-    let mut all = [(); 3].map(|()| Ok(Judgement::Holds { examined: 0 }));
+    let mut all = [(); 3].map(|()| Ok(CheckResult::Holds { examined: 0 }));
     for (name, phase) in &aftermath.sessions {
         let completed = phase == "completed";
         // One that never came to run has written nothing.
@@ -62,7 +62,7 @@ fn judge_workers(options: &Options, aftermath: &Aftermath) -> Result<[Result<Jud
         }
         let lines = read(name)?;
         let (overlap, workers) = (guarded(|| overlap::check(&lines)), guarded(|| upgrades::workers(&lines)));
-        let seen = [(Seen { session: name.clone(), completed, lines }, calm.clone())];
+        let seen = [(ObservedSession { session: name.clone(), completed, lines }, calm.clone())];
         for (so_far, this) in all.iter_mut().zip([guarded(|| sessions::check(&seen)), overlap, workers]) {
             *so_far = so_far.clone().and_then(|so_far| Ok(so_far.and(this?)));
         }
@@ -74,8 +74,8 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
     let operations = &evidence.operations;
     let name = |call: &Call| call.name().to_owned();
     let replicas = || match (replicas::check(&evidence.observations), evidence.agreed) {
-        (Judgement::Holds { .. }, None) => {
-            Judgement::Violated(vec!["the idle nodes did not converge on one log index".to_owned()])
+        (CheckResult::Holds { .. }, None) => {
+            CheckResult::Violated(vec!["the idle nodes did not converge on one log index".to_owned()])
         }
         (judgement, _) => judgement,
     };
@@ -97,14 +97,14 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
     let stalls = evidence.stalls.with_ends(&evidence.ends);
     let spans: Vec<Span> = evidence.bites.iter().filter_map(connected).collect();
     if !spans.is_empty() {
-        let limit = u64::try_from(STALL.as_nanos()).unwrap_or(u64::MAX);
+        let limit = u64::try_from(MAX_UNAVAILABILITY.as_nanos()).unwrap_or(u64::MAX);
         checked
             .push(("progress", guarded(AssertUnwindSafe(|| liveness::progress(&successes, &spans, limit, &stalls)))));
     }
     checked.push(("order", guarded(AssertUnwindSafe(|| order::check(&Names, &logged(&settled), name)))));
     checked.push(("processes", guarded(AssertUnwindSafe(|| stalls::ends(&evidence.ends, &evidence.stalls)))));
     if !evidence.findings.is_empty() {
-        checked.push(("processes", Ok(Judgement::Violated(evidence.findings.clone()))));
+        checked.push(("processes", Ok(CheckResult::Violated(evidence.findings.clone()))));
     }
     let verdict = Verdict::new(checked, &evidence.bites);
     let write = |file: &str, text: &str| {
@@ -114,14 +114,14 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
     write("history.edn", &edn::history(operations))?;
     write("verdict.json", &serde_json::to_string_pretty(&(&verdict, &evidence.bites))?)?;
     write("timeline.html", &timeline::page(operations, &evidence.bites, &verdict))?;
-    let unknown = |all: &[Asked]| all.iter().filter(|asked| asked.outcome == Outcome::Unknown).count();
+    let unknown = |all: &[NameOperation]| all.iter().filter(|asked| asked.outcome == Outcome::Unknown).count();
     note(&format!("{} unknown outcomes, {} of them not resolved by the log", unknown(operations), unknown(&settled)));
     summary(options, evidence);
     Ok(verdict)
 }
 
 /// When changes were acknowledged, in order.
-fn acknowledged_changes(operations: &[Asked]) -> Vec<u64> {
+fn acknowledged_changes(operations: &[NameOperation]) -> Vec<u64> {
     let changes = operations.iter().filter(|operation| is_change(operation));
     let mut at: Vec<u64> = changes.map(|operation| operation.returned).collect();
     at.sort_unstable();
@@ -129,7 +129,7 @@ fn acknowledged_changes(operations: &[Asked]) -> Vec<u64> {
 }
 
 /// A fault during which there must be progress.
-fn connected(bite: &Bite) -> Option<Span> {
+fn connected(bite: &FaultRecord) -> Option<Span> {
     let fault = Fault::ALL.into_iter().find(|fault| fault.name() == bite.fault)?;
     let span = Span { fault: bite.fault.clone(), from: bite.from, to: bite.to };
     (fault.leaves_majority() && bite.effect.is_some()).then_some(span)

@@ -13,7 +13,7 @@ use super::Testbed;
 use crate::checkers::replicas::Observation;
 use crate::history::nanos;
 
-const EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A digest takes the node some work: not every time.
 const DIGEST_EVERY: u32 = 4;
 
@@ -46,7 +46,7 @@ impl Watch {
     }
 
     async fn follow(self, bed: Arc<impl Testbed>, place: usize) -> Result<()> {
-        let client = bed.contact().client()?.towards([&bed.contact().endpoints[place]])?;
+        let client = bed.contact().client()?.for_endpoints([&bed.contact().endpoints[place]])?;
         for round in 0_u32.. {
             if self.stop.load(Ordering::Relaxed) {
                 break;
@@ -61,7 +61,7 @@ impl Watch {
                     }
                 }
             }
-            sleep(EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

@@ -14,31 +14,31 @@ use anyhow::{Context, Result};
 use crate::checkers::stalls::Stalls;
 use crate::history::nanos;
 
-const EVERY: Duration = Duration::from_millis(100);
-/// Shorter waits are what every disk has.
-const LONG: u64 = 1_000_000_000;
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// Shorter waits are normal for any disk.
+const MIN_STALL_NS: u64 = 1_000_000_000;
 
-/// See the module.
+/// Records when the machine's disk accepts no writes.
 #[derive(Debug)]
-pub(super) struct Witness {
+pub(super) struct DiskStallMonitor {
     begin: Instant,
     stop: Arc<AtomicBool>,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<MonitorState>>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct MonitorState {
     stalls: Vec<(u64, u64)>,
     /// When the write began that is under way.
     since: Option<u64>,
     failure: Option<io::Error>,
 }
 
-impl Witness {
+impl DiskStallMonitor {
     /// Writes in this folder, which is on the disk that all nodes share. Times count from `begin`.
     pub(super) fn start(folder: &Path, begin: Instant) -> Result<Self> {
         let file = File::create(folder.join("witness")).context("the harness cannot write to the disk")?;
-        let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Seen::default())));
+        let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(MonitorState::default())));
         let (stopped, shared) = (Arc::clone(&stop), Arc::clone(&seen));
         let write = move || {
             while !stopped.load(Ordering::Relaxed) {
@@ -48,7 +48,7 @@ impl Witness {
                 let now = nanos(begin);
                 let mut seen = lock(&shared);
                 seen.since = None;
-                if now - since >= LONG {
+                if now - since >= MIN_STALL_NS {
                     seen.stalls.push((since, now));
                 }
                 if let Err(error) = written {
@@ -56,14 +56,14 @@ impl Witness {
                     return;
                 }
                 drop(seen);
-                thread::sleep(EVERY);
+                thread::sleep(PROBE_INTERVAL);
             }
         };
         thread::Builder::new()
             .name("witness".to_owned())
             .spawn(write)
             .context("cannot start the thread that monitors the disk")?;
-        Ok(Witness { begin, stop, seen })
+        Ok(DiskStallMonitor { begin, stop, seen })
     }
 
     /// What it has seen so far, with the write that is under way.
@@ -73,7 +73,7 @@ impl Witness {
         if let Some(error) = &seen.failure {
             anyhow::bail!("the harness cannot write to the machine's disk: {error}");
         }
-        let under_way = seen.since.filter(|since| now - since >= LONG).map(|since| (since, now));
+        let under_way = seen.since.filter(|since| now - since >= MIN_STALL_NS).map(|since| (since, now));
         Ok(Stalls(seen.stalls.iter().copied().chain(under_way).collect()))
     }
 
@@ -85,13 +85,13 @@ impl Witness {
     }
 }
 
-impl Drop for Witness {
+impl Drop for DiskStallMonitor {
     fn drop(&mut self) {
         // A thread that waits for the disk is not waited for.
         self.stop.store(true, Ordering::Relaxed);
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+fn lock(seen: &Mutex<MonitorState>) -> MutexGuard<'_, MonitorState> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }

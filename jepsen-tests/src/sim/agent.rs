@@ -4,18 +4,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use rekindle_protocol::image::RoleId;
-use rekindle_session::store::Withheld;
-use rekindle_session::{Acknowledgement, Exit, Lacking, Launch, Report, Route, Session};
+use rekindle_session::store::PendingSync;
+use rekindle_session::{Acknowledgement, ArrivingRole, Exit, Launch, Report, Route, Session};
 use rekindle_statemachine::command::Reply;
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, RequestId};
 
-use super::blobs::InHand;
+use super::blobs::PendingBlobWork;
 use super::disk::Disk;
 use super::network::Streams;
 use super::program::Program;
 
-/// See the head of the file.
 #[derive(Debug, Default)]
 pub(super) struct Agent {
     pub(super) name: AgentId,
@@ -30,7 +29,7 @@ pub(super) struct Agent {
     /// Revision of the last order of the session, once that has ended here.
     pub(super) ended: Option<u64>,
     /// An order that waits for what its roles have left elsewhere, those for which that is missing, and since when.
-    pub(super) awaiting: Option<(Order, Vec<Lacking>, Duration)>,
+    pub(super) awaiting: Option<(Order, Vec<ArrivingRole>, Duration)>,
     /// Each with the moment from which it may start.
     pub(super) launches: BTreeMap<RoleId, (Duration, Launch)>,
     pub(super) programs: BTreeMap<RoleId, Program>,
@@ -40,15 +39,15 @@ pub(super) struct Agent {
     /// What is told once no process of its role is left.
     pub(super) farewells: Vec<Report>,
     /// Until what they promise is on disk.
-    pub(super) answers: Withheld<Answer>,
-    pub(super) blobs: InHand,
+    pub(super) answers: PendingSync<Answer>,
+    pub(super) blobs: PendingBlobWork,
     pub(super) link: Link,
-    pub(super) until: Until,
+    pub(super) until: FaultDeadlines,
 }
 
-/// When what is wrong with an agent is over.
+/// When each fault of an agent ends.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Until {
+pub(super) struct FaultDeadlines {
     pub(super) frozen: Duration,
     pub(super) cut_off: Duration,
     pub(super) slow: Duration,
@@ -78,7 +77,7 @@ pub(super) struct Link {
     /// When the lease was last renewed.
     pub(super) renewed: Duration,
     /// What the leader has said, and the agent has not heard.
-    pub(super) down: VecDeque<Word>,
+    pub(super) down: VecDeque<LeaderMessage>,
     /// Reports that are not answered; so many of them are sent on this stream.
     pub(super) pending: VecDeque<(RequestId, Report)>,
     pub(super) sent: usize,
@@ -89,9 +88,9 @@ pub(super) struct Link {
     pub(super) draining: bool,
 }
 
-/// What a leader says to an agent.
+/// A message from the leader to an agent.
 #[derive(Clone, Debug)]
-pub(super) enum Word {
+pub(super) enum LeaderMessage {
     Order(Box<Order>),
     Reply(RequestId, Reply),
     /// Its lease is over.
@@ -131,7 +130,7 @@ impl Agent {
         self.dead.clear();
         self.farewells.clear();
         self.streams = Streams::default();
-        self.answers = Withheld::default();
-        self.blobs = InHand::default();
+        self.answers = PendingSync::default();
+        self.blobs = PendingBlobWork::default();
     }
 }

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rekindle_protocol::image::RoleId;
-use rekindle_session::{NotSaved, Source, Tidy};
+use rekindle_session::{BlobCleanup, SaveError, Source};
 use rekindle_statemachine::ids::StoreId;
 use rekindle_statemachine::saved::{Blob, BlobName, Content};
 
 use super::invariants::broken;
 
-/// See the head of the file.
 #[derive(Debug, Default)]
 pub(super) struct BlobStore {
     there: BTreeMap<(RoleId, BlobName), String>,
@@ -21,18 +20,18 @@ pub(super) struct BlobStore {
     pub(super) missed: usize,
 }
 
-/// What an agent has in hand. It is forgotten with the agent.
+/// An agent's pending blob operations. They are lost with the agent.
 #[derive(Debug, Default)]
-pub(super) struct InHand {
+pub(super) struct PendingBlobWork {
     pub(super) to_write: VecDeque<(RoleId, BlobName, Source)>,
-    pub(super) to_tell: VecDeque<(RoleId, BlobName, Result<Blob, NotSaved>)>,
-    pub(super) to_tidy: VecDeque<(RoleId, Tidy)>,
+    pub(super) to_tell: VecDeque<(RoleId, BlobName, Result<Blob, SaveError>)>,
+    pub(super) to_tidy: VecDeque<(RoleId, BlobCleanup)>,
 }
 
 impl BlobStore {
-    pub(super) fn write(&mut self, role: RoleId, name: BlobName, source: &Source) -> Result<Blob, NotSaved> {
+    pub(super) fn write(&mut self, role: RoleId, name: BlobName, source: &Source) -> Result<Blob, SaveError> {
         let Source::Json(text) = source else {
-            return Err(NotSaved::Refused("a file that is not there".to_owned()));
+            return Err(SaveError::Refused("a file that is not there".to_owned()));
         };
         if self.there.insert((role, name), text.to_string()).is_some() {
             broken("blobs", format!("{name} of {role:?} is written twice"));
@@ -53,8 +52,9 @@ impl BlobStore {
         found
     }
 
-    pub(super) fn tidy(&mut self, role: RoleId, tidy: &Tidy) {
-        let garbage = |name: &BlobName| name.is_garbage(tidy.incarnation, tidy.stable, &tidy.known);
+    pub(super) fn blob_cleanup(&mut self, role: RoleId, blob_cleanup: &BlobCleanup) {
+        let garbage =
+            |name: &BlobName| name.is_garbage(blob_cleanup.incarnation, blob_cleanup.stable, &blob_cleanup.known);
         self.there.retain(|(whose, name), _| *whose != role || !garbage(name));
     }
 

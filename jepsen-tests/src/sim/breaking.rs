@@ -10,15 +10,15 @@ use rekindle_statemachine::command::{AgentReport, Command, Duty, FailureCause, R
 use rekindle_statemachine::ids::Generation;
 
 use super::disk::Disk;
-use super::faults::{Fault, Planned};
+use super::faults::{Fault, PlannedFault};
 use super::world::{World, session_id};
 
-/// An operator gives an agent up that is gone for good, after so long.
-const GIVEN_UP: Duration = Duration::from_secs(4);
+/// An operator removes a permanently lost agent after this long.
+const AGENT_REMOVAL_DELAY: Duration = Duration::from_secs(4);
 
 impl World {
     /// Does a fault. Whether it hit anything.
-    pub(super) fn do_fault(&mut self, planned: &Planned) -> bool {
+    pub(super) fn do_fault(&mut self, planned: &PlannedFault) -> bool {
         let drawn = |bound: usize| usize::try_from(planned.draw % bound.max(1) as u64).unwrap_or_default();
         let at = drawn(self.agents.len());
         let role = RoleId(u16::try_from(drawn(self.setting.characters.len())).unwrap_or_default());
@@ -140,7 +140,7 @@ impl World {
             cause: FailureCause::Signalled { signal: 9 },
             history: History::default(),
             age_ms: 0,
-            last_words: String::new(),
+            stderr_tail: String::new(),
         });
         self.apply(None, report);
         true
@@ -208,7 +208,7 @@ impl World {
         }
         self.kill(at, None, 0);
         self.agents[at].back_at = None;
-        self.to_give_up.push((self.now + GIVEN_UP, at));
+        self.to_give_up.push((self.now + AGENT_REMOVAL_DELAY, at));
         true
     }
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use rekindle_session::{Acknowledgement, Lacking, Session};
+use rekindle_session::{Acknowledgement, ArrivingRole, Session};
 use rekindle_statemachine::ids::Incarnation;
 
 use super::agent::Answer;
 use super::world::World;
 
-/// How long what a role has left elsewhere is asked for. Then it counts as lost.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a moved role's messages are requested from its previous agent before they count as lost.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl World {
     /// Whether two agents reach each other, if both listen.
@@ -113,37 +113,37 @@ impl World {
 
     /// Brings what a role has left elsewhere, for an order that waits for it.
     pub(super) fn fetch(&mut self, at: usize) -> bool {
-        let Some((_, lacking, since)) = &self.agents[at].awaiting else { return false };
-        let Some(Lacking { role, incarnation, former, .. }) = lacking.first().cloned() else { return false };
-        let late = *since + PATIENCE <= self.now;
+        let Some((_, arriving, since)) = &self.agents[at].awaiting else { return false };
+        let Some(ArrivingRole { role, incarnation, former, .. }) = arriving.first().cloned() else { return false };
+        let late = *since + HANDOVER_TIMEOUT <= self.now;
         let Some(there) = self.reached(at, &former.address) else {
             return late && self.brought(at, None);
         };
-        let Some(Some(_)) = self.with(there, |session, _| session.part_with(role, incarnation)) else {
+        let Some(Some(_)) = self.with(there, |session, _| session.start_handover(role, incarnation)) else {
             return self.brought(at, None);
         };
         if self.agents[there].has_process(role) {
             // Its last lines are still to come.
             return false;
         }
-        let belongings = self.with(there, |session, _| session.part_with(role, incarnation)).flatten();
-        self.brought(at, belongings)
+        let role_data = self.with(there, |session, _| session.start_handover(role, incarnation)).flatten();
+        self.brought(at, role_data)
     }
 
-    fn brought(&mut self, at: usize, belongings: Option<rekindle_session::store::KeptRole>) -> bool {
-        let Some((_, lacking, _)) = &mut self.agents[at].awaiting else { return false };
-        let missing = lacking.remove(0);
-        let complete = lacking.is_empty();
+    fn brought(&mut self, at: usize, role_data: Option<rekindle_session::store::StoredRole>) -> bool {
+        let Some((_, arriving, _)) = &mut self.agents[at].awaiting else { return false };
+        let missing = arriving.remove(0);
+        let complete = arriving.is_empty();
         let role = missing.role;
-        self.tell(at, || format!("the messages of role {} arrive: {}", role.0, belongings.is_some()));
-        let Some(belongings) = belongings else {
+        self.tell(at, || format!("the messages of role {} arrive: {}", role.0, role_data.is_some()));
+        let Some(role_data) = role_data else {
             self.agents[at].awaiting = None;
-            self.with(at, |session, _| session.bereft(missing));
+            self.with(at, |session, _| session.handover_failed(missing));
             return true;
         };
-        self.with(at, |session, _| session.bring(role, belongings));
+        self.with(at, |session, _| session.accept_handover(role, role_data));
         if complete && let Some((order, ..)) = self.agents[at].awaiting.take() {
-            self.obey(at, order);
+            self.apply_order(at, order);
         }
         true
     }

@@ -17,18 +17,18 @@ use rekindle_statemachine::recovery::{Record, Stage};
 
 use super::agent::Agent;
 use super::invariants::{Violation, broken, watched};
-use super::program::{Character, Saves};
+use super::program::{CheckpointPolicy, RoleBehaviour};
 use super::protocols::Protocol;
-use super::setting::Setting;
+use super::setting::Scenario;
 use super::trace::Trace;
-use super::truth::Deed;
+use super::truth::RoleEvent;
 use super::world::World;
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 /// A loop is left after so many rounds on average, as in the prediction.
 const ROUNDS: usize = 64;
-/// Steps in which an event is done, or a recovery is over.
-const PATIENCE: usize = 40_000;
+/// Steps allowed for one event or one recovery.
+const MAX_STEPS: usize = 40_000;
 
 /// Events that were done again after crashes, and those that restarting all would have done again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub fn crash_of(
     longest: u64,
     seed: u64,
 ) -> Result<Option<Redone>, Violation> {
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let setting = setting(image, deployment, &mut dice);
     let moment = dice.roll() % longest.max(1);
     let mut redone = None;
@@ -60,21 +60,21 @@ pub fn crash_of(
     Ok(redone)
 }
 
-fn setting(image: &Arc<Image>, deployment: &Deployment, dice: &mut Dice) -> Setting {
+fn setting(image: &Arc<Image>, deployment: &Deployment, dice: &mut SeededRng) -> Scenario {
     let protocol = Protocol::of(image.clone());
     let mut rounds = 1;
     while dice.below(ROUNDS) != 0 {
         rounds += 1;
     }
-    let character = |(id, role): (RoleId, &RoleDeployment)| Character {
+    let character = |(id, role): (RoleId, &RoleDeployment)| RoleBehaviour {
         mode: role.mode,
         fresh: role.fresh_at_borders,
-        saves: if role.mode == Mode::Checkpoint { Saves::AtBorders } else { Saves::Never },
+        saves: if role.mode == Mode::Checkpoint { CheckpointPolicy::AtBorders } else { CheckpointPolicy::Never },
         enough: rounds * round(image, id),
         acts_outside: false,
     };
     let characters = image.role_ids().zip(&deployment.roles).map(character).collect();
-    let mut setting = Setting::of(protocol, deployment.retention, 2, characters);
+    let mut setting = Scenario::of(protocol, deployment.retention, 2, characters);
     setting.spec.checkpoint_every = deployment.checkpoint_every;
     setting
 }
@@ -106,7 +106,7 @@ impl World {
 
     /// Goes on until something holds, or the session is over.
     fn until(&mut self, holds: impl Fn(&World) -> bool) {
-        for _ in 0..PATIENCE {
+        for _ in 0..MAX_STEPS {
             if self.has_ended() || holds(self) {
                 return;
             }
@@ -160,7 +160,7 @@ impl World {
     fn history(&self, image: &Image, role: RoleId) -> History {
         let machine = &image.machines[role.index()];
         let mut state = machine.initial;
-        let step = |deed: &Deed| {
+        let step = |deed: &RoleEvent| {
             let edges = &machine.states[state.index()].edges;
             state = deed.after;
             let taken = |edge: &Edge| {

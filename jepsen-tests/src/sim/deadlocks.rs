@@ -8,23 +8,23 @@ use rekindle_statemachine::ids::Generation;
 use rekindle_statemachine::session::Session;
 use rekindle_statemachine::spec::Strategy;
 
-use super::faults::{Fault, Planned};
+use super::faults::{Fault, PlannedFault};
 use super::invariants::{Violation, broken, watched};
-use super::setting::{Setting, agent_name};
+use super::setting::{Scenario, agent_name};
 use super::trace::Trace;
 use super::world::{World, session_id};
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
-/// What a pause begins with that says so.
-const DEADLOCK: &str = "deadlock: ";
-/// Steps in which such a session ends, or somebody says why it does not.
-const STEPS: usize = 60_000;
-/// Steps in which messages arrive that are under way.
-const ARRIVES: usize = 1_000;
+/// The prefix of a pause reason that reports a deadlock.
+const DEADLOCK_PREFIX: &str = "deadlock: ";
+/// Steps within which such a session must end or report why it cannot.
+const MAX_STEPS: usize = 60_000;
+/// Steps within which messages in flight arrive.
+const DELIVERY_STEPS: usize = 1_000;
 
-/// What became of such a session.
+/// The outcome of such a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum SessionOutcome {
     /// Its workers were lucky.
     Ended,
     /// Some of them waited for each other.
@@ -34,9 +34,9 @@ pub enum Fate {
 }
 
 /// Runs a session in which whoever fails starts over alone, or with those that are declared after it.
-pub fn without_protocol(seed: u64) -> Result<Fate, Violation> {
-    let mut dice = Dice::new(seed);
-    let mut setting = Setting::draw(&mut dice);
+pub fn without_protocol(seed: u64) -> Result<SessionOutcome, Violation> {
+    let mut dice = SeededRng::new(seed);
+    let mut setting = Scenario::draw(&mut dice);
     setting.spec.strategy = [Strategy::OneForOne, Strategy::RestForOne][dice.below(2)];
     // What starts over without the protocol knows nothing of what was.
     let agents = setting.agents;
@@ -50,24 +50,24 @@ pub fn without_protocol(seed: u64) -> Result<Fate, Violation> {
     (setting.spec.budget.max_restarts, setting.spec.budget.window_ms) = (5, 3_600_000);
     // Crashes, and whatever makes messages and reports late.
     let kinds = [Fault::KillWorker, Fault::Freeze, Fault::CutOff, Fault::Reconnect, Fault::Slow, Fault::NewLeader];
-    let faults = (0..=dice.below(5)).map(|number| Planned {
+    let faults = (0..=dice.below(5)).map(|number| PlannedFault {
         number,
         step: dice.below(300) as u64,
         fault: if number == 0 { Fault::KillWorker } else { kinds[dice.below(kinds.len())] },
         draw: dice.roll(),
         lasts_ms: [50, 2_900, 6_000][dice.below(3)],
     });
-    let mut faults: Vec<Planned> = faults.collect();
+    let mut faults: Vec<PlannedFault> = faults.collect();
     faults.sort_by_key(|planned| planned.step);
-    let mut fate = Fate::Ended;
+    let mut fate = SessionOutcome::Ended;
     watched(|| {
         let mut world = World::new(seed, setting, faults, Trace::default());
         world.until_somebody_decides();
         if let Some(stuck) = world.stuck_roles() {
-            fate = Fate::Deadlock;
+            fate = SessionOutcome::Deadlock;
             world.check_stuck(&stuck);
         } else if !world.has_ended() {
-            fate = Fate::Paused;
+            fate = SessionOutcome::Paused;
         }
     })?;
     Ok(fate)
@@ -75,12 +75,12 @@ pub fn without_protocol(seed: u64) -> Result<Fate, Violation> {
 
 /// Whether somebody says that roles of the session wait for each other.
 pub(super) fn is_deadlocked(session: &Session) -> bool {
-    session.paused.as_ref().is_some_and(|pause| pause.reason.starts_with(DEADLOCK))
+    session.paused.as_ref().is_some_and(|pause| pause.reason.starts_with(DEADLOCK_PREFIX))
 }
 
 impl World {
     fn until_somebody_decides(&mut self) {
-        for _ in 0..STEPS {
+        for _ in 0..MAX_STEPS {
             if self.has_ended() || self.session().paused.is_some() {
                 return;
             }
@@ -107,7 +107,7 @@ impl World {
         };
         self.faults.clear();
         let before = at(self);
-        self.steps(ARRIVES);
+        self.steps(DELIVERY_STEPS);
         let (session, generation) = (session_id(), Generation::UNNAMED);
         self.apply(None, Command::ResumeSession { session, generation, from: ResumeFrom::Line });
         self.until_somebody_decides();

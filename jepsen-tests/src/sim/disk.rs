@@ -3,21 +3,20 @@
 use std::collections::VecDeque;
 
 use rekindle_protocol::image::RoleId;
-use rekindle_session::store::{Change, Kept, KeptRole};
-use rekindle_session::{Report, Wanted};
-use rekindle_statemachine::agents::{OnDisk, Reached};
+use rekindle_session::store::{Change, StoredRole, StoredSession};
+use rekindle_session::{ReplyHandling, Report};
+use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
 
-/// With more batches than this under way, all are synced at once, as a disk does that commits in groups.
-const GROUP: usize = 32;
+/// With more batches than this in flight, all are synced at once, as in a group commit.
+const GROUP_COMMIT_BATCHES: usize = 32;
 
-/// See the head of the file.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     pub(super) id: StoreId,
-    synced: Kept,
+    synced: StoredSession,
     /// Each with the number of its last change.
     under_way: VecDeque<(u64, Vec<Change>)>,
 }
@@ -38,7 +37,7 @@ impl Disk {
 
     /// The next batch is synced, or all if many wait; gives the number of the last change.
     pub(super) fn sync(&mut self) -> Option<u64> {
-        let count = if self.under_way.len() > GROUP { self.under_way.len() } else { 1 };
+        let count = if self.under_way.len() > GROUP_COMMIT_BATCHES { self.under_way.len() } else { 1 };
         (0..count).filter_map(|_| self.settle()).last()
     }
 
@@ -61,17 +60,17 @@ impl Disk {
     /// The session is over.
     pub(super) fn forget(&mut self) {
         self.under_way.clear();
-        self.synced = Kept::default();
+        self.synced = StoredSession::default();
     }
 
-    pub(super) fn kept(&self) -> Kept {
+    pub(super) fn kept(&self) -> StoredSession {
         self.synced.clone()
     }
 
     /// How far roles of the session got.
-    pub(super) fn reached(&self, session: &SessionId, generation: Generation) -> OnDisk {
-        let reached = |(id, role): (&RoleId, &KeptRole)| {
-            let reached = Reached { incarnation: role.incarnation, position: role.history().position() };
+    pub(super) fn reached(&self, session: &SessionId, generation: Generation) -> DiskProgress {
+        let reached = |(id, role): (&RoleId, &StoredRole)| {
+            let reached = RoleProgress { incarnation: role.incarnation, position: role.history().position() };
             ((session.clone(), generation, *id), reached)
         };
         self.synced.roles.iter().map(reached).collect()
@@ -92,7 +91,7 @@ impl Disk {
                 recovery: *recovery,
                 history: known.history(),
             };
-            Some(Report { session, generation, role, incarnation, command, since: None, answer: Wanted::Never })
+            Some(Report { session, generation, role, incarnation, command, since: None, answer: ReplyHandling::Never })
         };
         roles.iter().filter_map(report).collect()
     }

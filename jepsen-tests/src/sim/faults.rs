@@ -6,8 +6,8 @@ use std::fmt;
 
 use rekindle_protocol::recovery::policy::Retention;
 
-use super::setting::Setting;
-use crate::schedule::Dice;
+use super::setting::Scenario;
+use crate::schedule::SeededRng;
 
 /// A kind of fault. Those with a duration end by themselves, or when the core heals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,7 +92,7 @@ impl Fault {
     pub(super) const OTHERS: [Fault; 5] = [Fault::Move, Fault::CopyDisk, Fault::OldDisk, Fault::Save, Fault::Namesake];
 
     /// Whether it can have an effect.
-    fn is_possible(self, setting: &Setting) -> bool {
+    fn is_possible(self, setting: &Scenario) -> bool {
         match self {
             Fault::Stall => setting.spec.roles.iter().all(|role| role.stall_timeout_ms.is_some()),
             Fault::LoseAgent | Fault::Move => !setting.pinned && setting.agents > 1,
@@ -106,7 +106,7 @@ impl Fault {
 
 /// One fault of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Planned {
+pub(super) struct PlannedFault {
     /// Its number, by which it can be left out.
     pub(super) number: usize,
     /// After so many steps.
@@ -118,26 +118,31 @@ pub(super) struct Planned {
     pub(super) lasts_ms: u64,
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Planned { number, step, fault, draw, lasts_ms } = self;
+        let PlannedFault { number, step, fault, draw, lasts_ms } = self;
         write!(f, "fault {number} at step {step}: {fault:?} (draw {}, {lasts_ms} ms)", draw % 1_000)
     }
 }
 
 /// All faults of a run but those left out, in order.
-pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTreeSet<usize>) -> Vec<Planned> {
+pub(super) fn plan(
+    seed: u64,
+    dice: &mut SeededRng,
+    setting: &Scenario,
+    without: &BTreeSet<usize>,
+) -> Vec<PlannedFault> {
     let possible: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| fault.is_possible(setting)).collect();
     let enough = setting.characters.first().map_or(0, |character| character.enough);
     // About as long as the session takes without faults.
     let horizon = (setting.characters.len() * (enough + 6) * 4).min(4_000);
     let count = [0, 1, 2, 3, 4, 6, 8, 12][dice.below(8)];
-    let mut faults: Vec<Planned> = (0..count)
+    let mut faults: Vec<PlannedFault> = (0..count)
         .map(|number| {
             // Workers crash more often than anything else happens.
             let fault = if dice.below(3) == 0 { Fault::KillWorker } else { possible[dice.below(possible.len())] };
             let lasts_ms = [1, 50, 1_000, 2_900, 20_000][dice.below(5)];
-            Planned { number, step: dice.below(horizon) as u64, fault, draw: dice.roll(), lasts_ms }
+            PlannedFault { number, step: dice.below(horizon) as u64, fault, draw: dice.roll(), lasts_ms }
         })
         .collect();
     // Two at once find more than two far apart.
@@ -151,7 +156,7 @@ pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTre
     let moves = if Fault::Move.is_possible(setting) && !is_durable { dice.below(3) } else { 0 };
     faults.extend((FIRST_MOVE..).take(moves).map(|number| {
         let step = dice.below(horizon) as u64;
-        Planned { number, step, fault: Fault::Move, draw: dice.roll(), lasts_ms: 0 }
+        PlannedFault { number, step, fault: Fault::Move, draw: dice.roll(), lasts_ms: 0 }
     }));
     let copies = if Fault::OldDisk.is_possible(setting) { [0, 0, 1, 2][dice.below(4)] } else { 0 };
     for number in (FIRST_COPY..).step_by(2).take(copies) {
@@ -160,7 +165,7 @@ pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTre
         // Two hosts may come back from their copies at about the same time.
         let last = faults.last().filter(|last| last.fault == Fault::OldDisk && dice.below(2) == 0);
         let used = last.map_or(taken + dice.below(horizon), |last| taken.max(small(last.step) + dice.below(12)));
-        let planned = |number, step, fault| Planned { number, step: step as u64, fault, draw, lasts_ms };
+        let planned = |number, step, fault| PlannedFault { number, step: step as u64, fault, draw, lasts_ms };
         faults.extend([planned(number, taken, Fault::CopyDisk), planned(number + 1, used, Fault::OldDisk)]);
     }
     // For a share of the seeds only, so that recorded ones stay the runs that they were.
@@ -169,7 +174,7 @@ pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTre
     }
     if Fault::Move.is_possible(setting) && is_durable && !setting.long {
         // With dice of their own, so that the rest of a recorded seed stays the same.
-        faults.extend(transfers(&mut Dice::new(!seed), &faults, horizon));
+        faults.extend(transfers(&mut SeededRng::new(!seed), &faults, horizon));
     }
     faults.retain(|planned| !without.contains(&planned.number));
     faults.sort_by_key(|planned| planned.step);
@@ -177,21 +182,21 @@ pub(super) fn plan(seed: u64, dice: &mut Dice, setting: &Setting, without: &BTre
 }
 
 /// What comes from outside the session, shortly before another fault if there is one: so that meets it half done.
-fn strays(dice: &mut Dice, others: &[Planned], horizon: usize) -> Vec<Planned> {
+fn strays(dice: &mut SeededRng, others: &[PlannedFault], horizon: usize) -> Vec<PlannedFault> {
     let stray = |(number, fault)| {
         let other = others.get(dice.below(others.len() + 1));
         let step = other.map_or(dice.below(horizon) as u64, |other| other.step.saturating_sub(dice.below(40) as u64));
-        Planned { number, step, fault, draw: dice.roll(), lasts_ms: 0 }
+        PlannedFault { number, step, fault, draw: dice.roll(), lasts_ms: 0 }
     };
     (FIRST_STRAY..).zip([Fault::Save, Fault::Save, Fault::Namesake]).map(stray).collect()
 }
 
 /// Moves between disks, each shortly before another fault if there is one, which then interrupts it.
-fn transfers(dice: &mut Dice, others: &[Planned], horizon: usize) -> Vec<Planned> {
+fn transfers(dice: &mut SeededRng, others: &[PlannedFault], horizon: usize) -> Vec<PlannedFault> {
     let transfer = |number| {
         let other = others.get(dice.below(others.len() + 1));
         let step = other.map_or(dice.below(horizon) as u64, |other| other.step.saturating_sub(dice.below(60) as u64));
-        Planned { number, step, fault: Fault::Move, draw: dice.roll(), lasts_ms: 0 }
+        PlannedFault { number, step, fault: Fault::Move, draw: dice.roll(), lasts_ms: 0 }
     };
     (FIRST_MOVE..).take(2).map(transfer).collect()
 }

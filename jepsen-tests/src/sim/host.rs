@@ -10,12 +10,12 @@ use rekindle_statemachine::ids::Incarnation;
 
 use super::agent::Agent;
 use super::invariants::{broken, incarnations, messages};
-use super::program::{Heard, Program};
+use super::program::{IncomingLine, Program};
 use super::truth::Payload;
 use super::world::{World, session_id};
 
-/// Before a process that could not be started is tried again.
-const PAUSE: Duration = Duration::from_millis(200);
+/// Delay before retrying a process that could not be started.
+const SPAWN_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl World {
     /// Has the core of an agent take something in, and carries out what it makes of that.
@@ -73,7 +73,7 @@ impl World {
             Effect::ReportOnceGone(report) => agent.farewells.push(*report),
             Effect::Keep { changes, last } => agent.disk.write(changes, last),
             Effect::Save { role, name, source } => agent.blobs.to_write.push_back((role, name, source)),
-            Effect::Tidy { role, tidy } => agent.blobs.to_tidy.push_back((role, tidy)),
+            Effect::BlobCleanup { role, blob_cleanup } => agent.blobs.to_tidy.push_back((role, blob_cleanup)),
             Effect::Warn { role, text } => {
                 let role = self.role_name(role);
                 self.tell(at, || format!("{role} {text}"));
@@ -99,7 +99,7 @@ impl World {
 
     /// A line reaches a process, or comes too late for one that has just died: the event is done all the same.
     fn write(&mut self, at: usize, role: RoleId, incarnation: Incarnation, line: &[u8]) {
-        let heard: Heard<'_> = match serde_json::from_slice(line) {
+        let heard: IncomingLine<'_> = match serde_json::from_slice(line) {
             Ok(heard) => heard,
             Err(error) => broken("core", format!("a worker receives {:?}: {error}", String::from_utf8_lossy(line))),
         };
@@ -156,7 +156,7 @@ impl World {
             let again = self.with(at, |session, _| session.cannot_start(&launch, "the program is missing", true));
             // The order that took it away may have been followed by one that brings it back.
             if again == Some(true) {
-                self.agents[at].launches.entry(role).or_insert((now + PAUSE, launch));
+                self.agents[at].launches.entry(role).or_insert((now + SPAWN_RETRY_DELAY, launch));
             }
             return true;
         }
@@ -240,7 +240,8 @@ impl World {
                 self.end_process(at, role, Exit::Status(0));
                 return true;
             }
-            if self.setting.spec.roles[role.index()].is_outside() && program.next_send(&self.setting.protocol).is_some()
+            if self.setting.spec.roles[role.index()].is_external()
+                && program.next_send(&self.setting.protocol).is_some()
             {
                 if program.can_act() && self.speak(at, role) {
                     return true;
@@ -299,8 +300,8 @@ impl World {
             self.with(at, |session, now| session.saved(role, name, outcome, now));
             return true;
         }
-        let Some((role, tidy)) = hand.to_tidy.pop_front() else { return false };
-        self.blobs.tidy(role, &tidy);
+        let Some((role, blob_cleanup)) = hand.to_tidy.pop_front() else { return false };
+        self.blobs.blob_cleanup(role, &blob_cleanup);
         true
     }
 

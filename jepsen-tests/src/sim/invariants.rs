@@ -37,9 +37,9 @@ pub(super) fn broken(invariant: &'static str, what: String) -> ! {
 }
 
 thread_local! {
-    /// Whether panics of this thread are findings, and what the last one said.
-    static WATCHED: Cell<bool> = const { Cell::new(false) };
-    static SAID: RefCell<String> = const { RefCell::new(String::new()) };
+    /// Whether panics of this thread are findings, and the message of the last one.
+    static CAPTURE_PANICS: Cell<bool> = const { Cell::new(false) };
+    static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Runs something until an invariant breaks.
@@ -48,27 +48,27 @@ pub(super) fn watched(run: impl FnOnce()) -> Result<(), Violation> {
     HOOK.call_once(|| {
         let usual = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            if WATCHED.get() {
-                SAID.with_borrow_mut(|said| *said = info.to_string());
+            if CAPTURE_PANICS.get() {
+                LAST_PANIC.with_borrow_mut(|said| *said = info.to_string());
             } else {
                 usual(info);
             }
         }));
     });
-    WATCHED.set(true);
+    CAPTURE_PANICS.set(true);
     let outcome = panic::catch_unwind(AssertUnwindSafe(run));
-    WATCHED.set(false);
+    CAPTURE_PANICS.set(false);
     outcome.map_err(violation)
 }
 
 /// What a panic of this thread has said that ended a task and not the run, if there was one since this was asked last.
 pub(super) fn said() -> Option<String> {
-    Some(SAID.take()).filter(|said| !said.is_empty())
+    Some(LAST_PANIC.take()).filter(|said| !said.is_empty())
 }
 
 fn violation(payload: Box<dyn Any + Send>) -> Violation {
     match payload.downcast::<Violation>() {
         Ok(violation) => *violation,
-        Err(_) => Violation { invariant: "assert", what: SAID.take() },
+        Err(_) => Violation { invariant: "assert", what: LAST_PANIC.take() },
     }
 }

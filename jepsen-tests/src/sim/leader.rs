@@ -4,20 +4,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rekindle_statemachine::agents::{Awaited, Owed};
+use rekindle_statemachine::agents::{AckKind, AwaitedAck};
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{AgentId, AgentInstance};
 
-use super::agent::Word;
+use super::agent::LeaderMessage;
 use super::world::World;
 
-/// How long a lease runs.
-pub(super) const LEASE: Duration = Duration::from_secs(3);
-/// How long an agent may owe a position, or an acknowledgement.
-const POSITIONS: Duration = Duration::from_secs(5);
-const ACKNOWLEDGEMENTS: Duration = Duration::from_secs(300);
+pub(super) const LEASE_DURATION: Duration = Duration::from_secs(3);
+/// How long an agent may take to report a position, or to acknowledge.
+const POSITION_TIMEOUT: Duration = Duration::from_secs(5);
+const ACK_TIMEOUT: Duration = Duration::from_secs(300);
 
-type Debt = (AgentId, AgentInstance, Owed, u64);
+type PendingAck = (AgentId, AgentInstance, AckKind, u64);
 
 /// The leader's memory.
 #[derive(Debug, Default)]
@@ -27,7 +26,7 @@ pub(super) struct Leader {
     /// Since when it leads.
     pub(super) since: Duration,
     /// Since when something is owed under an order.
-    debts: BTreeMap<Debt, (Duration, Duration)>,
+    debts: BTreeMap<PendingAck, (Duration, Duration)>,
 }
 
 impl World {
@@ -35,7 +34,7 @@ impl World {
     fn is_silent(&self, name: &AgentId) -> bool {
         let agent = self.agents.iter().enumerate().find(|(_, agent)| agent.name == *name);
         agent.is_none_or(|(at, agent)| {
-            !self.is_renewed(at) && agent.link.renewed.max(self.leader.since) + LEASE <= self.now
+            !self.is_renewed(at) && agent.link.renewed.max(self.leader.since) + LEASE_DURATION <= self.now
         })
     }
 
@@ -56,10 +55,10 @@ impl World {
         let holders: Vec<(AgentId, AgentInstance)> =
             self.machine.agents().map(|agent| (agent.id.clone(), agent.instance)).collect();
         let silent = holders.iter().map(|(name, _)| name).filter(|name| self.is_silent(name));
-        let useless = self.machine.silence(silent.cloned()).useless();
+        let expirable = self.machine.silence(silent.cloned()).expirable();
         let mut over: Vec<(AgentId, AgentInstance)> = Vec::new();
         for (name, instance) in holders {
-            if useless.contains(&name) || (self.is_silent(&name) && self.is_revoked(&name)) {
+            if expirable.contains(&name) || (self.is_silent(&name) && self.is_revoked(&name)) {
                 over.push((name, instance));
             }
         }
@@ -67,8 +66,8 @@ impl World {
         for owed in self.machine.awaited(..).flat_map(|(_, owed)| owed) {
             let patience = match owed.what {
                 _ if self.is_silent(&owed.agent) => Duration::from_millis(owed.lost_after_ms),
-                Owed::Positions | Owed::LettingGo => POSITIONS,
-                Owed::Acknowledgements => ACKNOWLEDGEMENTS,
+                AckKind::Positions | AckKind::Release => POSITION_TIMEOUT,
+                AckKind::Acknowledgements => ACK_TIMEOUT,
             };
             let debt = (owed.agent.clone(), owed.instance, owed.what, owed.revision);
             let since = self.leader.debts.get(&debt).map_or(self.now, |(since, _)| *since);
@@ -98,8 +97,8 @@ impl World {
     }
 
     /// An agent that lives owes something for too long.
-    fn do_without(&mut self, Awaited { agent, session, generation, revision, what, .. }: Awaited) {
-        if what != Owed::LettingGo {
+    fn do_without(&mut self, AwaitedAck { agent, session, generation, revision, what, .. }: AwaitedAck) {
+        if what != AckKind::Release {
             if self.machine.can_be_relieved(&session, &agent) {
                 self.apply(None, Command::RelieveAgent { session, generation, agent, revision });
             }
@@ -112,7 +111,7 @@ impl World {
             link.renewed = now;
         }
         if link.up && !std::mem::replace(&mut link.revoked, true) {
-            link.down.push_back(Word::Dismissed);
+            link.down.push_back(LeaderMessage::Dismissed);
             self.tell(at, || "is dismissed, and its lease expires".to_owned());
         }
     }
@@ -122,7 +121,7 @@ impl World {
         let debts = self.leader.debts.values().map(|(since, patience)| *since + *patience);
         let leases = self.machine.agents().filter_map(|holder| {
             let (at, agent) = self.agents.iter().enumerate().find(|(_, agent)| agent.name == holder.id)?;
-            (!self.is_renewed(at)).then_some(agent.link.renewed.max(self.leader.since) + LEASE)
+            (!self.is_renewed(at)).then_some(agent.link.renewed.max(self.leader.since) + LEASE_DURATION)
         });
         debts.chain(leases).map(|at| at + Duration::from_millis(1)).filter(|at| *at > self.now).min()
     }

@@ -1,18 +1,18 @@
 //! The link of an agent to the nodes: as `agent/src/link/mod.rs` and `node/src/services/agents.rs` have it, without waiting.
 
 use rekindle_protocol::recovery::policy::Retention;
-use rekindle_session::{Limits, Session, Setup, Wanted};
+use rekindle_session::{Limits, ReplyHandling, Session, Setup};
 use rekindle_statemachine::command::{AgentReport, Command, Duty, Reply};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::RequestId;
 
-use super::agent::{Agent, Word};
+use super::agent::{Agent, LeaderMessage};
 use super::disk::Disk;
 use super::invariants::broken;
 use super::world::{World, session_id};
 
-/// Reports that may come again later.
-const REMEMBERED: usize = 8;
+/// Number of reports that are kept for duplicate delivery later.
+const MAX_REPLAYED_REPORTS: usize = 8;
 
 impl World {
     /// Another run of an agent begins.
@@ -62,9 +62,9 @@ impl World {
         agent.link.cut();
         (agent.link.up, agent.link.held, agent.link.renewed) = (true, Some(agent.instance), now);
         agent.link.roll_call = Some((standing.len(), false));
-        agent.link.down.extend(standing.into_iter().map(|order| Word::Order(Box::new(order))));
+        agent.link.down.extend(standing.into_iter().map(|order| LeaderMessage::Order(Box::new(order))));
         if draining || agent.link.draining {
-            agent.link.down.push_back(Word::Drain(draining));
+            agent.link.down.push_back(LeaderMessage::Drain(draining));
         }
         self.tell(at, || "is attached".to_owned());
         self.call_roll(at);
@@ -97,16 +97,16 @@ impl World {
         }
         let Some(word) = agent.link.down.pop_front() else { return false };
         match word {
-            Word::Order(order) => {
+            LeaderMessage::Order(order) => {
                 if let Some((missing, standing)) = &mut agent.link.roll_call {
                     (*missing, *standing) = (missing.saturating_sub(1), true);
                 }
                 self.order(at, *order);
                 self.call_roll(at);
             }
-            Word::Reply(request, reply) => self.hear_reply(at, request, &reply),
-            Word::Dismissed => self.start_anew(at),
-            Word::Drain(draining) => {
+            LeaderMessage::Reply(request, reply) => self.hear_reply(at, request, &reply),
+            LeaderMessage::Dismissed => self.start_anew(at),
+            LeaderMessage::Drain(draining) => {
                 agent.link.draining = draining;
                 self.with(at, |session, now| session.drain(draining, now));
             }
@@ -144,13 +144,13 @@ impl World {
             *age_ms = u64::try_from(self.now.saturating_sub(self.since_start(since)).as_millis()).unwrap_or_default();
         }
         self.reports.push_back((request, command.clone()));
-        if self.reports.len() > REMEMBERED {
+        if self.reports.len() > MAX_REPLAYED_REPORTS {
             self.reports.pop_front();
         }
         let reply = self.apply(Some(request), command);
         let link = &mut self.agents[at].link;
         if link.up {
-            link.down.push_back(Word::Reply(request, reply));
+            link.down.push_back(LeaderMessage::Reply(request, reply));
         }
         true
     }
@@ -162,22 +162,22 @@ impl World {
         let Some((_, report)) = link.pending.remove(place) else { return };
         let (role, incarnation) = (report.role, report.incarnation);
         match (report.answer, reply) {
-            (Wanted::Stored(position), _) => {
+            (ReplyHandling::Stored(position), _) => {
                 self.with(at, |session, now| session.answered(role, incarnation, position, reply, now));
             }
-            (Wanted::IfRefused, Reply::Rejected(rejection)) if !rejection.is_stale() => {
+            (ReplyHandling::IfRefused, Reply::Rejected(rejection)) if !rejection.is_stale() => {
                 self.with(at, |session, now| session.refused(role, incarnation, rejection, now));
             }
-            (Wanted::ToLeave, _) => {
+            (ReplyHandling::ToLeave, _) => {
                 self.with(at, |session, now| session.may_leave(role, incarnation, reply, now));
             }
-            (Wanted::Output(number), _) => {
+            (ReplyHandling::Output(number), _) => {
                 self.with(at, |session, now| session.output_answered(role, incarnation, number, reply, now));
             }
-            (Wanted::Step, _) => {
-                self.with(at, |session, now| session.stepped(role, incarnation, reply.clone(), now));
+            (ReplyHandling::Step, _) => {
+                self.with(at, |session, now| session.step_answered(role, incarnation, reply.clone(), now));
             }
-            (Wanted::IfRefused | Wanted::Never, _) => {}
+            (ReplyHandling::IfRefused | ReplyHandling::Never, _) => {}
         }
     }
 
@@ -187,13 +187,14 @@ impl World {
         if self.agents[at].session.is_none() && !self.begin_session(at, &order) {
             return;
         }
-        let lacking = self.agents[at].session.as_ref().map(|session| session.lacks(&order)).unwrap_or_default();
-        if lacking.is_empty() {
-            return self.obey(at, order);
+        let arriving =
+            self.agents[at].session.as_ref().map(|session| session.arriving_roles(&order)).unwrap_or_default();
+        if arriving.is_empty() {
+            return self.apply_order(at, order);
         }
         let awaiting = &mut self.agents[at].awaiting;
         if awaiting.as_ref().is_none_or(|(awaited, ..)| awaited.revision != order.revision) {
-            *awaiting = Some((order, lacking, self.now));
+            *awaiting = Some((order, arriving, self.now));
         }
     }
 
@@ -226,7 +227,7 @@ impl World {
         let setup = Setup { me: agent.name.clone(), limits, faults: vec![], blobs: setting.blobs };
         let mut session = Session::new(setup, order.session.clone(), order.generation, restore);
         if session.is_durable() {
-            session.recall(agent.disk.kept());
+            session.load_stored(agent.disk.kept());
         }
         agent.session = Some(session);
         let (suspended, draining) = (agent.link.suspended, agent.link.draining);
@@ -239,9 +240,9 @@ impl World {
         true
     }
 
-    pub(super) fn obey(&mut self, at: usize, order: Order) {
+    pub(super) fn apply_order(&mut self, at: usize, order: Order) {
         self.agents[at].awaiting = None;
-        self.with(at, |session, now| session.obey(order, now));
+        self.with(at, |session, now| session.apply_order(order, now));
         let super::agent::Agent { session, streams, .. } = &mut self.agents[at];
         if let Some(session) = session {
             streams.0.retain(|address, _| session.involves(address));

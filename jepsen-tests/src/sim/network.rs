@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rekindle_session::{Acknowledgement, Parcel, Route, Wire};
+use rekindle_session::{Acknowledgement, Route, RoutedMessage, Wire};
 
-/// As many messages as a stream takes before it says that there is no room.
-const ROOM: usize = 8;
+/// Number of messages that a stream accepts before it reports that it is full.
+const STREAM_CAPACITY: usize = 8;
 
 /// The stream to one address.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
     /// Set while it is connected.
     pub(super) route: Option<Route>,
-    pub(super) parcels: VecDeque<Parcel>,
+    pub(super) parcels: VecDeque<RoutedMessage>,
     pub(super) answers: VecDeque<Acknowledgement>,
 }
 
@@ -40,9 +40,9 @@ impl Wire for Streams {
         self.0.get(address)?.route
     }
 
-    fn transmit(&mut self, address: &str, route: Route, parcel: Parcel) -> bool {
+    fn transmit(&mut self, address: &str, route: Route, parcel: RoutedMessage) -> bool {
         let Some(stream) = self.0.get_mut(address) else { return false };
-        if stream.route != Some(route) || stream.parcels.len() >= ROOM {
+        if stream.route != Some(route) || stream.parcels.len() >= STREAM_CAPACITY {
             return false;
         }
         stream.parcels.push_back(parcel);

@@ -7,7 +7,7 @@
 //! Faults come first; then a random majority heals while the rest stays broken, and a change has to be acknowledged soon; at
 //! last everything heals, and the nodes have to come to the same state.
 //!
-//! A run has a process of its own, see [`Play`]: what libraries keep for a whole process, as tokio the seeds of its random
+//! A run has a process of its own, see [`CaseRunner`]: what libraries keep for a whole process, as tokio the seeds of its random
 //! numbers, is then the same in each.
 //!
 //! * `setting`, `faults`: what a seed stands for;
@@ -41,16 +41,16 @@ pub use coverage::Coverage;
 use super::invariants::watched;
 use super::trace::Trace;
 use super::{Case, Outcome, Violation};
-use crate::schedule::Dice;
-use setting::Setting;
+use crate::schedule::SeededRng;
+use setting::Scenario;
 use world::World;
 
 /// Futures are large where nothing is optimised, and this is only address space.
-const STACK: usize = 256 << 20;
+const STACK_BYTES: usize = 256 << 20;
 
 /// How cases are run.
 #[derive(Clone, Debug)]
-pub struct Play {
+pub struct CaseRunner {
     /// `rekindle-jepsen`, which runs one case.
     pub program: PathBuf,
     /// How many nodes.
@@ -59,16 +59,16 @@ pub struct Play {
     pub mutant: Option<String>,
 }
 
-/// What a run came to, on its way to the process that wants to know.
+/// The result of a run, as sent to the parent process.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Told {
+struct CaseReport {
     violation: Option<(String, String)>,
     coverage: Coverage,
     trace: Vec<String>,
     faults: Vec<usize>,
 }
 
-impl Play {
+impl CaseRunner {
     /// Names of all kinds of faults that so many nodes can have.
     pub fn kinds(&self) -> Vec<String> {
         faults::Fault::all(self.nodes).iter().map(ToString::to_string).collect()
@@ -93,9 +93,9 @@ impl Play {
                 io::Error::other(format!("it exited with {}: {}", output.status, words.trim()))
             })
         });
-        let told = told.unwrap_or_else(|error| Told {
+        let told = told.unwrap_or_else(|error| CaseReport {
             violation: Some((invariants::PROCESS.to_owned(), error.to_string())),
-            ..Told::default()
+            ..CaseReport::default()
         });
         let violation = told.violation.map(|(name, what)| {
             let known = invariants::ALL.into_iter().find(|known| *known == name);
@@ -105,7 +105,7 @@ impl Play {
     }
 }
 
-/// Runs a case in this process, which must not have run another one. Gives what [`Play::run`] reads.
+/// Runs a case in this process, which must not have run another one. Gives what [`CaseRunner::run`] reads.
 pub fn one(case: &Case, nodes: usize, traced: bool, mutant: Option<&str>) -> Result<String, String> {
     let (case, mutant) = (case.clone(), mutant.map(str::to_owned));
     if traced {
@@ -115,29 +115,29 @@ pub fn one(case: &Case, nodes: usize, traced: bool, mutant: Option<&str>) -> Res
         rekindle_virtual::enter(case.seed);
         rekindle_node::seed_thread(case.seed);
         if let Some(name) = mutant
-            && !put_in(&name)
+            && !inject(&name)
         {
             return Err(format!("this build has no mutant `{name}`"));
         }
         serde_json::to_string(&play(&case, nodes, traced)).map_err(|error| error.to_string())
     };
-    let thread = thread::Builder::new().stack_size(STACK).spawn(run).map_err(|error| error.to_string())?;
+    let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(run).map_err(|error| error.to_string())?;
     thread.join().unwrap_or_else(|_| Err("the simulation itself panicked".to_owned()))
 }
 
-fn put_in(name: &str) -> bool {
+fn inject(name: &str) -> bool {
     let of_nodes = OfNodes::ALL.into_iter().find(|mutant| format!("{mutant:?}") == name);
     let of_protocols = OfProtocols::ALL.into_iter().find(|mutant| format!("{mutant:?}") == name);
-    of_nodes.is_some_and(OfNodes::put_in) || of_protocols.is_some_and(OfProtocols::put_in)
+    of_nodes.is_some_and(OfNodes::inject) || of_protocols.is_some_and(OfProtocols::inject)
 }
 
-fn draw(case: &Case, nodes: usize) -> (Setting, Vec<faults::Planned>) {
-    let mut dice = Dice::new(case.seed);
-    let setting = Setting::draw(&mut dice, nodes);
+fn draw(case: &Case, nodes: usize) -> (Scenario, Vec<faults::PlannedFault>) {
+    let mut dice = SeededRng::new(case.seed);
+    let setting = Scenario::draw(&mut dice, nodes);
     (setting, faults::plan(&mut dice, nodes, &case.without))
 }
 
-fn play(case: &Case, nodes: usize, traced: bool) -> Told {
+fn play(case: &Case, nodes: usize, traced: bool) -> CaseReport {
     let (setting, faults) = draw(case, nodes);
     let numbers = faults.iter().map(|planned| planned.number).collect();
     let header = traced.then(|| setting.to_string());
@@ -148,5 +148,5 @@ fn play(case: &Case, nodes: usize, traced: bool) -> Told {
     });
     let violation = ran.err().map(|violation| (violation.invariant.to_owned(), violation.what));
     let (coverage, trace) = world.map_or_else(Default::default, World::into_story);
-    Told { violation, coverage, trace: header.into_iter().chain(trace).collect(), faults: numbers }
+    CaseReport { violation, coverage, trace: header.into_iter().chain(trace).collect(), faults: numbers }
 }

@@ -9,12 +9,12 @@ use serde_json::value::RawValue;
 
 use super::invariants::steps;
 
-/// Of the messages of each channel, one in so many has something done outside.
-const SELDOM: u32 = 3;
+/// One in this many messages of each channel causes a side effect.
+const SIDE_EFFECT_ONE_IN: u32 = 3;
 
-/// All that was ever done there.
+/// All side effects that were ever performed.
 #[derive(Debug, Default)]
-pub(super) struct Outside {
+pub(super) struct ExternalSystem {
     /// By role and key, what came of it each time.
     done: BTreeMap<(RoleId, String), Vec<u64>>,
     /// By role and key, the result that a program has continued with.
@@ -25,9 +25,9 @@ pub(super) struct Outside {
     pub(super) unknown: u64,
 }
 
-/// Where a process is with its step.
+/// How far a process is with its step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Errand {
+pub(super) enum StepProgress {
     #[default]
     None,
     Ahead(String),
@@ -38,38 +38,42 @@ pub(super) enum Errand {
     Said(String, u64),
 }
 
-/// What is known of a step, as a worker hears it.
+/// The status of a step, as a worker receives it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Known<'a> {
+pub(super) struct StepStatus<'a> {
     pub(super) state: &'a str,
     pub(super) result: Option<u64>,
 }
 
-impl Errand {
+impl StepProgress {
     /// What follows from a message of this peer, the first one of which has index 1.
     pub(super) fn after(peer: RoleId, index: u32) -> Self {
-        if index.is_multiple_of(SELDOM) { Errand::Ahead(format!("{}/{index}", peer.0)) } else { Errand::None }
+        if index.is_multiple_of(SIDE_EFFECT_ONE_IN) {
+            StepProgress::Ahead(format!("{}/{index}", peer.0))
+        } else {
+            StepProgress::None
+        }
     }
 
     /// Whether it waits for an answer.
     pub(super) fn waits(&self) -> bool {
-        matches!(self, Errand::Asked(_) | Errand::Said(..))
+        matches!(self, StepProgress::Asked(_) | StepProgress::Said(..))
     }
 
     /// Goes on; gives the line that belongs to that, if it has one.
-    pub(super) fn act(&mut self, role: RoleId, outside: &mut Outside) -> Option<WorkerLine> {
+    pub(super) fn act(&mut self, role: RoleId, outside: &mut ExternalSystem) -> Option<WorkerLine> {
         match std::mem::take(self) {
-            Errand::Ahead(key) => {
-                *self = Errand::Asked(key.clone());
+            StepProgress::Ahead(key) => {
+                *self = StepProgress::Asked(key.clone());
                 Some(WorkerLine::Step { idempotent: is_idempotent(&key), key, thread: None })
             }
-            Errand::Told(key, first) => {
+            StepProgress::Told(key, first) => {
                 let result = outside.act(role, &key, first);
-                *self = Errand::Done(key, result);
+                *self = StepProgress::Done(key, result);
                 None
             }
-            Errand::Done(key, result) => {
-                *self = Errand::Said(key.clone(), result);
+            StepProgress::Done(key, result) => {
+                *self = StepProgress::Said(key.clone(), result);
                 Some(WorkerLine::Result {
                     key,
                     data: RawValue::from_string(result.to_string()).expect("a number is JSON"),
@@ -83,21 +87,21 @@ impl Errand {
     }
 
     /// Takes an answer.
-    pub(super) fn hear(&mut self, role: RoleId, known: Known<'_>, outside: &mut Outside) {
+    pub(super) fn hear(&mut self, role: RoleId, known: StepStatus<'_>, outside: &mut ExternalSystem) {
         *self = match (std::mem::take(self), known.state) {
-            (Errand::Asked(key), "done") => {
+            (StepProgress::Asked(key), "done") => {
                 outside.remembered += 1;
                 steps::check_result(role, &key, known.result, outside.results(role, &key));
                 outside.settle(role, key, known.result.unwrap_or_default());
-                Errand::None
+                StepProgress::None
             }
-            (Errand::Asked(key), state) => {
+            (StepProgress::Asked(key), state) => {
                 outside.unknown += u64::from(state == "unknown");
-                Errand::Told(key, state == "new")
+                StepProgress::Told(key, state == "new")
             }
-            (Errand::Said(key, result), _) => {
+            (StepProgress::Said(key, result), _) => {
                 outside.settle(role, key, result);
-                Errand::None
+                StepProgress::None
             }
             (other, state) => steps::nobody_asked(role, &other, state),
         };
@@ -109,7 +113,7 @@ fn is_idempotent(key: &str) -> bool {
     key.ends_with(['0', '2', '4'])
 }
 
-impl Outside {
+impl ExternalSystem {
     /// Does something. Whoever is not the first asks before whether it was done.
     fn act(&mut self, role: RoleId, key: &str, first: bool) -> u64 {
         let results = self.done.entry((role, key.to_owned())).or_default();

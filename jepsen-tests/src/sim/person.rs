@@ -1,7 +1,7 @@
 //! An external role: a person answers through the cluster, and the role's worker sends the answers that the cluster holds.
 
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_statemachine::command::{Command, Reply, Saying, Warning};
+use rekindle_statemachine::command::{Command, ExternalMessage, Reply, Warning};
 use rekindle_statemachine::events::{SessionEvent, SessionEventKind};
 use rekindle_statemachine::ids::Generation;
 
@@ -22,16 +22,16 @@ impl World {
         let deeds = &self.truth.deeds(id)[..program.position()];
         let sent = deeds.iter().filter(|deed| deed.direction == Direction::Send).count() as u64;
         let question = questions::current(deeds);
-        let Some(saying) = role.sayings(sent).next().cloned() else {
+        let Some(signal) = role.signals(sent).next().cloned() else {
             let payload = question.to_string().into_bytes();
-            let saying = Saying { to: choice.action.peer, label: choice.action.label.clone(), payload };
+            let signal = ExternalMessage { to: choice.action.peer, label: choice.action.label.clone(), payload };
             let (session, generation, after) = (session_id(), Generation::UNNAMED, sent + role.skipped_questions());
-            return self.apply(None, Command::Answer { session, generation, role: id, saying, after }) == Reply::Done;
+            return self.apply(None, Command::Answer { session, generation, role: id, signal, after }) == Reply::Done;
         };
-        questions::check(id, serde_json::from_slice(&saying.payload).expect("a number"), question);
+        questions::check(id, serde_json::from_slice(&signal.payload).expect("a number"), question);
         let mut edges = protocol.image.machines[id.index()].states[program.state().index()].edges.iter();
-        let Some(edge) = edges.find(|edge| edge.action.peer == saying.to && edge.action.label == saying.label) else {
-            broken("questions", format!("{id:?} is to send `{}`, which its state does not allow", saying.label));
+        let Some(edge) = edges.find(|edge| edge.action.peer == signal.to && edge.action.label == signal.label) else {
+            broken("questions", format!("{id:?} is to send `{}`, which its state does not allow", signal.label));
         };
         if let Some(program) = self.agents[at].programs.get_mut(&id) {
             program.send(&protocol.image, &mut self.truth, edge, question);

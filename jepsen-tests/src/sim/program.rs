@@ -4,37 +4,37 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rekindle_protocol::image::{Direction, Edge, Image, RoleId, StateId};
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_session::worker_api::{Offered, WorkerLine};
+use rekindle_session::worker_api::{OfferedState, WorkerLine};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::invariants::{broken, outputs};
-use super::outside::{Errand, Known, Outside};
+use super::outside::{ExternalSystem, StepProgress, StepStatus};
 use super::protocols::Protocol;
-use super::truth::{Deed, Payload, Truth};
+use super::truth::{GroundTruth, Payload, RoleEvent};
 
-/// Events between the checkpoints of a program that saves often.
-const OFTEN: usize = 3;
-/// So many events after it has had enough, a program no longer trusts its shortest way: that may need the choice of somebody who
-/// counts on this one's.
-const ASTRAY: usize = 400;
+/// Events between the checkpoints of a program that checkpoints often.
+const FREQUENT_CHECKPOINT_EVENTS: usize = 3;
+/// This many events after it starts heading for its end, a program stops relying on the shortest path: that may need a
+/// choice by a role that in turn relies on this one's.
+const MAX_SHORTEST_PATH_EVENTS: usize = 400;
 
 /// What all processes of a role have in common.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Character {
+pub(super) struct RoleBehaviour {
     pub(super) mode: Mode,
     /// Whether it knows nothing at a border.
     pub(super) fresh: bool,
-    pub(super) saves: Saves,
+    pub(super) saves: CheckpointPolicy,
     /// Events after which it takes the shortest way to its end.
     pub(super) enough: usize,
     /// Whether it does something outside now and then.
     pub(super) acts_outside: bool,
 }
 
-/// When a program saves its state, if its mode is one for that.
+/// When a program checkpoints, if its mode uses checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Saves {
+pub(super) enum CheckpointPolicy {
     /// When it is told to, as the client libraries do.
     AtBorders,
     /// Every few events, wherever it is.
@@ -42,15 +42,15 @@ pub(super) enum Saves {
     Never,
 }
 
-/// What a process has asked and waits for.
+/// The request for which a process awaits a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
+enum PendingRequest {
     Nothing,
     Message,
     Border,
 }
 
-impl Character {
+impl RoleBehaviour {
     /// Whether it may begin in a place about which it knows nothing.
     pub(super) fn knows_nothing(&self) -> bool {
         match self.mode {
@@ -66,14 +66,14 @@ impl Character {
 pub(super) struct Program {
     pub(super) role: RoleId,
     pub(super) incarnation: u64,
-    character: Character,
+    character: RoleBehaviour,
     state: StateId,
     /// Events of its role that it has done, or was given as done.
     at: usize,
     memory: u32,
     counts: BTreeMap<(Direction, RoleId), u32>,
-    asked: Asked,
-    errand: Errand,
+    asked: PendingRequest,
+    errand: StepProgress,
     /// Where it was last told whether to save, and where it saved.
     border: Option<usize>,
     saved: usize,
@@ -85,7 +85,7 @@ pub(super) struct Program {
 
 /// A line to a worker.
 #[derive(Deserialize)]
-pub(super) struct Heard<'a> {
+pub(super) struct IncomingLine<'a> {
     #[serde(rename = "type")]
     pub(super) kind: &'a str,
     #[serde(borrow)]
@@ -107,8 +107,8 @@ impl Program {
         image: &Image,
         role: RoleId,
         incarnation: u64,
-        character: Character,
-        truth: &Truth,
+        character: RoleBehaviour,
+        truth: &GroundTruth,
         base: usize,
     ) -> Self {
         let before = &truth.deeds(role)[..base];
@@ -125,9 +125,9 @@ impl Program {
             at: base,
             memory: before.last().map_or(0, |deed| deed.memory),
             counts,
-            asked: Asked::Nothing,
+            asked: PendingRequest::Nothing,
             // Whatever it has saved there may be from before its errand.
-            errand: errand.map_or(Errand::None, |deed| Errand::after(deed.peer, deed.payload.index)),
+            errand: errand.map_or(StepProgress::None, |deed| StepProgress::after(deed.peer, deed.payload.index)),
             border: None,
             saved: base,
             output: VecDeque::new(),
@@ -142,24 +142,26 @@ impl Program {
 
     /// Whether it has nothing more to do.
     pub(super) fn has_ended(&self, image: &Image) -> bool {
-        self.asked == Asked::Nothing && self.errand == Errand::None && edges(image, self.role, self.state).is_empty()
+        self.asked == PendingRequest::Nothing
+            && self.errand == StepProgress::None
+            && edges(image, self.role, self.state).is_empty()
     }
 
     /// Whether it can write a line.
     pub(super) fn can_act(&self) -> bool {
-        self.asked == Asked::Nothing && !self.errand.waits() && !self.stalled && self.output.len() < 8
+        self.asked == PendingRequest::Nothing && !self.errand.waits() && !self.stalled && self.output.len() < 8
     }
 
     /// Writes its next line. `standing`: only as long as it does again what its role has done.
     pub(super) fn act(
         &mut self,
         protocol: &Protocol,
-        truth: &mut Truth,
-        outside: &mut Outside,
+        truth: &mut GroundTruth,
+        outside: &mut ExternalSystem,
         standing: bool,
     ) -> bool {
         let image = &*protocol.image;
-        if self.errand != Errand::None {
+        if self.errand != StepProgress::None {
             self.output.extend(self.errand.act(self.role, outside));
             return true;
         }
@@ -173,7 +175,7 @@ impl Program {
         let edges = edges(image, self.role, self.state);
         let Some(first) = edges.first() else { return false };
         if first.action.direction == Direction::Receive {
-            self.asked = Asked::Message;
+            self.asked = PendingRequest::Message;
             let one_peer = edges.iter().all(|edge| edge.action.peer == first.action.peer);
             let from = (one_peer && self.at.is_multiple_of(2)).then(|| image.role_name(first.action.peer).to_owned());
             self.output.push_back(WorkerLine::Receive { from });
@@ -196,7 +198,7 @@ impl Program {
     }
 
     /// Sends a message with this mark.
-    pub(super) fn send(&mut self, image: &Image, truth: &mut Truth, edge: &Edge, mark: u32) {
+    pub(super) fn send(&mut self, image: &Image, truth: &mut GroundTruth, edge: &Edge, mark: u32) {
         let index = self.counts.get(&(Direction::Send, edge.action.peer)).copied().unwrap_or_default() + 1;
         let payload = Payload { index, mark };
         self.output.push_back(WorkerLine::Send {
@@ -213,16 +215,16 @@ impl Program {
         let line = match way % 4 {
             1 => WorkerLine::Send { to: "?".to_owned(), label: "?".to_owned(), payload: RawValue::NULL.to_owned() },
             2 => WorkerLine::Receive { from: Some("?".to_owned()) },
-            3 if saves => WorkerLine::Checkpoint { state: Offered::File("state".to_owned()) },
-            _ => WorkerLine::Garbage("a line that is not JSON".into()),
+            3 if saves => WorkerLine::Checkpoint { state: OfferedState::File("state".to_owned()) },
+            _ => WorkerLine::InvalidLine("a line that is not JSON".into()),
         };
         self.output.push_back(line);
         self.stalled = true;
     }
 
     /// Takes the answer to its question about a border.
-    pub(super) fn told(&mut self, heard: &Heard<'_>) {
-        self.asked = Asked::Nothing;
+    pub(super) fn told(&mut self, heard: &IncomingLine<'_>) {
+        self.asked = PendingRequest::Nothing;
         if heard.save == Some(true) {
             self.saved = self.at;
             self.output.push_back(self.checkpoint());
@@ -233,19 +235,19 @@ impl Program {
     }
 
     /// Takes the answer to what it has asked or said about a step.
-    pub(super) fn hear_of_step(&mut self, heard: &Heard<'_>, outside: &mut Outside) {
-        let known = Known { state: heard.state.unwrap_or_default(), result: heard.result };
+    pub(super) fn hear_of_step(&mut self, heard: &IncomingLine<'_>, outside: &mut ExternalSystem) {
+        let known = StepStatus { state: heard.state.unwrap_or_default(), result: heard.result };
         self.errand.hear(self.role, known, outside);
     }
 
     /// Takes the answer to its `receive`; gives the sender and what it said.
-    pub(super) fn take(&mut self, image: &Image, heard: &Heard<'_>) -> (Edge, Payload) {
+    pub(super) fn take(&mut self, image: &Image, heard: &IncomingLine<'_>) -> (Edge, Payload) {
         let sender = heard.from.and_then(|from| image.role(from));
         let edges = edges(image, self.role, self.state).iter();
         let edge = edges
             .filter(|edge| edge.action.direction == Direction::Receive && Some(edge.action.peer) == sender)
             .find(|edge| Some(edge.action.label.as_str()) == heard.label);
-        if self.asked != Asked::Message {
+        if self.asked != PendingRequest::Message {
             broken("fifo", format!("{:?} receives a message that it did not request", self.role));
         }
         let Some(edge) = edge else {
@@ -254,7 +256,7 @@ impl Program {
                 format!("{:?} receives `{:?}` from {sender:?} in {:?}", self.role, heard.label, self.state),
             );
         };
-        self.asked = Asked::Nothing;
+        self.asked = PendingRequest::Nothing;
         (edge.clone(), Payload::of(heard.payload.unwrap_or_default()))
     }
 
@@ -264,19 +266,19 @@ impl Program {
     }
 
     /// It does an event, for the first time or again.
-    pub(super) fn does(&mut self, image: &Image, truth: &mut Truth, edge: &Edge, payload: Payload) {
+    pub(super) fn does(&mut self, image: &Image, truth: &mut GroundTruth, edge: &Edge, payload: Payload) {
         let (direction, peer) = (edge.action.direction, edge.action.peer);
         if direction == Direction::Receive {
             self.memory = self.memory.wrapping_mul(31).wrapping_add(payload.mark ^ payload.index);
         }
         if direction == Direction::Receive && self.character.acts_outside {
-            self.errand = Errand::after(peer, payload.index);
+            self.errand = StepProgress::after(peer, payload.index);
         }
         let machine = &image.machines[self.role.index()];
         if self.character.fresh && machine.is_border(edge.to) {
             self.memory = 0;
         }
-        let deed = Deed { direction, peer, payload, after: edge.to, memory: self.memory };
+        let deed = RoleEvent { direction, peer, payload, after: edge.to, memory: self.memory };
         if let Some(output) = outputs::after(&deed).filter(|_| self.character.acts_outside) {
             let data = RawValue::from_string(output.to_string()).expect("a number is JSON");
             self.output.push_back(WorkerLine::Output { data });
@@ -293,20 +295,20 @@ impl Program {
 
     /// A line about its state, if it is time for one.
     fn save(&mut self, image: &Image) -> Option<WorkerLine> {
-        let Character { mode, fresh, saves, .. } = self.character;
+        let RoleBehaviour { mode, fresh, saves, .. } = self.character;
         if fresh || !matches!(mode, Mode::Checkpoint | Mode::Replay) {
             return None;
         }
         match saves {
-            Saves::Often if self.at >= self.saved + OFTEN => {
+            CheckpointPolicy::Often if self.at >= self.saved + FREQUENT_CHECKPOINT_EVENTS => {
                 self.saved = self.at;
                 Some(self.checkpoint())
             }
-            Saves::AtBorders if image.machines[self.role.index()].is_border(self.state) => {
+            CheckpointPolicy::AtBorders if image.machines[self.role.index()].is_border(self.state) => {
                 if self.border == Some(self.at) {
                     return None;
                 }
-                (self.border, self.asked) = (Some(self.at), Asked::Border);
+                (self.border, self.asked) = (Some(self.at), PendingRequest::Border);
                 Some(WorkerLine::Border)
             }
             _ => None,
@@ -316,7 +318,7 @@ impl Program {
     /// Whoever goes on from it is to find what belongs to its place.
     fn checkpoint(&self) -> WorkerLine {
         let data = RawValue::from_string(self.at.to_string()).expect("a number is JSON");
-        WorkerLine::Checkpoint { state: Offered::Data(data) }
+        WorkerLine::Checkpoint { state: OfferedState::Data(data) }
     }
 
     /// What tells its messages from those of others, and those of one process from those of the next, unless it has to repeat
@@ -340,7 +342,7 @@ impl Program {
         let any = others().nth(hash % others().count().max(1));
         let chosen = match self.at.checked_sub(self.character.enough) {
             None => any.or(nearest),
-            Some(..ASTRAY) => nearest,
+            Some(..MAX_SHORTEST_PATH_EVENTS) => nearest,
             Some(_) => sends().nth(hash % sends().count().max(1)),
         };
         chosen.unwrap_or(&edges[0])

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use rekindle_protocol::image::{Direction, Image, Machine, RoleId};
 
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 #[allow(dead_code, reason = "shared with the tests of the theory, which use all of it")]
 #[path = "../../../protocol/tests/it/recovery/random.rs"]
@@ -21,8 +21,8 @@ const TEXTS: [(&str, &str); 6] = [
     ("Crawl", include_str!("../../../examples/crawler/crawler.scr")),
 ];
 
-/// Events of a random protocol in which it has to come to its end.
-const PATIENCE: usize = 400;
+/// A random protocol must end within this many events.
+const MAX_EVENTS: usize = 400;
 
 /// A protocol of a session, and how far each state of each role is from its end.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Protocol {
 
 impl Protocol {
     /// One that comes to an end if everybody wants it to.
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(dice: &mut SeededRng) -> Self {
         if dice.below(2) == 0 {
             return Self::compiled(dice.below(TEXTS.len()));
         }
@@ -79,7 +79,7 @@ impl Protocol {
         let machines = &self.image.machines;
         let mut states: Vec<usize> = machines.iter().map(|machine| machine.initial.index()).collect();
         let mut channels: Vec<Vec<VecDeque<&str>>> = vec![vec![VecDeque::new(); states.len()]; states.len()];
-        for _ in 0..PATIENCE {
+        for _ in 0..MAX_EVENTS {
             let mut moved = false;
             for role in 0..states.len() {
                 let edges = &machines[role].states[states[role]].edges;

@@ -9,22 +9,23 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_session::Limits;
 use rekindle_statemachine::ids::AgentId;
 use rekindle_statemachine::spec::{
-    Backoff, OUTSIDE, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy, Wanted,
+    Backoff, EXTERNAL_COMMAND, LabelConstraint, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec,
+    Sizes, Strategy,
 };
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 
-use super::program::{Character, Saves};
+use super::program::{CheckpointPolicy, RoleBehaviour};
 use super::protocols::Protocol;
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
-/// See the head of the file.
+/// The parameters of one run.
 #[allow(clippy::struct_excessive_bools, reason = "facts that have nothing to do with each other")]
 #[derive(Clone, Debug)]
-pub(super) struct Setting {
+pub(super) struct Scenario {
     pub(super) protocol: Protocol,
     pub(super) spec: SessionSpec,
     /// One for each role.
-    pub(super) characters: Vec<Character>,
+    pub(super) characters: Vec<RoleBehaviour>,
     pub(super) agents: usize,
     /// Whether each role may run on one agent only.
     pub(super) pinned: bool,
@@ -47,22 +48,22 @@ pub(super) fn agent_name(number: usize) -> AgentId {
     AgentId(["east", "north", "south", "west"][number].to_owned())
 }
 
-impl Setting {
+impl Scenario {
     /// Any.
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(dice: &mut SeededRng) -> Self {
         let protocol = Protocol::draw(dice);
         let retention = [Retention::Volatile, Retention::Retained, Retention::Durable][dice.below(3)];
         let agents = 1 + dice.below(4);
         let enough = [6, 12, 12, 12, 40][dice.below(5)];
-        let characters = protocol.image.roles.iter().map(|_| Character {
+        let characters = protocol.image.roles.iter().map(|_| RoleBehaviour {
             mode: Mode::ALL[dice.below(4)],
             fresh: dice.below(4) == 0,
-            saves: [Saves::AtBorders, Saves::Often, Saves::Never][dice.below(3)],
+            saves: [CheckpointPolicy::AtBorders, CheckpointPolicy::Often, CheckpointPolicy::Never][dice.below(3)],
             enough,
             acts_outside: false,
         });
         let characters = characters.collect();
-        let mut setting = Setting::of(protocol, retention, agents, characters);
+        let mut setting = Scenario::of(protocol, retention, agents, characters);
         setting.pinned = dice.below(2) == 0;
         setting.blobs = dice.below(4) == 0;
         setting.limits.channel_bytes = [1 << 20, 1 << 20, 300][dice.below(3)];
@@ -79,23 +80,29 @@ impl Setting {
     }
 
     /// One that loops for long, with roles that can save their states together.
-    pub(super) fn draw_long(dice: &mut Dice, enough: usize) -> Self {
+    pub(super) fn draw_long(dice: &mut SeededRng, enough: usize) -> Self {
         let protocol = Protocol::compiled(dice.below(6));
         let character = |_: &String| {
             let mode = [Mode::Checkpoint, Mode::Stateless, Mode::Replay][dice.below(3)];
-            Character { mode, fresh: dice.below(2) == 0, saves: Saves::AtBorders, enough, acts_outside: false }
+            RoleBehaviour {
+                mode,
+                fresh: dice.below(2) == 0,
+                saves: CheckpointPolicy::AtBorders,
+                enough,
+                acts_outside: false,
+            }
         };
         let characters = protocol.image.roles.iter().map(character).collect();
         let retention = [Retention::Retained, Retention::Durable][dice.below(2)];
-        let mut setting = Setting::of(protocol, retention, 2, characters);
+        let mut setting = Scenario::of(protocol, retention, 2, characters);
         (setting.long, setting.blobs) = (true, dice.below(2) == 0);
         setting.limits.channel_bytes = 3_000;
         setting.acting(dice).placed()
     }
 
     /// A looping session with tiny limits, which it reaches long before its first regular checkpoint.
-    pub(super) fn draw_tight(dice: &mut Dice) -> Self {
-        let mut setting = Setting::draw_long(dice, 150);
+    pub(super) fn draw_tight(dice: &mut SeededRng) -> Self {
+        let mut setting = Scenario::draw_long(dice, 150);
         (setting.long, setting.tight) = (false, true);
         setting.spec.checkpoint_every = 1_000;
         setting.limits = Limits {
@@ -114,7 +121,8 @@ impl Setting {
     pub(super) fn with_external_role(mut self) -> Self {
         if let (Some(character), Some(role)) = (self.characters.get_mut(1), self.spec.roles.get_mut(1)) {
             (character.mode, character.fresh, character.acts_outside) = (Mode::Replay, true, false);
-            (role.mode, role.fresh_at_borders, role.command) = (Mode::Replay, true, OUTSIDE.map(str::to_owned).into());
+            (role.mode, role.fresh_at_borders, role.command) =
+                (Mode::Replay, true, EXTERNAL_COMMAND.map(str::to_owned).into());
         }
         self
     }
@@ -124,8 +132,8 @@ impl Setting {
         self.spec.strategy == Strategy::Protocol
     }
 
-    pub(super) fn of(protocol: Protocol, retention: Retention, agents: usize, characters: Vec<Character>) -> Self {
-        let role = |character: &Character| RoleSpec {
+    pub(super) fn of(protocol: Protocol, retention: Retention, agents: usize, characters: Vec<RoleBehaviour>) -> Self {
+        let role = |character: &RoleBehaviour| RoleSpec {
             mode: character.mode,
             command: vec!["worker".to_owned()],
             environment: BTreeMap::new(),
@@ -134,7 +142,7 @@ impl Setting {
             fresh_at_borders: character.fresh,
             process: ProcessSpec::default(),
         };
-        let backoff = Some(Backoff { first_ms: 100, most_ms: 10_000 });
+        let backoff = Some(Backoff { initial_ms: 100, max_ms: 10_000 });
         let spec = SessionSpec {
             retention,
             roles: characters.iter().map(role).collect(),
@@ -150,14 +158,14 @@ impl Setting {
         };
         let (pinned, blobs, tight, long) = (false, false, false, false);
         let limits = Limits { channel_bytes: 1 << 20, unsynced_bytes: 1 << 20, ..Limits::default() };
-        Setting { protocol, spec, characters, agents, pinned, blobs, limits, tight, long, labelled: false }
+        Scenario { protocol, spec, characters, agents, pinned, blobs, limits, tight, long, labelled: false }
     }
 
     /// Every fourth seed has hosts with labels, and roles that would rather run on some of them.
     pub(super) fn with_labels(mut self, seed: u64) -> Self {
         if seed.is_multiple_of(4) {
             self.labelled = true;
-            let wanted = |number: usize| Wanted { label: LABELS[number % 2].to_owned(), required: false };
+            let wanted = |number: usize| LabelConstraint { label: LABELS[number % 2].to_owned(), required: false };
             let roles = (0..self.characters.len()).filter(|number| number % 3 < 2);
             let id = |number: usize| RoleId(u16::try_from(number).unwrap_or_default());
             self.spec.placement.labels = roles.map(|number| (id(number), wanted(number))).collect();
@@ -182,15 +190,15 @@ impl Setting {
     }
 
     /// What an agent says of its host.
-    pub(super) fn traits(&self, agent: usize) -> Traits {
+    pub(super) fn traits(&self, agent: usize) -> AgentProfile {
         let labels = self.labelled.then(|| LABELS[agent % 2].to_owned()).into_iter().collect();
         // One that is lost leaves room enough for all of its roles on each of the others.
         let capacity = self.labelled.then(|| u32::try_from(self.characters.len()).unwrap_or(u32::MAX));
-        Traits { labels, capacity }
+        AgentProfile { labels, capacity }
     }
 
     /// Some roles do something outside. No number is drawn for that: a seed stands for the same faults as ever.
-    fn acting(mut self, dice: &Dice) -> Self {
+    fn acting(mut self, dice: &SeededRng) -> Self {
         let mut dice = dice.clone();
         self.characters.iter_mut().for_each(|character| character.acts_outside = dice.below(3) == 0);
         self
@@ -205,7 +213,7 @@ impl Setting {
     }
 }
 
-impl fmt::Display for Setting {
+impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (image, spec) = (&self.protocol.image, &self.spec);
         writeln!(
@@ -218,7 +226,7 @@ impl fmt::Display for Setting {
             if self.blobs { "in a blob store" } else { "in the log" },
         )?;
         for ((role, character), spec) in image.roles.iter().zip(&self.characters).zip(&spec.roles) {
-            let Character { mode, fresh, saves, enough, acts_outside } = character;
+            let RoleBehaviour { mode, fresh, saves, enough, acts_outside } = character;
             let outside = if *acts_outside { ", has side effects" } else { "" };
             let fresh = if *fresh { ", fresh at borders" } else { "" };
             let agent = spec.agent.as_ref().map_or_else(String::new, |agent| format!(" on {agent}"));

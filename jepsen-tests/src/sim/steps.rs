@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::invariants::broken;
 use super::world::World;
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 /// Something that an agent, a process of it, or the network does.
 #[derive(Clone, Copy, Debug)]
@@ -60,12 +60,12 @@ const ACTS: [Act; 32] = [
     Act::Blobs,
 ];
 
-/// Steps between two looks at what is due.
-const LOOK: u64 = 16;
-/// Steps in which a session has to come to its end once nothing breaks any more, for each event that it takes.
-const PATIENCE: u64 = 4_000;
-/// The same in time.
-const TIME: Duration = Duration::from_secs(4 * 60 * 60);
+/// Steps between two checks for due timers.
+const TIMER_CHECK_STEPS: u64 = 16;
+/// Once faults have stopped, a session must end within this many steps for each of its events.
+const MAX_STEPS_PER_EVENT: u64 = 4_000;
+/// The same limit in simulated time, for the whole session.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(4 * 60 * 60);
 
 impl World {
     /// Runs the session to its end: as long as there are faults to come with all of them, then without.
@@ -76,7 +76,7 @@ impl World {
         }
         self.heal();
         let events: usize = self.setting.characters.iter().map(|character| character.enough + 20).sum();
-        let (steps, time) = (self.step + events as u64 * PATIENCE, self.now + TIME);
+        let (steps, time) = (self.step + events as u64 * MAX_STEPS_PER_EVENT, self.now + COMPLETION_TIMEOUT);
         while !self.has_ended() {
             let moved = self.next_step();
             if !moved || self.step > steps || self.now > time {
@@ -88,14 +88,15 @@ impl World {
     /// Whether anything happened, or can ever.
     pub(super) fn next_step(&mut self) -> bool {
         self.step += 1;
-        self.dice =
-            Dice::new(self.seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ self.step.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        self.dice = SeededRng::new(
+            self.seed.wrapping_mul(0x2545_f491_4f6c_dd1d) ^ self.step.wrapping_mul(0x9e37_79b9_7f4a_7c15),
+        );
         while let Some(planned) = self.faults.pop_front_if(|planned| planned.step <= self.step) {
             let bit = self.do_fault(&planned);
             self.coverage.count(planned.fault, bit);
         }
         self.now += Duration::from_micros(self.dice.roll() % 400);
-        if self.step.is_multiple_of(LOOK) {
+        if self.step.is_multiple_of(TIMER_CHECK_STEPS) {
             self.pass(self.now);
         }
         let at = self.dice.below(self.agents.len());

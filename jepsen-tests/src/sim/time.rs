@@ -7,15 +7,15 @@ use rekindle_statemachine::command::{Command, Duty, ResumeFrom};
 use rekindle_statemachine::ids::Generation;
 
 use super::invariants::memory;
-use super::leader::LEASE;
+use super::leader::LEASE_DURATION;
 use super::world::{World, session_id};
 
-/// Workers are stopped when this much of a lease is over and it was not renewed.
-const LAPSE: Duration = Duration::from_millis(2_400);
-/// An operator looks at a paused session after so long.
-const OPERATOR: Duration = Duration::from_secs(1);
-/// Whoever comes so late to an appointment stood still, and its workers too, maybe.
-const OVERSLEPT: Duration = Duration::from_secs(1);
+/// Workers are stopped when this much of a lease has passed without renewal.
+const LEASE_STOP_AFTER: Duration = Duration::from_millis(2_400);
+/// An operator attends to a paused session after this long.
+const OPERATOR_DELAY: Duration = Duration::from_secs(1);
+/// An agent whose timer fires this late was stalled, and its workers may have been too.
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl World {
     /// Whether an agent runs and does not stand still.
@@ -27,7 +27,7 @@ impl World {
     /// Whether the keeper of an agent lets its workers run.
     pub(super) fn keeps_running(&self, at: usize) -> bool {
         let agent = &self.agents[at];
-        agent.runs && (self.is_renewed(at) || self.now < agent.link.renewed + LAPSE)
+        agent.runs && (self.is_renewed(at) || self.now < agent.link.renewed + LEASE_STOP_AFTER)
     }
 
     /// Whether the lease of an agent is renewed all the time.
@@ -60,7 +60,7 @@ impl World {
         }
         let renewed = self.is_renewed(at);
         let link = &mut self.agents[at].link;
-        let lapsed = !renewed && link.renewed + LAPSE <= now;
+        let lapsed = !renewed && link.renewed + LEASE_STOP_AFTER <= now;
         if renewed {
             link.renewed = now;
         } else if lapsed && link.held.is_some() && !link.suspended {
@@ -71,8 +71,8 @@ impl World {
         let deadline = self.agents[at].session.as_ref().and_then(Session::next_deadline);
         if let Some(late) = deadline.and_then(|deadline| self.instant().checked_duration_since(deadline)) {
             self.with(at, |session, now| {
-                if late > OVERSLEPT {
-                    session.excuse(now);
+                if late > STALL_THRESHOLD {
+                    session.reset_timeouts(now);
                 }
                 session.on_time(now);
             });
@@ -105,7 +105,7 @@ impl World {
             return;
         }
         let since = *self.paused.get_or_insert(self.now);
-        if since + OPERATOR <= self.now {
+        if since + OPERATOR_DELAY <= self.now {
             self.paused = None;
             self.blobs.find();
             let (session, generation) = (session_id(), Generation::UNNAMED);
@@ -116,7 +116,7 @@ impl World {
 
     /// The next moment at which anything happens by itself.
     pub(super) fn next_moment(&self) -> Option<Duration> {
-        let mut moments = vec![self.next_look(), self.paused.map(|since| since + OPERATOR)];
+        let mut moments = vec![self.next_look(), self.paused.map(|since| since + OPERATOR_DELAY)];
         moments.extend(self.echoes.iter().map(|(due, ..)| Some(*due)));
         moments.extend(self.to_give_up.iter().map(|(due, _)| Some(*due)));
         moments.extend(self.apart.values().map(|until| Some(*until)));
@@ -127,7 +127,8 @@ impl World {
             moments.extend(agent.launches.values().map(|(due, _)| Some(*due)));
             moments.push(agent.awaiting.as_ref().map(|(_, _, since)| *since + Duration::from_secs(10)));
             if !self.is_renewed(at) && agent.runs {
-                moments.extend([Some(agent.link.renewed + LAPSE), Some(agent.link.renewed + LEASE)]);
+                moments
+                    .extend([Some(agent.link.renewed + LEASE_STOP_AFTER), Some(agent.link.renewed + LEASE_DURATION)]);
             }
             if self.is_awake(at) {
                 let deadline = agent.session.as_ref().and_then(Session::next_deadline);

@@ -7,10 +7,10 @@ use rekindle_statemachine::command::{AgentReport, Command};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::saved::SavedState;
 
-/// Lines that are kept: the last ones tell most.
-const LINES: usize = 400;
+/// Only the last lines are kept, because they are the most informative.
+const MAX_LINES: usize = 400;
 
-/// See the head of the file. Off, it costs nothing.
+/// Costs nothing while disabled.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
     lines: Option<VecDeque<String>>,
@@ -24,7 +24,7 @@ impl Trace {
 
     pub(super) fn tell(&mut self, now: Duration, who: &str, what: impl FnOnce() -> String) {
         let Some(lines) = &mut self.lines else { return };
-        if lines.len() == LINES {
+        if lines.len() == MAX_LINES {
             lines.pop_front();
         }
         let (seconds, micros) = (now.as_secs(), now.subsec_micros());

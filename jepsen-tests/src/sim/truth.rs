@@ -7,9 +7,8 @@ use std::collections::BTreeMap;
 
 use rekindle_protocol::image::{Direction, RoleId, StateId};
 
-/// One event of a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Deed {
+pub(super) struct RoleEvent {
     pub(super) direction: Direction,
     pub(super) peer: RoleId,
     pub(super) payload: Payload,
@@ -40,24 +39,23 @@ impl Payload {
     }
 }
 
-/// See the head of the file.
 #[derive(Debug, Default)]
-pub(super) struct Truth {
-    roles: Vec<Standing>,
+pub(super) struct GroundTruth {
+    roles: Vec<SurvivingHistory>,
 }
 
 #[derive(Debug, Default)]
-struct Standing {
+struct SurvivingHistory {
     /// The last process that was started.
     newest: u64,
-    deeds: Vec<Deed>,
+    deeds: Vec<RoleEvent>,
     /// Payloads of the messages to each peer and from there.
     messages: BTreeMap<(Direction, RoleId), Vec<Payload>>,
 }
 
-impl Truth {
+impl GroundTruth {
     pub(super) fn new(roles: usize) -> Self {
-        Truth { roles: (0..roles).map(|_| Standing::default()).collect() }
+        GroundTruth { roles: (0..roles).map(|_| SurvivingHistory::default()).collect() }
     }
 
     /// The last process of a role.
@@ -66,7 +64,7 @@ impl Truth {
     }
 
     /// What a role has done.
-    pub(super) fn deeds(&self, role: RoleId) -> &[Deed] {
+    pub(super) fn deeds(&self, role: RoleId) -> &[RoleEvent] {
         &self.roles[role.index()].deeds
     }
 
@@ -80,7 +78,7 @@ impl Truth {
         let standing = &mut self.roles[role.index()];
         standing.newest = standing.newest.max(incarnation);
         while standing.deeds.len() > position {
-            if let Some(Deed { direction, peer, .. }) = standing.deeds.pop() {
+            if let Some(RoleEvent { direction, peer, .. }) = standing.deeds.pop() {
                 standing.messages.get_mut(&(direction, peer)).and_then(Vec::pop);
             }
         }
@@ -89,7 +87,7 @@ impl Truth {
 
     /// The newest process of a role does the event after `at` others. The error is the one that it had done there before, if
     /// that was another one.
-    pub(super) fn done(&mut self, role: RoleId, at: usize, deed: Deed) -> Result<(), Deed> {
+    pub(super) fn done(&mut self, role: RoleId, at: usize, deed: RoleEvent) -> Result<(), RoleEvent> {
         let standing = &mut self.roles[role.index()];
         match standing.deeds.get(at) {
             Some(before) if *before == deed => Ok(()),

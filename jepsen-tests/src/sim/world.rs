@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::RoleId;
-use rekindle_protocol::recovery::table::{Effort, Policy, recovery_table_within};
+use rekindle_protocol::recovery::table::{Policy, TableBudget, recovery_table_within};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::command::{Command, Entry, Reply};
 use rekindle_statemachine::effect::Effect;
@@ -18,12 +18,12 @@ use rekindle_statemachine::ids::{AgentInstance, EntryTime, NodeId, RequestId, Se
 use rekindle_statemachine::protocols::protocol_id;
 use rekindle_statemachine::session::{Phase, Session};
 
-use super::agent::{Agent, Word};
+use super::agent::{Agent, LeaderMessage};
 use super::blobs::BlobStore;
 use super::coverage::Coverage;
 use super::deadlocks::is_deadlocked;
 use super::disk::Disk;
-use super::faults::Planned;
+use super::faults::PlannedFault;
 use super::invariants::answers::Answers;
 use super::invariants::decisions::Decisions;
 use super::invariants::growth::Growth;
@@ -34,23 +34,22 @@ use super::invariants::rollback::Rollback;
 use super::invariants::versions::Versions;
 use super::invariants::{broken, disks, memory, reachable};
 use super::leader::Leader;
-use super::outside::Outside;
-use super::setting::{Setting, agent_name};
+use super::outside::ExternalSystem;
+use super::setting::{Scenario, agent_name};
 use super::trace::Trace;
-use super::truth::Truth;
-use crate::schedule::Dice;
+use super::truth::GroundTruth;
+use crate::schedule::SeededRng;
 
-/// See the head of the file.
 pub(super) struct World {
     pub(super) seed: u64,
-    pub(super) setting: Setting,
+    pub(super) setting: Scenario,
     /// What still breaks, in order.
-    pub(super) faults: VecDeque<Planned>,
+    pub(super) faults: VecDeque<PlannedFault>,
     pub(super) step: u64,
     /// Steps in a row in which only time passed.
     pub(super) idle: u32,
     /// Of this step.
-    pub(super) dice: Dice,
+    pub(super) dice: SeededRng,
     origin: Instant,
     pub(super) now: Duration,
     pub(super) machine: StateMachine,
@@ -64,8 +63,8 @@ pub(super) struct World {
     pub(super) blobs: BlobStore,
     /// Copies of disks, by agent.
     pub(super) copies: BTreeMap<usize, Disk>,
-    pub(super) truth: Truth,
-    pub(super) outside: Outside,
+    pub(super) truth: GroundTruth,
+    pub(super) outside: ExternalSystem,
     /// Numbers that were given to instances, disks, connections and requests.
     pub(super) given: u64,
     /// Reports that reach the log once more.
@@ -110,22 +109,22 @@ pub(super) struct Checks {
     pub(super) session_bytes: usize,
 }
 
-/// Entries between two looks at how large the replicated state is.
-const LOOK: u64 = 128;
+/// Entries between two checks of the size of the replicated state.
+const SIZE_CHECK_ENTRIES: u64 = 128;
 
 pub(super) fn session_id() -> SessionId {
     SessionId("s".to_owned())
 }
 
 impl World {
-    pub(super) fn new(seed: u64, setting: Setting, faults: Vec<Planned>, trace: Trace) -> Self {
+    pub(super) fn new(seed: u64, setting: Scenario, faults: Vec<PlannedFault>, trace: Trace) -> Self {
         let roles = setting.protocol.image.roles.len();
         let mut world = World {
             seed,
             faults: faults.into(),
             step: 0,
             idle: 0,
-            dice: Dice::new(seed),
+            dice: SeededRng::new(seed),
             origin: Instant::now(),
             now: Duration::ZERO,
             machine: StateMachine::default(),
@@ -137,8 +136,8 @@ impl World {
             apart: BTreeMap::new(),
             blobs: BlobStore::default(),
             copies: BTreeMap::new(),
-            truth: Truth::new(roles),
-            outside: Outside::default(),
+            truth: GroundTruth::new(roles),
+            outside: ExternalSystem::default(),
             given: 0,
             echoes: Vec::new(),
             reports: VecDeque::new(),
@@ -163,7 +162,7 @@ impl World {
     fn start_session(&mut self) {
         let (image, spec) = (self.setting.protocol.image.clone(), self.setting.spec.clone());
         let policy = Policy { retention: spec.retention, modes: spec.roles.iter().map(|role| role.mode).collect() };
-        let effort = Effort { configurations: 400, visits: 2_000 };
+        let effort = TableBudget { configurations: 400, visits: 2_000 };
         let table = recovery_table_within(&image, &policy, effort);
         let (session, protocol) = (session_id(), protocol_id(&image));
         // By the rules of now; those of earlier levels are in recorded logs.
@@ -252,7 +251,7 @@ impl World {
         self.checks.rollback.check(session, &self.setting.protocol.image);
         if self.setting.long {
             memory::check_warnings(session);
-            if self.index.is_multiple_of(LOOK) {
+            if self.index.is_multiple_of(SIZE_CHECK_ENTRIES) {
                 self.checks.session_bytes = self.checks.session_bytes.max(memory::check_state(session));
             }
         }
@@ -278,18 +277,18 @@ impl World {
     fn hand_out(&mut self, effect: Effect) {
         let (name, word) = match effect {
             Effect::Send { agent, session } => match self.machine.order(&agent, &session).next() {
-                Some(order) => (agent, Word::Order(Box::new(order))),
+                Some(order) => (agent, LeaderMessage::Order(Box::new(order))),
                 None => return,
             },
             Effect::Dismiss { agent, instance, .. } => {
                 let Some(known) = self.agents.iter_mut().find(|known| known.name == agent) else { return };
                 if known.link.up && known.instance == instance {
-                    known.link.down.push_back(Word::Dismissed);
+                    known.link.down.push_back(LeaderMessage::Dismissed);
                 }
                 return;
             }
             Effect::Assign { agent, duty } => {
-                (agent, Word::Drain(duty == rekindle_statemachine::command::Duty::Draining))
+                (agent, LeaderMessage::Drain(duty == rekindle_statemachine::command::Duty::Draining))
             }
         };
         let Some(agent) = self.agents.iter_mut().find(|known| known.name == name) else { return };

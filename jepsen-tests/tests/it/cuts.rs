@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use rekindle_jepsen::faults::Fault;
 use rekindle_jepsen::netns::cuts::{Hosts, pairs};
-use rekindle_jepsen::schedule::Dice;
+use rekindle_jepsen::schedule::SeededRng;
 
 const FIVE: Hosts = Hosts { nodes: 5, agents: 2, leader: 2 };
 
 /// Whom each of five nodes exchanges messages with, itself included.
 fn neighbours(fault: Fault, seed: u64) -> Vec<BTreeSet<usize>> {
-    let (cut, words) = pairs(fault, FIVE, &mut Dice::new(seed)).expect("a partition");
+    let (cut, words) = pairs(fault, FIVE, &mut SeededRng::new(seed)).expect("a partition");
     assert!(!cut.is_empty() && !words.is_empty());
     let linked = |one: usize, other: usize| !cut.contains(&(one, other)) && !cut.contains(&(other, one));
     (0..5).map(|one| (0..5).filter(|other| *other == one || linked(one, *other)).collect()).collect()
@@ -56,7 +56,7 @@ fn leaves_see_only_the_leader() {
 
 #[test]
 fn one_way_is_one_way() {
-    let (cut, _) = pairs(Fault::OneWay, FIVE, &mut Dice::new(1)).expect("a partition");
+    let (cut, _) = pairs(Fault::OneWay, FIVE, &mut SeededRng::new(1)).expect("a partition");
     let mute: BTreeSet<_> = cut.iter().map(|(_, from)| from).collect();
     assert_eq!((cut.len(), mute.len()), (4, 1));
     assert!(!cut.iter().any(|(at, _)| mute.contains(at)));
@@ -64,8 +64,8 @@ fn one_way_is_one_way() {
 
 #[test]
 fn local_supervisors_are_cut_from_all_nodes_or_from_each_other() {
-    let (cut, _) = pairs(Fault::AgentCut, FIVE, &mut Dice::new(1)).expect("a partition");
+    let (cut, _) = pairs(Fault::AgentCut, FIVE, &mut SeededRng::new(1)).expect("a partition");
     assert_eq!(cut.len(), 10);
-    let (cut, _) = pairs(Fault::AgentsApart, FIVE, &mut Dice::new(1)).expect("a partition");
+    let (cut, _) = pairs(Fault::AgentsApart, FIVE, &mut SeededRng::new(1)).expect("a partition");
     assert_eq!(cut, [(5, 6), (6, 5)]);
 }

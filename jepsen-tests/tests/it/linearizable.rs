@@ -1,16 +1,16 @@
 //! Histories that no order explains, and some that one does.
 
-use rekindle_jepsen::checkers::Judgement;
+use rekindle_jepsen::checkers::CheckResult;
 use rekindle_jepsen::checkers::Model as _;
 use rekindle_jepsen::checkers::linearizable::check;
 use rekindle_jepsen::checkers::names::{Answer, Call, Name, Names};
 use rekindle_jepsen::history::Operation;
 use rekindle_jepsen::history::Outcome::{Failed, Known, Unknown};
-use rekindle_jepsen::schedule::Dice;
+use rekindle_jepsen::schedule::SeededRng;
 
 use crate::{accepts, cancel, get, operation, rejects, start};
 
-fn judge(operations: &[Operation<Call, Answer>]) -> Judgement {
+fn judge(operations: &[Operation<Call, Answer>]) -> CheckResult {
     check(&Names, operations, |call| call.name().to_owned())
 }
 
@@ -94,7 +94,7 @@ fn keys_are_judged_apart() {
 
 /// Histories that are linearizable by construction: each operation takes effect at a moment within its span.
 fn constructed(seed: u64, count: u64) -> Vec<Operation<Call, Answer>> {
-    let mut dice = Dice::new(seed);
+    let mut dice = SeededRng::new(seed);
     let mut free = [0_u64; 8];
     let mut asked: Vec<(u64, u64, u64, u32, Call)> = Vec::new();
     for _ in 0..count {
@@ -146,7 +146,7 @@ fn histories_with_an_order_are_accepted_and_a_flipped_answer_is_not() {
         });
         if let Some((answer, opposite)) = last {
             *answer = opposite;
-            rejected += usize::from(matches!(judge(&history), Judgement::Violated(_)));
+            rejected += usize::from(matches!(judge(&history), CheckResult::Violated(_)));
         }
     }
     assert!(rejected > 35, "only {rejected} of 50 flipped histories are rejected");

@@ -1,14 +1,14 @@
 //! Clusters that do not come back.
 
-use rekindle_jepsen::checkers::Judgement;
+use rekindle_jepsen::checkers::CheckResult;
 use rekindle_jepsen::checkers::liveness::progress as judge_progress;
-use rekindle_jepsen::checkers::liveness::{Aftermath, Gap, Span, check, longest_gap};
+use rekindle_jepsen::checkers::liveness::{Gap, RecoveryObservations, Span, check, longest_gap};
 use rekindle_jepsen::checkers::stalls::{End, Stalls, ends};
 
 use crate::{accepts, rejects};
 
-fn aftermath(phase: &str, first_change_ms: Option<u64>) -> Aftermath {
-    Aftermath { sessions: vec![("s1".to_owned(), phase.to_owned())], first_change_ms, waited_ms: 60_000 }
+fn aftermath(phase: &str, first_change_ms: Option<u64>) -> RecoveryObservations {
+    RecoveryObservations { sessions: vec![("s1".to_owned(), phase.to_owned())], first_change_ms, waited_ms: 60_000 }
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn the_longest_time_without_progress_touches_the_fault() {
     assert_eq!(longest_gap(&[], 10, 50), Gap { from: 0, length: 50 });
 }
 
-fn progress(successes: &[u64], spans: &[Span], limit: u64) -> Judgement {
+fn progress(successes: &[u64], spans: &[Span], limit: u64) -> CheckResult {
     judge_progress(successes, spans, limit, &Stalls::default())
 }
 
@@ -40,7 +40,7 @@ fn progress(successes: &[u64], spans: &[Span], limit: u64) -> Judgement {
 fn a_disk_that_stood_still_explains_what_would_be_nothing_without_it() {
     let span = [Span { fault: "bridge".to_owned(), from: 10, to: 40 }];
     let stalled = |from, to| judge_progress(&[12, 32], &span, 10, &Stalls(vec![(from, to)]));
-    assert!(matches!(stalled(15, 25), Judgement::Stalled(_)), "ten of twenty are left");
+    assert!(matches!(stalled(15, 25), CheckResult::Stalled(_)), "ten of twenty are left");
     rejects(&stalled(15, 24), "during bridge");
     rejects(&stalled(33, 90), "during bridge");
     // One that it does not explain is enough.
@@ -52,7 +52,7 @@ fn a_node_that_ended_is_put_down_to_the_disk_only_if_that_hung_for_as_long() {
     const SECOND: u64 = 1_000_000_000;
     let end = |at, status| [End { at: at * SECOND, back: 30 * SECOND, status, text: "n3 ended".to_owned() }];
     let stalls = Stalls(vec![(10 * SECOND, 20 * SECOND), (50 * SECOND, 53 * SECOND)]);
-    assert!(matches!(ends(&end(21, Some(12)), &stalls), Judgement::Stalled(_)));
+    assert!(matches!(ends(&end(21, Some(12)), &stalls), CheckResult::Stalled(_)));
     for other in [end(21, Some(14)), end(21, None), end(9, Some(12)), end(40, Some(12)), end(54, Some(12))] {
         rejects(&ends(&other, &stalls), "n3 ended");
     }

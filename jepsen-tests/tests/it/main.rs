@@ -17,7 +17,7 @@ mod sim;
 mod upgrades;
 mod verdict;
 
-use rekindle_jepsen::checkers::Judgement;
+use rekindle_jepsen::checkers::CheckResult;
 use rekindle_jepsen::checkers::names::{Answer, Call};
 use rekindle_jepsen::history::{Operation, Outcome};
 
@@ -40,9 +40,9 @@ fn get() -> Call {
 
 /// The judgement rejects, and says so with these words.
 #[track_caller]
-fn rejects(judgement: &Judgement, words: &str) {
+fn rejects(judgement: &CheckResult, words: &str) {
     match judgement {
-        Judgement::Violated(findings) => {
+        CheckResult::Violated(findings) => {
             assert!(findings.iter().any(|finding| finding.contains(words)), "{words:?} is not in {findings:#?}");
         }
         other => panic!("not rejected: {other:?}"),
@@ -50,6 +50,6 @@ fn rejects(judgement: &Judgement, words: &str) {
 }
 
 #[track_caller]
-fn accepts(judgement: &Judgement) {
-    assert!(matches!(judgement, Judgement::Holds { .. }), "{judgement:?}");
+fn accepts(judgement: &CheckResult) {
+    assert!(matches!(judgement, CheckResult::Holds { .. }), "{judgement:?}");
 }

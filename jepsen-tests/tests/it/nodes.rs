@@ -2,14 +2,14 @@
 
 use rekindle_jepsen::search::{search_with, tell_with};
 use rekindle_jepsen::sim::Case;
-use rekindle_jepsen::sim::nodes::Play;
+use rekindle_jepsen::sim::nodes::CaseRunner;
 
 /// Seeds that every change has to pass, for each count of nodes. `rekindle-jepsen sim --nodes 3 --seeds N` runs more.
 const SEEDS: [(usize, u64); 2] = [(3, 70), (5, 30)];
 
-fn play(nodes: usize, mutant: Option<&str>) -> Play {
+fn play(nodes: usize, mutant: Option<&str>) -> CaseRunner {
     let program = env!("CARGO_BIN_EXE_rekindle-jepsen").into();
-    Play { program, nodes, mutant: mutant.map(str::to_owned) }
+    CaseRunner { program, nodes, mutant: mutant.map(str::to_owned) }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Logs that do not explain the answers.
 
-use rekindle_jepsen::checkers::Judgement;
+use rekindle_jepsen::checkers::CheckResult;
 use rekindle_jepsen::checkers::names::{Answer, Call, Names};
 use rekindle_jepsen::checkers::order::check;
 use rekindle_jepsen::history::Operation;
@@ -12,7 +12,7 @@ fn at(index: u64, call: Call, outcome: Outcome<Answer>, span: (u64, u64)) -> Ope
     Operation { index: Some(index), ..operation(0, call, outcome, span) }
 }
 
-fn judge(operations: &[Operation<Call, Answer>]) -> Judgement {
+fn judge(operations: &[Operation<Call, Answer>]) -> CheckResult {
     check(&Names, operations, |call| call.name().to_owned())
 }
 
@@ -68,5 +68,5 @@ fn a_read_excuses_nothing() {
 #[test]
 fn without_indices_nothing_is_decided() {
     let history = [operation(0, start(0), Known(Answer::Started), (0, 10))];
-    assert!(matches!(judge(&history), Judgement::Undecided(_)));
+    assert!(matches!(judge(&history), CheckResult::Undecided(_)));
 }

@@ -1,7 +1,7 @@
 //! The harness's own worker: what it writes down is what it did.
 
 use rekindle_jepsen::checkers::sessions::standing;
-use rekindle_jepsen::load::relay::{Part, play};
+use rekindle_jepsen::load::relay::{WorkerArgs, play};
 use rekindle_jepsen::outside;
 
 const START: &str = r#"{"type":"start","session":"s","role":"B","incarnation":1,"position":0,"base":0,"state":"1","next":["A?work"],"roles":["A","B","C"],"mode":"replay","checkpoint":null}"#;
@@ -9,7 +9,7 @@ const START: &str = r#"{"type":"start","session":"s","role":"B","incarnation":1,
 #[test]
 fn a_role_writes_down_what_it_does() {
     let folder = tempfile::tempdir().expect("a folder");
-    let part = Part { folder: folder.path().to_owned(), rounds: 1, pause: 0 };
+    let part = WorkerArgs { folder: folder.path().to_owned(), rounds: 1, pause: 0 };
     let input = format!(
         "{START}\n{}\n{}\n",
         r#"{"type":"message","from":"A","label":"work","payload":1}"#,
@@ -28,11 +28,14 @@ fn a_role_writes_down_what_it_does() {
 #[test]
 fn a_role_that_begins_after_its_last_event_finishes() {
     let folder = tempfile::tempdir().expect("a folder");
-    let part = Part { folder: folder.path().to_owned(), rounds: 0, pause: 0 };
+    let part = WorkerArgs { folder: folder.path().to_owned(), rounds: 0, pause: 0 };
     let start = r#"{"type":"start","session":"s","role":"C","incarnation":2,"position":1,"base":1,"state":"end","next":[],"roles":["A","B","C"],"mode":"stateless","checkpoint":null}"#;
     play(&part, format!("{start}\n").as_bytes(), Vec::new()).expect("it asks for nothing");
     let lines = outside::read(folder.path(), "s").expect("a log");
-    assert_eq!(lines.last().map(|line| &line.what), Some(&outside::What::Finish { result: serde_json::Value::Null }));
+    assert_eq!(
+        lines.last().map(|line| &line.what),
+        Some(&outside::WorkerAction::Finish { result: serde_json::Value::Null })
+    );
 }
 
 #[test]
@@ -50,9 +53,9 @@ fn a_line_that_a_kill_cut_off_is_left_out_and_no_other() {
 #[test]
 fn the_second_process_of_a_role_is_not_alone() {
     let folder = tempfile::tempdir().expect("a folder");
-    let first = outside::Pen::open(folder.path(), "s", "A", 1, "h").expect("a pen");
+    let first = outside::EventLogWriter::open(folder.path(), "s", "A", 1, "h").expect("a pen");
     assert!(first.alone());
-    assert!(!outside::Pen::open(folder.path(), "s", "A", 2, "h").expect("a pen").alone());
+    assert!(!outside::EventLogWriter::open(folder.path(), "s", "A", 2, "h").expect("a pen").alone());
     drop(first);
-    assert!(outside::Pen::open(folder.path(), "s", "A", 3, "h").expect("a pen").alone());
+    assert!(outside::EventLogWriter::open(folder.path(), "s", "A", 3, "h").expect("a pen").alone());
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rekindle_jepsen::faults::{Fault, parse};
-use rekindle_jepsen::schedule::{CALM, plan, read, text};
+use rekindle_jepsen::schedule::{WARMUP, plan, read, text};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -25,7 +25,7 @@ fn a_schedule_is_read_as_it_is_written() {
 fn faults_come_one_at_a_time_and_fit_in() {
     for seed in 0..100 {
         let planned = plan(seed, MINUTE, &Fault::ALL);
-        assert!(planned[0].at >= CALM);
+        assert!(planned[0].at >= WARMUP);
         for pair in planned.windows(2) {
             assert!(pair[0].at + pair[0].lasts < pair[1].at, "{pair:?}");
         }

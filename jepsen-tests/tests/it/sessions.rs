@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_jepsen::checkers::Judgement;
-use rekindle_jepsen::checkers::sessions::{Event, Seen, check, standing};
-use rekindle_jepsen::outside::{Line, What};
+use rekindle_jepsen::checkers::CheckResult;
+use rekindle_jepsen::checkers::sessions::{Event, ObservedSession, check, standing};
+use rekindle_jepsen::outside::{Line, WorkerAction};
 use serde_json::json;
 
 use crate::{accepts, rejects};
 
-fn line(role: &str, incarnation: u64, what: What) -> Line {
+fn line(role: &str, incarnation: u64, what: WorkerAction) -> Line {
     Line {
         at: incarnation,
         session: "s".to_owned(),
@@ -21,39 +21,48 @@ fn line(role: &str, incarnation: u64, what: What) -> Line {
     }
 }
 
-fn begins(base: u64) -> What {
-    What::Start { base, position: base, alone: true }
+fn begins(base: u64) -> WorkerAction {
+    WorkerAction::Start { base, position: base, alone: true }
 }
 
-fn sends(payload: u64) -> What {
-    What::Send { peer: "B".to_owned(), label: "x".to_owned(), payload: json!(payload) }
+fn sends(payload: u64) -> WorkerAction {
+    WorkerAction::Send { peer: "B".to_owned(), label: "x".to_owned(), payload: json!(payload) }
 }
 
-fn receives(payload: u64) -> What {
-    What::Receive { peer: "A".to_owned(), label: "x".to_owned(), payload: json!(payload) }
+fn receives(payload: u64) -> WorkerAction {
+    WorkerAction::Receive { peer: "A".to_owned(), label: "x".to_owned(), payload: json!(payload) }
 }
 
-fn finishes(result: u64) -> What {
-    What::Finish { result: json!(result) }
+fn finishes(result: u64) -> WorkerAction {
+    WorkerAction::Finish { result: json!(result) }
 }
 
 /// A sends 1, 2, 3 to B, which adds them up.
 fn calm() -> Vec<Line> {
     let first = [begins(0), sends(1), sends(2), sends(3), finishes(3)].map(|what| line("A", 1, what));
-    let second = [begins(0), What::Ask, receives(1), What::Ask, receives(2), What::Ask, receives(3), finishes(6)]
-        .map(|what| line("B", 1, what));
+    let second = [
+        begins(0),
+        WorkerAction::Ask,
+        receives(1),
+        WorkerAction::Ask,
+        receives(2),
+        WorkerAction::Ask,
+        receives(3),
+        finishes(6),
+    ]
+    .map(|what| line("B", 1, what));
     first.into_iter().chain(second).collect()
 }
 
 /// The calm run with another B.
-fn with_second(second: Vec<(u64, What)>) -> Judgement {
+fn with_second(second: Vec<(u64, WorkerAction)>) -> CheckResult {
     let first = calm().into_iter().filter(|line| line.role == "A");
     let lines = first.chain(second.into_iter().map(|(incarnation, what)| line("B", incarnation, what))).collect();
-    let seen = Seen { session: "s".to_owned(), completed: true, lines };
+    let seen = ObservedSession { session: "s".to_owned(), completed: true, lines };
     check(&[(seen, expected())])
 }
 
-fn expected() -> BTreeMap<String, rekindle_jepsen::checkers::sessions::Standing> {
+fn expected() -> BTreeMap<String, rekindle_jepsen::checkers::sessions::SurvivingHistory> {
     let (calm, broken) = standing(&calm());
     assert_eq!(broken, Vec::<String>::new());
     calm
@@ -63,14 +72,14 @@ fn expected() -> BTreeMap<String, rekindle_jepsen::checkers::sessions::Standing>
 fn a_run_that_recovers_to_the_same_is_accepted() {
     accepts(&with_second(vec![
         (1, begins(0)),
-        (1, What::Ask),
+        (1, WorkerAction::Ask),
         (1, receives(1)),
-        (1, What::Ask),
+        (1, WorkerAction::Ask),
         (1, receives(2)),
         (2, begins(1)),
-        (2, What::Ask),
+        (2, WorkerAction::Ask),
         (2, receives(2)),
-        (2, What::Ask),
+        (2, WorkerAction::Ask),
         (2, receives(3)),
         (2, finishes(6)),
     ]));
@@ -81,11 +90,11 @@ fn a_receive_that_was_done_but_not_written_stays_open() {
     // The process died between the two; its successor is told that two events are done.
     let lines = vec![
         (1, begins(0)),
-        (1, What::Ask),
+        (1, WorkerAction::Ask),
         (1, receives(1)),
-        (1, What::Ask),
+        (1, WorkerAction::Ask),
         (2, begins(2)),
-        (2, What::Ask),
+        (2, WorkerAction::Ask),
         (2, receives(3)),
         (2, finishes(6)),
     ];
@@ -97,8 +106,14 @@ fn a_receive_that_was_done_but_not_written_stays_open() {
 
 #[test]
 fn a_lost_message_is_rejected() {
-    let lines =
-        vec![(1, begins(0)), (1, What::Ask), (1, receives(1)), (1, What::Ask), (1, receives(3)), (1, finishes(4))];
+    let lines = vec![
+        (1, begins(0)),
+        (1, WorkerAction::Ask),
+        (1, receives(1)),
+        (1, WorkerAction::Ask),
+        (1, receives(3)),
+        (1, finishes(4)),
+    ];
     let found = with_second(lines);
     rejects(&found, "event 1 of role `B`");
     rejects(&found, "3 messages sent, 2 received");

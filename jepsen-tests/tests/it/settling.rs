@@ -2,7 +2,7 @@
 
 use rekindle_jepsen::checkers::linearizable;
 use rekindle_jepsen::checkers::names::{Answer, Call, Names};
-use rekindle_jepsen::checkers::settling::{Change, Deed, Log};
+use rekindle_jepsen::checkers::settling::{Change, ChangeKind, Log};
 use rekindle_jepsen::history::Operation;
 use rekindle_jepsen::history::Outcome::{self, Failed, Known, Unknown};
 
@@ -11,8 +11,9 @@ use crate::{accepts, cancel, get, operation, rejects, start};
 type Asked = Operation<Call, Answer>;
 
 /// All of it was seen at 15.
-fn log(entries: &[(u64, Deed)]) -> Log {
-    let change = |(index, deed): &(u64, Deed)| Change { index: *index, name: "n".to_owned(), deed: *deed, seen: 15 };
+fn log(entries: &[(u64, ChangeKind)]) -> Log {
+    let change =
+        |(index, deed): &(u64, ChangeKind)| Change { index: *index, name: "n".to_owned(), deed: *deed, seen: 15 };
     Log { changes: entries.iter().map(change).collect(), whole_since: 0 }
 }
 
@@ -24,7 +25,7 @@ fn outcomes(log: &Log, history: &[Asked]) -> Vec<Outcome<Answer>> {
 fn an_unknown_outcome_excuses_only_what_the_log_has() {
     let history = |seen| [operation(0, start(0), Unknown, (0, 10)), operation(1, get(), Known(seen), (20, 30))];
     let judge = |history: &[Asked]| linearizable::check(&Names, history, |call| call.name().to_owned());
-    let (without, with) = (log(&[]), log(&[(5, Deed::Started)]));
+    let (without, with) = (log(&[]), log(&[(5, ChangeKind::Started)]));
     for (seen, fits, fits_not) in [(Answer::SeenOpen, &with, &without), (Answer::Absent, &without, &with)] {
         accepts(&judge(&history(seen)));
         accepts(&judge(&fits.settle(&history(seen))));
@@ -34,7 +35,7 @@ fn an_unknown_outcome_excuses_only_what_the_log_has() {
 
 #[test]
 fn an_entry_is_of_who_was_answered_by_it_or_of_the_only_one_who_may_have_made_it() {
-    let log = log(&[(5, Deed::Started)]);
+    let log = log(&[(5, ChangeKind::Started)]);
     let unknown = |client, invoked| operation(client, start(0), Unknown, (invoked, invoked + 10));
     let heard = operation(9, start(0), Known(Answer::Started), (0, 10));
     let answered = Operation { index: Some(5), ..heard.clone() };
@@ -57,9 +58,12 @@ fn where_the_log_is_not_whole_nothing_is_concluded_from_it() {
 fn a_log_that_does_not_fit_the_answers_is_rejected() {
     let started = |outcome| [operation(0, start(0), outcome, (0, 10))];
     let heard = started(Known(Answer::Started));
-    accepts(&log(&[(5, Deed::Started), (6, Deed::Cancelled)]).check(&heard));
+    accepts(&log(&[(5, ChangeKind::Started), (6, ChangeKind::Cancelled)]).check(&heard));
     rejects(&log(&[]).check(&heard), "the log has no such entry");
-    rejects(&log(&[(5, Deed::Started), (6, Deed::Started)]).check(&heard), "twice, by the entries 5 and 6");
-    rejects(&log(&[(5, Deed::Started), (4, Deed::Cancelled)]).check(&heard), "entry 4 is delivered after entry 5");
-    rejects(&log(&[(5, Deed::Started)]).check(&started(Failed)), "no client request");
+    rejects(&log(&[(5, ChangeKind::Started), (6, ChangeKind::Started)]).check(&heard), "twice, by the entries 5 and 6");
+    rejects(
+        &log(&[(5, ChangeKind::Started), (4, ChangeKind::Cancelled)]).check(&heard),
+        "entry 4 is delivered after entry 5",
+    );
+    rejects(&log(&[(5, ChangeKind::Started)]).check(&started(Failed)), "no client request");
 }

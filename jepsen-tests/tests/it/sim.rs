@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use rekindle_jepsen::search::{Kinds, search, tell};
-use rekindle_jepsen::sim::{self, Case, Fate};
+use rekindle_jepsen::search::{FaultFilter, search, tell};
+use rekindle_jepsen::sim::{self, Case, SessionOutcome};
 use rekindle_protocol::mutants::{Mutant, with};
 
 /// Seeds that every change has to pass. `rekindle-jepsen sim --seeds N` runs more.
@@ -62,10 +62,10 @@ fn every_bug_that_was_found_stays_mended() {
 /// Without the protocol some roles wait for each other for ever: that is found, and of nobody else it is said.
 #[test]
 fn roles_that_wait_for_each_other_are_found_and_no_others() {
-    let fates: Vec<Fate> = (1..=400)
+    let fates: Vec<SessionOutcome> = (1..=400)
         .map(|seed| sim::without_protocol(seed).unwrap_or_else(|broken| panic!("seed {seed}: {}", broken.what)))
         .collect();
-    for fate in [Fate::Ended, Fate::Deadlock] {
+    for fate in [SessionOutcome::Ended, SessionOutcome::Deadlock] {
         let count = fates.iter().filter(|it| **it == fate).count();
         assert!(count > 10, "{count} of 400 are {fate:?}");
     }
@@ -73,10 +73,10 @@ fn roles_that_wait_for_each_other_are_found_and_no_others() {
 
 #[test]
 fn only_the_faults_that_are_named_are_left() {
-    let kinds = Kinds::read("kill-worker, Freeze", sim::kinds()).expect("both are known");
+    let kinds = FaultFilter::read("kill-worker, Freeze", sim::kinds()).expect("both are known");
     let left = (1..100).map(Case::from).flat_map(|case| sim::planned(&kinds.narrow(&case, sim::planned(&case))));
     assert_eq!(left.map(|(_, kind)| kind).collect::<BTreeSet<_>>(), ["Freeze", "KillWorker"].map(str::to_owned).into());
-    assert!(Kinds::read("flood", sim::kinds()).is_err_and(|error| error.contains("KillAgent")));
+    assert!(FaultFilter::read("flood", sim::kinds()).is_err_and(|error| error.contains("KillAgent")));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use rekindle_jepsen::checkers::names::Answer;
 use rekindle_jepsen::checkers::upgrades::{requests, workers};
 use rekindle_jepsen::history::Outcome;
-use rekindle_jepsen::outside::{Line, What};
+use rekindle_jepsen::outside::{Line, WorkerAction};
 use serde_json::Value;
 
 use crate::{accepts, get, operation, rejects};
@@ -19,10 +19,10 @@ fn role(processes: &[(u64, usize)]) -> Vec<Line> {
         host: "a1".to_owned(),
         what,
     };
-    let sends = || What::Send { peer: "B".to_owned(), label: "x".to_owned(), payload: Value::Null };
+    let sends = || WorkerAction::Send { peer: "B".to_owned(), label: "x".to_owned(), payload: Value::Null };
     let mut lines = Vec::new();
     for (incarnation, (base, events)) in (1..).zip(processes) {
-        lines.push(line(incarnation, What::Start { base: *base, position: *base, alone: true }));
+        lines.push(line(incarnation, WorkerAction::Start { base: *base, position: *base, alone: true }));
         lines.extend((0..*events).map(|_| line(incarnation, sends())));
     }
     lines

@@ -114,8 +114,11 @@ fn a_missing_permission_is_not_reported_as_a_missing_file() {
         let program = Program { command: vec![command], folder: folder.to_owned(), environment, ..Program::default() };
         let files = [(); 3].map(|()| OwnedFd::from(std::io::pipe().expect("a pipe").0));
         connection.launch(number, program, &files).expect("an order");
-        let Some(Event::NotStarted { obstacle, .. }) = connection.next() else { panic!("it starts") };
-        assert!(obstacle.message.contains("permission denied") && obstacle.message.contains(closed), "{obstacle:?}");
+        let Some(Event::NotStarted { spawn_error, .. }) = connection.next() else { panic!("it starts") };
+        assert!(
+            spawn_error.message.contains("permission denied") && spawn_error.message.contains(closed),
+            "{spawn_error:?}"
+        );
     }
 }
 

@@ -368,12 +368,12 @@ fn what_cannot_be_started_is_said() {
     let mut said = BTreeMap::new();
     while said.len() < 5 {
         match connection.next().expect("the keeper lives") {
-            Event::NotStarted { number, obstacle } => {
-                assert!(obstacle.lasts);
-                said.insert(number, obstacle.message);
+            Event::NotStarted { number, spawn_error } => {
+                assert!(spawn_error.is_permanent);
+                said.insert(number, spawn_error.message);
             }
             Event::Started { number, .. } | Event::Ended { number, .. } => assert_eq!(number, 1),
-            Event::Lingers { .. } => panic!("nothing hangs"),
+            Event::Hung { .. } => panic!("nothing hangs"),
         }
     }
     assert!(said[&2].starts_with("`no-such-program` is not found"), "{said:?}");

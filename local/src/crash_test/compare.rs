@@ -10,8 +10,8 @@ use super::recording::Event;
 /// Characters of a value that are shown.
 const VALUE_CHARS: usize = 80;
 
-/// Places of messages, each by label and path, such as `.items[].price`.
-pub(super) type Places = BTreeSet<(String, String)>;
+/// Fields of messages, each by label and path, such as `.items[].price`.
+pub(super) type FieldPaths = BTreeSet<(String, String)>;
 
 /// How a message is another one than it was.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +45,8 @@ pub(super) fn differences(tested: &str, peer: &str, before: &[Event], now: &[Eve
 /// What a role has given out, by number. The first ones may be forgotten.
 pub(super) type Outputs = BTreeMap<u64, Value>;
 
-/// The differences in what the role has given out in two sessions that are complete.
-pub(super) fn other_outputs(before: &Outputs, now: &Outputs) -> Vec<Difference> {
+/// The differences between the role's outputs in two completed sessions.
+pub(super) fn output_differences(before: &Outputs, now: &Outputs) -> Vec<Difference> {
     let [had, has] = [before, now].map(|outputs| outputs.last_key_value().map_or(0, |(number, _)| *number));
     let place = |path: &str| Some(("its outputs".to_owned(), path.to_owned()));
     let mut found = Vec::new();
@@ -126,8 +126,8 @@ mod tests {
     #[test]
     fn an_output_that_is_missing_or_another_is_a_difference() {
         let before = Outputs::from([(1, json!({"sum": 1})), (2, json!({"sum": 3}))]);
-        assert_eq!(other_outputs(&before, &before), []);
-        let found = other_outputs(&before, &Outputs::from([(1, json!({"sum": 2}))]));
+        assert_eq!(output_differences(&before, &before), []);
+        let found = output_differences(&before, &Outputs::from([(1, json!({"sum": 2}))]));
         let texts: Vec<_> = found.iter().map(|found| found.text.as_str()).collect();
         assert_eq!(texts, ["it has 1 outputs, it had 2", "its output 1 has 2 at `.sum`, it had 1"]);
     }

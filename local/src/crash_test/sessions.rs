@@ -9,7 +9,7 @@ use rekindle_client::outputs::Reader;
 use rekindle_client::start::{Prepared, prepare_sized};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::Client;
-use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::policy::Mode;
@@ -17,24 +17,24 @@ use rekindle_statemachine::spec::{ProcessSpec, RoleSpec};
 use tokio::time::sleep;
 
 use super::Options;
-use super::compare::{Difference, Outputs, Places, differences, other_outputs};
+use super::compare::{Difference, FieldPaths, Outputs, differences, output_differences};
 use super::recording::{self, Event};
 
-/// Between two looks at a session.
+/// How often a session is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A session in which nothing happens for so long, and for several times longer than in the first one, is stuck.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the other roles may be idle while an external role has to send.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
-const TIMES_LONGER: u32 = 4;
-/// Restarts that a deployment must allow, whatever it allows its users.
-const RESTARTS: u32 = 20;
+const STALL_FACTOR: u32 = 4;
+/// Restarts that the tested deployment must allow, whatever its file specifies.
+const MIN_RESTART_BUDGET: u32 = 20;
 
-/// Name of the session in which nobody is played.
-const FIRST: &str = "as-it-is";
+/// Name of the first session, in which every role runs its real worker.
+const BASELINE_SESSION: &str = "as-it-is";
 
-/// Who plays whom.
-pub(super) struct Cast {
+/// The tested role and the deployment in which it runs.
+pub(super) struct Harness {
     tested: String,
     folder: PathBuf,
     /// Every role by its own worker; those of the others are written down.
@@ -44,8 +44,8 @@ pub(super) struct Cast {
     deployment: (PathBuf, Vec<(String, String)>, BTreeMap<String, u16>),
 }
 
-/// What the others said and heard in the first session.
-pub(super) struct Script {
+/// The messages that the other roles sent and received in the baseline session.
+pub(super) struct Recording {
     /// That the role did.
     pub(super) events: u64,
     /// By role.
@@ -56,7 +56,7 @@ pub(super) struct Script {
     ends: bool,
     /// Everybody but the role is played.
     cast: Prepared,
-    patience: Duration,
+    stall_timeout: Duration,
 }
 
 /// How a session ended.
@@ -72,18 +72,18 @@ pub(super) enum End {
     Silent(String),
 }
 
-/// A session with the tested role alone.
-pub(super) struct Played {
+/// The result of a session in which only the tested role runs its real worker.
+pub(super) struct ReplayResult {
     pub(super) end: End,
     pub(super) differences: Vec<Difference>,
     pub(super) recoveries: u32,
 }
 
-impl Cast {
+impl Harness {
     pub(super) fn new(args: &Options, folder: &Path) -> Result<Self> {
         let mut own = prepare_sized(&args.file, &args.env, &args.sizes)?;
         rekindle_client::preflight::check_scripts(&own)?;
-        let external = own.roles().filter(|(_, role)| role.is_outside());
+        let external = own.roles().filter(|(_, role)| role.is_external());
         let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
         if external.contains(&args.role) {
             bail!("role `{}` is external, so it has no worker to test\nhint: name another role with --role", args.role);
@@ -97,7 +97,7 @@ impl Cast {
             }
         });
         let deployment = (args.file.clone(), args.env.clone(), args.sizes.clone());
-        Ok(Cast { tested: args.role.clone(), folder: folder.to_owned(), own, external, deployment })
+        Ok(Harness { tested: args.role.clone(), folder: folder.to_owned(), own, external, deployment })
     }
 
     pub(super) fn image(&self) -> &Image {
@@ -105,7 +105,7 @@ impl Cast {
     }
 
     /// Runs the session as it is, for at most so many events of the role.
-    pub(super) async fn record(&self, client: &Client, most: u64) -> Result<Script> {
+    pub(super) async fn record(&self, client: &Client, most: u64) -> Result<Recording> {
         let enough = |session: &v1::Session, idle: Duration| {
             let now = |name: &str| session.roles.iter().find(|role| role.name == name)?.now.as_ref();
             if now(&self.tested).is_some_and(|now| now.position >= most) {
@@ -120,7 +120,7 @@ impl Cast {
                 None => Ok(false),
             }
         };
-        let watched = watch(client, &self.own, FIRST, None, enough).await?;
+        let watched = watch(client, &self.own, BASELINE_SESSION, None, enough).await?;
         let ends = match watched.end {
             End::Completed => true,
             End::Enough => false,
@@ -137,9 +137,9 @@ impl Cast {
         if events == 0 {
             bail!("{} has no event in this session, so there is nothing to test", self.tested);
         }
-        let patience = STALL_TIMEOUT.max(watched.silence * TIMES_LONGER);
-        let outputs = self.outputs(client, FIRST).await?;
-        Ok(Script { events, lines, outputs, ends, cast: self.played(ends)?, patience })
+        let stall_timeout = STALL_TIMEOUT.max(watched.silence * STALL_FACTOR);
+        let outputs = self.outputs(client, BASELINE_SESSION).await?;
+        Ok(Recording { events, lines, outputs, ends, cast: self.played(ends)?, stall_timeout })
     }
 
     async fn outputs(&self, client: &Client, session: &str) -> Result<Outputs> {
@@ -167,12 +167,12 @@ impl Cast {
                 };
             }
         });
-        prepared.allow_restarts(RESTARTS);
+        prepared.allow_restarts(MIN_RESTART_BUDGET);
         Ok(prepared)
     }
 
     /// Plays the session without a crash. What the role does not repeat even then is no fault of a recovery.
-    pub(super) async fn repeat(&self, client: &Client, script: &Script) -> Result<Places> {
+    pub(super) async fn repeat(&self, client: &Client, script: &Recording) -> Result<FieldPaths> {
         let played = self.play(client, "again", script).await?;
         let choice = played.differences.iter().find(|difference| difference.place.is_none());
         let why = match (choice, played.end) {
@@ -190,7 +190,7 @@ impl Cast {
     }
 
     /// Plays one session.
-    pub(super) async fn play(&self, client: &Client, session: &str, script: &Script) -> Result<Played> {
+    pub(super) async fn play(&self, client: &Client, session: &str, script: &Recording) -> Result<ReplayResult> {
         let heard = |name: &str| recording::read(&recording::heard(&self.folder, session, name));
         let differ = || -> Result<Vec<Difference>> {
             let each = script.lines.iter().map(|(name, said)| Ok(differences(&self.tested, name, said, &heard(name)?)));
@@ -204,16 +204,16 @@ impl Cast {
             // After another choice than before nobody knows what to say.
             Ok((played && !script.ends) || differ()?.iter().any(|difference| difference.place.is_none()))
         };
-        let watched = watch(client, &script.cast, session, Some(script.patience), over).await?;
+        let watched = watch(client, &script.cast, session, Some(script.stall_timeout), over).await?;
         let mut differences = differ()?;
         if script.ends && matches!(watched.end, End::Completed) {
-            differences.extend(other_outputs(&script.outputs, &self.outputs(client, session).await?));
+            differences.extend(output_differences(&script.outputs, &self.outputs(client, session).await?));
         }
-        Ok(Played { end: watched.end, differences, recoveries: watched.recoveries })
+        Ok(ReplayResult { end: watched.end, differences, recoveries: watched.recoveries })
     }
 }
 
-struct Watched {
+struct WatchResult {
     end: End,
     recoveries: u32,
     /// The longest time in which nothing happened.
@@ -225,9 +225,9 @@ async fn watch(
     client: &Client,
     prepared: &Prepared,
     session: &str,
-    patience: Option<Duration>,
+    stall_timeout: Option<Duration>,
     over: impl Fn(&v1::Session, Duration) -> Result<bool>,
-) -> Result<Watched> {
+) -> Result<WatchResult> {
     prepared.start(client, session).await.context("the session did not start")?;
     let (mut reached, mut since, mut silence) = (Vec::new(), Instant::now(), Duration::ZERO);
     let mut reported = false;
@@ -235,7 +235,7 @@ async fn watch(
         let shown = client.get_session(session, false).await?;
         let summary = shown.summary.clone().context("a session without a summary")?;
         silence = silence.max(since.elapsed());
-        let watched = |end| Watched { end, recoveries: summary.recoveries, silence };
+        let watched = |end| WatchResult { end, recoveries: summary.recoveries, silence };
         match SessionPhase::from_wire(summary.phase)? {
             SessionPhase::Completed => return Ok(watched(End::Completed)),
             SessionPhase::Paused | SessionPhase::Failed | SessionPhase::Cancelled => {
@@ -249,11 +249,11 @@ async fn watch(
         } else if over(&shown, since.elapsed())? {
             return Ok(watched(End::Enough));
         }
-        if patience.is_some_and(|patience| since.elapsed() > patience) {
+        if stall_timeout.is_some_and(|stall_timeout| since.elapsed() > stall_timeout) {
             return Ok(watched(End::Silent(waiting(&shown))));
         }
         // The first run has no time limit, because a worker may compute for long.
-        if patience.is_none() && since.elapsed() > STALL_TIMEOUT && !std::mem::replace(&mut reported, true) {
+        if stall_timeout.is_none() && since.elapsed() > STALL_TIMEOUT && !std::mem::replace(&mut reported, true) {
             say(&format!("still waiting for the run without crashes; {}", waiting(&shown)));
         }
         sleep(POLL_INTERVAL).await;

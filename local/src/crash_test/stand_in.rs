@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result, anyhow};
-use rekindle_keeper::lookup::Places;
+use rekindle_keeper::lookup::SearchPath;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -23,10 +23,10 @@ fn own(variable: &str) -> Result<String> {
     std::env::var(variable).with_context(|| format!("`{variable}` is not set: only an agent starts this command"))
 }
 
-/// A line of a worker, as far as it matters here.
+/// The relevant part of a line from the worker.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
-enum Said {
+enum WorkerLine {
     Send {
         to: String,
         label: String,
@@ -38,10 +38,10 @@ enum Said {
     Other,
 }
 
-/// A line of the agent.
+/// The relevant part of a line from the agent.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
-enum Heard {
+enum AgentLine {
     Start {
         position: usize,
     },
@@ -55,29 +55,30 @@ enum Heard {
     Other,
 }
 
-/// Events in their order: what a worker says after it has asked for a message counts when that is there.
-struct Notes {
+/// Records events in order: what a worker sends after requesting a message is written only once that message has
+/// arrived.
+struct EventRecorder {
     file: File,
     /// `None` for a message that is waited for.
     open: VecDeque<Option<Event>>,
 }
 
-impl Notes {
+impl EventRecorder {
     fn said(&mut self, line: &[u8]) -> io::Result<()> {
         match serde_json::from_slice(line) {
-            Ok(Said::Send { to, label, payload }) => {
+            Ok(WorkerLine::Send { to, label, payload }) => {
                 let line = Some(String::from_utf8_lossy(line).into_owned());
                 self.open.push_back(Some(Event { sent: true, peer: to, label, payload, line }));
             }
-            Ok(Said::Receive) => self.open.push_back(None),
+            Ok(WorkerLine::Receive) => self.open.push_back(None),
             // What is no line at all is for the agent to refuse.
-            Ok(Said::Other) | Err(_) => {}
+            Ok(WorkerLine::Other) | Err(_) => {}
         }
         self.write()
     }
 
     fn heard(&mut self, line: &[u8]) -> io::Result<()> {
-        if let Ok(Heard::Message { from, label, payload }) = serde_json::from_slice(line)
+        if let Ok(AgentLine::Message { from, label, payload }) = serde_json::from_slice(line)
             && let Some(asked) = self.open.iter_mut().find(|event| event.is_none())
         {
             *asked = Some(Event { sent: false, peer: from, label, payload, line: None });
@@ -99,7 +100,7 @@ pub fn record(folder: &Path, command: &[String]) -> Result<ExitCode> {
     let script = recording::said(folder, &own("REKINDLE_ROLE")?);
     let (program, arguments) = command.split_first().context("it has no command")?;
     let path = std::env::var_os("PATH");
-    let program = Places::new(&std::env::current_dir()?, path.as_deref()).find(program);
+    let program = SearchPath::new(&std::env::current_dir()?, path.as_deref()).find(program);
     let program = program.map_err(|error| anyhow!("{error}"))?;
     let mut child = Command::new(&program)
         .args(arguments)
@@ -109,20 +110,20 @@ pub fn record(folder: &Path, command: &[String]) -> Result<ExitCode> {
         .with_context(|| format!("cannot start {}", program.display()))?;
     let mut input = child.stdin.take().context("it has no input")?;
     let output = child.stdout.take().context("it has no output")?;
-    let notes = Arc::new(Mutex::new(Notes { file: File::create(script)?, open: VecDeque::new() }));
+    let notes = Arc::new(Mutex::new(EventRecorder { file: File::create(script)?, open: VecDeque::new() }));
     let heard = Arc::clone(&notes);
     // Ends with this process, or when the worker does not read any more.
     std::thread::spawn(move || {
-        pass_on(io::stdin().lock(), &mut input, |line| heard.lock().unwrap_or_else(PoisonError::into_inner).heard(line))
+        forward(io::stdin().lock(), &mut input, |line| heard.lock().unwrap_or_else(PoisonError::into_inner).heard(line))
     });
-    pass_on(BufReader::new(output), &mut io::stdout().lock(), |line| {
+    forward(BufReader::new(output), &mut io::stdout().lock(), |line| {
         notes.lock().unwrap_or_else(PoisonError::into_inner).said(line)
     })?;
-    Ok(same_end(child.wait()?))
+    Ok(exit_code_of(child.wait()?))
 }
 
-/// Each line is noted before it goes on: whoever hears of it can rely on the note.
-fn pass_on(from: impl BufRead, to: &mut impl Write, mut note: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+/// Records each line before forwarding it, so that the record exists by the time the receiver sees the line.
+fn forward(from: impl BufRead, to: &mut impl Write, mut note: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
     for line in from.split(b'\n') {
         let mut line = line?;
         note(&line)?;
@@ -133,7 +134,7 @@ fn pass_on(from: impl BufRead, to: &mut impl Write, mut note: impl FnMut(&[u8]) 
     Ok(())
 }
 
-fn same_end(status: ExitStatus) -> ExitCode {
+fn exit_code_of(status: ExitStatus) -> ExitCode {
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
     ExitCode::from(u8::try_from(code).unwrap_or(1))
 }
@@ -144,8 +145,8 @@ pub fn play(folder: &Path, ends: bool) -> Result<ExitCode> {
     let heard = &recording::heard(folder, &session, &role);
     let script = recording::read(&recording::said(folder, &role))?;
     let mut input = io::stdin().lock();
-    let Heard::Start { position } = next(&mut input)? else { return Err(anyhow!("no start line")) };
-    let mut notes = go_on_writing(heard, position, &script)?;
+    let AgentLine::Start { position } = next(&mut input)? else { return Err(anyhow!("no start line")) };
+    let mut notes = resume_recording(heard, position, &script)?;
     let mut output = io::stdout().lock();
     let mut as_before = true;
     for event in script.iter().skip(position) {
@@ -171,8 +172,9 @@ pub fn play(folder: &Path, ends: bool) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Keeps what stands: the first events. One that was done and not written down before an end went as it should.
-fn go_on_writing(file: &Path, position: usize, script: &[Event]) -> Result<File> {
+/// Keeps the first `position` events. An event that was performed but not recorded before an exit counts as matching
+/// the script.
+fn resume_recording(file: &Path, position: usize, script: &[Event]) -> Result<File> {
     let mut standing = recording::read(file)?;
     standing.truncate(position);
     standing.extend(script.iter().take(position).skip(standing.len()).cloned());
@@ -183,13 +185,13 @@ fn go_on_writing(file: &Path, position: usize, script: &[Event]) -> Result<File>
 
 fn message(input: &mut impl BufRead) -> Result<Event> {
     loop {
-        if let Heard::Message { from, label, payload } = next(input)? {
+        if let AgentLine::Message { from, label, payload } = next(input)? {
             return Ok(Event { sent: false, peer: from, label, payload, line: None });
         }
     }
 }
 
-fn next(input: &mut impl BufRead) -> Result<Heard> {
+fn next(input: &mut impl BufRead) -> Result<AgentLine> {
     let mut line = String::new();
     if input.read_line(&mut line)? == 0 {
         return Err(anyhow!("the agent is gone"));

@@ -209,7 +209,7 @@ impl World {
                 }
                 out.frame(&frame);
             }
-            Effect::Tell(ToLeader::Report(mut report)) => {
+            Effect::SendToLeader(ToLeader::Report(mut report)) => {
                 self.publish(&report, out);
                 for record in &mut report.records {
                     if let Record::Child { request, .. } = record {
@@ -221,15 +221,15 @@ impl World {
                     Ok(()) => ToAgent::Acknowledge { session, epoch, sequence },
                     Err(_) => ToAgent::Revoke { session, epoch: Some(epoch) },
                 };
-                self.engine.obey(answer, self.now);
+                self.engine.handle_directive(answer, self.now);
             }
-            Effect::Tell(ToLeader::Stream(generation, event)) => {
+            Effect::SendToLeader(ToLeader::Stream(generation, event)) => {
                 if let Some((session, value)) = self.machine.apps().session(generation).zip(event.payload) {
                     let (session, role, content_type) = (&session.id.0, &event.role, &value.content_type);
                     out.value(&Notice::Stream { session, role, content_type }, &value);
                 }
             }
-            Effect::Tell(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
+            Effect::SendToLeader(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
         }
     }
 
@@ -272,7 +272,7 @@ impl World {
             }
         }
         for directive in self.directives.for_sessions(self.machine.apps(), &changed) {
-            self.engine.obey(directive, self.now);
+            self.engine.handle_directive(directive, self.now);
         }
         match applied.reply {
             Reply::Rejected(rejection) => Err(rejection),

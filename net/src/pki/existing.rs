@@ -7,7 +7,7 @@ use crate::transport::certificates;
 use anyhow::{Context, Result, ensure};
 
 use super::der::element;
-use super::{CA_KEY, PARTS};
+use super::{CA_KEY, CERTIFICATE_PROFILES};
 
 /// The DER encoding of the object identifier of the extension `subjectAltName`.
 const SUBJECT_ALT_NAME: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];
@@ -17,7 +17,7 @@ const IP_ADDRESS: u8 = 0x87;
 
 /// The existing files of this name, of nodes, agents and clients.
 fn files(directory: &Path, name: &str) -> impl Iterator<Item = PathBuf> {
-    PARTS.into_iter().map(move |(part, _)| directory.join(part).join(name)).filter(|file| file.exists())
+    CERTIFICATE_PROFILES.into_iter().map(move |(part, _)| directory.join(part).join(name)).filter(|file| file.exists())
 }
 
 /// Whether certificates were issued into the directory before.

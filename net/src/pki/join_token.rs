@@ -11,10 +11,10 @@ use anyhow::{Context, Result};
 use rekindle_files::Links;
 use serde::{Deserialize, Serialize};
 
-/// Many times what it takes.
-const BYTES: u64 = 1 << 20;
-/// Where a node keeps what was in its token, within its data folder.
-const UNPACKED: &str = "trust";
+/// Far more than a token needs.
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// The subdirectory of a node's data directory that holds the contents of its token.
+const TRUST_DIRECTORY: &str = "trust";
 
 #[derive(Serialize, Deserialize)]
 pub struct JoinToken {
@@ -26,20 +26,20 @@ pub struct JoinToken {
     key: String,
 }
 
-/// What the flags of the same names would say.
-pub struct Unpacked {
+/// The equivalents of `--secret-file` and `--tls-dir`.
+pub struct TrustPaths {
     pub secret_file: PathBuf,
     pub tls_dir: PathBuf,
 }
 
 impl JoinToken {
     /// Of what a node of the cluster is started with.
-    pub fn pack(endpoints: Vec<String>, from: &Unpacked) -> Result<Self> {
+    pub fn pack(endpoints: Vec<String>, from: &TrustPaths) -> Result<Self> {
         let read = |file: &Path| {
-            rekindle_files::read_text(file, BYTES, Links::Followed)
+            rekindle_files::read_text(file, MAX_FILE_BYTES, Links::Followed)
                 .with_context(|| format!("cannot read {}", file.display()))
         };
-        let TlsFiles { ca, certificate, key } = TlsFiles::in_folder(&from.tls_dir);
+        let TlsFiles { ca, certificate, key } = TlsFiles::in_directory(&from.tls_dir);
         let secret = read(&from.secret_file)?;
         Ok(JoinToken { endpoints, secret, ca: read(&ca)?, certificate: read(&certificate)?, key: read(&key)? })
     }
@@ -58,20 +58,21 @@ impl JoinToken {
     }
 
     /// Puts secret and certificates into the data folder of a node. Nobody else does while the file that is returned is open.
-    pub fn unpack(&self, data_dir: &Path) -> Result<(Unpacked, File)> {
-        let tls_dir = data_dir.join(UNPACKED);
-        rekindle_files::own_folder(data_dir, &[UNPACKED], Links::Followed)
-            .and_then(|()| rekindle_files::own_folder(&tls_dir, &[], Links::Refused))
+    pub fn unpack(&self, data_dir: &Path) -> Result<(TrustPaths, File)> {
+        let tls_dir = data_dir.join(TRUST_DIRECTORY);
+        rekindle_files::ensure_private_dir(data_dir, &[TRUST_DIRECTORY], Links::Followed)
+            .and_then(|()| rekindle_files::ensure_private_dir(&tls_dir, &[], Links::Refused))
             .with_context(|| format!("cannot use the directory {}", tls_dir.display()))?;
-        let lock = rekindle_files::open_own(&tls_dir.join("lock"), File::options().write(true))?;
+        let lock = rekindle_files::open_private(&tls_dir.join("lock"), File::options().write(true))?;
         lock.try_lock().with_context(|| format!("another node is running on {}", data_dir.display()))?;
-        let (TlsFiles { ca, certificate, key }, secret_file) = (TlsFiles::in_folder(&tls_dir), tls_dir.join("secret"));
+        let (TlsFiles { ca, certificate, key }, secret_file) =
+            (TlsFiles::in_directory(&tls_dir), tls_dir.join("secret"));
         for (file, text) in
             [(&ca, &self.ca), (&certificate, &self.certificate), (&key, &self.key), (&secret_file, &self.secret)]
         {
             replace(file, text)?;
         }
-        Ok((Unpacked { secret_file, tls_dir }, lock))
+        Ok((TrustPaths { secret_file, tls_dir }, lock))
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use rekindle_files::Draft;
+use rekindle_files::AtomicFile;
 
 use super::{ClusterSecret, SecretError, digits, file};
 
@@ -77,7 +77,7 @@ pub fn read_all(path: &Path) -> Result<Vec<ClusterSecret>, SecretError> {
 pub fn replace_all(path: &Path, secrets: &[ClusterSecret]) -> Result<(), SecretError> {
     let replace = || -> io::Result<()> {
         let target = fs::canonicalize(path)?;
-        let (metadata, mut draft) = (fs::metadata(&target)?, Draft::begin(&target)?);
+        let (metadata, mut draft) = (fs::metadata(&target)?, AtomicFile::begin(&target)?);
         for secret in secrets {
             draft.write_all(&[secret.digits(), b"\n"].concat())?;
         }

@@ -11,8 +11,8 @@ use rekindle_statemachine::ids::TokenName;
 
 use super::{ClusterSecret, SecretError, digits, file};
 
-/// So that this digest is none of anything else.
-const CONTEXT: &str = "rekindle token";
+/// Domain separation for the token digest.
+const DIGEST_CONTEXT: &str = "rekindle token";
 
 /// A token. Never shown.
 #[derive(Clone)]
@@ -48,7 +48,7 @@ impl Token {
 
     /// What the cluster keeps of it.
     pub fn digest(&self) -> TokenDigest {
-        TokenDigest(blake3::derive_key(CONTEXT, self.secret.digits()))
+        TokenDigest(blake3::derive_key(DIGEST_CONTEXT, self.secret.digits()))
     }
 
     /// The token in a file that only its owner can read.

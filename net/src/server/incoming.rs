@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! * there are never more than a limit: what comes beyond it is closed at once, or has another one closed that has shown
-//!   no right to be here (`places`);
+//!   no right to be here (`slots`);
 //! * one that has not sent the preface of HTTP/2 in time is closed;
 //! * all of them end when the server is stopped, whatever is under way on them;
 //! * while the system has no room for another one, it is asked again later and later;
@@ -23,29 +23,29 @@ use tokio::time::{Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-use super::slots::{Place, Places, Standing};
+use super::slots::{Slot, SlotHandle, SlotPool};
 use crate::backoff::Backoff;
-use crate::log_throttle::Complaints;
+use crate::log_throttle::LogThrottle;
 
-/// `PRI * HTTP/2.0`, and so on.
-const PREFACE: usize = 24;
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// Trouble is over when there was none for so long.
+/// Length of the HTTP/2 connection preface (`PRI * HTTP/2.0` and so on).
+const PREFACE_BYTES: usize = 24;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// Accepting counts as recovered after this long without a failure.
 const QUIET_PERIOD: Duration = Duration::from_secs(5);
 
-/// What connections are bounded by.
+/// Limits on incoming connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Bounds {
+pub struct ConnectionLimits {
     /// At once.
     pub connections: usize,
     /// Within which a connection has to begin to speak HTTP/2.
     pub handshake: Duration,
 }
 
-impl Default for Bounds {
+impl Default for ConnectionLimits {
     fn default() -> Self {
-        Bounds { connections: 8_192, handshake: Duration::from_secs(5) }
+        ConnectionLimits { connections: 8_192, handshake: Duration::from_secs(5) }
     }
 }
 
@@ -55,17 +55,17 @@ impl Default for Bounds {
 /// other side wants them.
 pub fn incoming(
     listener: TcpListener,
-    bounds: Bounds,
+    bounds: ConnectionLimits,
     stop: CancellationToken,
 ) -> impl Stream<Item = io::Result<Connection>> + Send + 'static {
     let acceptor = Acceptor {
         listener,
         bounds,
         stop,
-        places: Places::new(bounds.connections),
-        complaints: Complaints::default(),
-        backoff: Backoff::new(FIRST_PAUSE, LONGEST_PAUSE),
-        trouble: None,
+        slots: SlotPool::new(bounds.connections),
+        log_throttle: LogThrottle::default(),
+        backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+        failure: None,
     };
     stream::unfold(acceptor, |mut acceptor| async {
         let connection = acceptor.next().await;
@@ -75,17 +75,17 @@ pub fn incoming(
 
 struct Acceptor {
     listener: TcpListener,
-    bounds: Bounds,
+    bounds: ConnectionLimits,
     stop: CancellationToken,
-    places: Arc<Places>,
-    complaints: Complaints,
+    slots: Arc<SlotPool>,
+    log_throttle: LogThrottle,
     backoff: Backoff,
-    /// What kept a connection from coming in, and when it did so last, unless that is over. It has been said.
-    trouble: Option<(Trouble, Instant)>,
+    /// The last failure to accept a connection and its time, until accepting recovers. It has already been logged.
+    failure: Option<(AcceptFailure, Instant)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum AcceptFailure {
     /// The limit is reached.
     Full,
     /// The system refuses another one.
@@ -98,40 +98,40 @@ impl Acceptor {
             match self.listener.accept().await {
                 Ok((stream, _)) => {
                     let cut = self.stop.child_token();
-                    if let Some((place, made_room)) = self.places.take(cut.clone()) {
-                        self.goes_on();
-                        if made_room && self.complaints.is_due("connection") {
+                    if let Some((slot, evicted)) = self.slots.take(cut.clone()) {
+                        self.on_accepted();
+                        if evicted && self.log_throttle.is_due("connection") {
                             tracing::warn!(
                                 "the connection limit is reached: unauthenticated connections are closed first"
                             );
                         }
-                        return Connection::new(stream, place, self.bounds.handshake, cut);
+                        return Connection::new(stream, slot, self.bounds.handshake, cut);
                     }
                     drop(stream);
                     let most = self.bounds.connections;
-                    self.wait(Trouble::Full, format!("{most} are open")).await;
+                    self.wait(AcceptFailure::Full, format!("{most} are open")).await;
                 }
                 // It ended before it was taken, which says nothing about others.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {}
-                Err(error) => self.wait(Trouble::System, error.to_string()).await,
+                Err(error) => self.wait(AcceptFailure::System, error.to_string()).await,
             }
         }
     }
 
-    async fn wait(&mut self, trouble: Trouble, why: String) {
-        let known = self.trouble.replace((trouble, Instant::now()));
-        if known.is_none_or(|(known, _)| known != trouble) {
+    async fn wait(&mut self, failure: AcceptFailure, why: String) {
+        let known = self.failure.replace((failure, Instant::now()));
+        if known.is_none_or(|(known, _)| known != failure) {
             tracing::warn!(reason = why, "temporarily not accepting connections");
         }
         // A full house turns people away at once; a system without descriptors is left alone for longer and longer.
-        let pause = if trouble == Trouble::Full { FIRST_PAUSE } else { self.backoff.next_wait() };
+        let pause = if failure == AcceptFailure::Full { INITIAL_BACKOFF } else { self.backoff.next_wait() };
         sleep(pause).await;
     }
 
-    fn goes_on(&mut self) {
-        self.backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
-        if self.trouble.take_if(|(_, last)| last.elapsed() >= QUIET_PERIOD).is_some() {
+    fn on_accepted(&mut self) {
+        self.backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        if self.failure.take_if(|(_, last)| last.elapsed() >= QUIET_PERIOD).is_some() {
             tracing::info!("accepting connections again");
         }
     }
@@ -140,46 +140,47 @@ impl Acceptor {
 /// One connection. Its place is free again when it is gone.
 pub struct Connection {
     stream: TcpStream,
-    /// Whose threads wait for it.
-    home: runtime::Id,
-    greeting: Option<Greeting>,
+    /// The runtime that the socket is registered with.
+    runtime_id: runtime::Id,
+    preface: Option<PendingPreface>,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
-    place: Place,
+    slot: Slot,
 }
 
-/// Where a call comes from, and over what connection.
+/// The peer address of a call, and the slot of its connection.
 #[derive(Clone)]
-pub struct Arrival {
+pub struct ConnectionInfo {
     /// For people.
     pub(super) tcp: TcpConnectInfo,
-    pub(super) standing: Standing,
+    pub(super) slot_handle: SlotHandle,
 }
 
-/// What a connection owes before anything else.
-struct Greeting {
+/// The part of the HTTP/2 preface that the peer has yet to send, and its deadline.
+struct PendingPreface {
     left: usize,
     deadline: Pin<Box<Sleep>>,
 }
 
 impl Connection {
-    fn new(stream: TcpStream, place: Place, handshake: Duration, cut: CancellationToken) -> Self {
+    fn new(stream: TcpStream, slot: Slot, handshake: Duration, cut: CancellationToken) -> Self {
         // Fails only if the connection is broken, which reading will say.
         let _ = stream.set_nodelay(true);
-        let greeting = Greeting { left: PREFACE, deadline: Box::pin(sleep(handshake)) };
+        let preface = PendingPreface { left: PREFACE_BYTES, deadline: Box::pin(sleep(handshake)) };
         Connection {
             stream,
-            home: Handle::current().id(),
-            greeting: Some(greeting),
+            runtime_id: Handle::current().id(),
+            preface: Some(preface),
             cut: Box::pin(cut.cancelled_owned()),
-            place,
+            slot,
         }
     }
 
-    /// The threads that read it wait for it from now on: otherwise each packet would wake those that accepted it, too.
-    fn move_here(&mut self, cx: &Context<'_>) {
+    /// Registers the socket with the runtime that reads it; otherwise each packet would also wake the runtime that
+    /// accepted it.
+    fn move_to_current_runtime(&mut self, cx: &Context<'_>) {
         let here = Handle::current().id();
         // Without a descriptor to spare it works where it is.
-        if std::mem::replace(&mut self.home, here) != here
+        if std::mem::replace(&mut self.runtime_id, here) != here
             && let Ok(moved) =
                 self.stream.as_fd().try_clone_to_owned().and_then(|copy| TcpStream::from_std(copy.into()))
         {
@@ -191,16 +192,16 @@ impl Connection {
 }
 
 impl Connected for Connection {
-    type ConnectInfo = Arrival;
+    type ConnectInfo = ConnectionInfo;
 
-    fn connect_info(&self) -> Arrival {
-        Arrival { tcp: self.stream.connect_info(), standing: self.place.standing() }
+    fn connect_info(&self) -> ConnectionInfo {
+        ConnectionInfo { tcp: self.stream.connect_info(), slot_handle: self.slot.slot_handle() }
     }
 }
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.move_here(cx);
+        self.move_to_current_runtime(cx);
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if read.is_pending() && self.cut.as_mut().poll(cx).is_ready() {
@@ -209,17 +210,17 @@ impl AsyncRead for Connection {
                 "the server closed the connection",
             )));
         }
-        let Some(greeting) = &mut self.greeting else { return read };
+        let Some(preface) = &mut self.preface else { return read };
         match read {
             Poll::Ready(Ok(())) => {
-                greeting.left = greeting.left.saturating_sub(buffer.filled().len() - before);
-                if greeting.left == 0 {
-                    self.greeting = None;
+                preface.left = preface.left.saturating_sub(buffer.filled().len() - before);
+                if preface.left == 0 {
+                    self.preface = None;
                 }
                 Poll::Ready(Ok(()))
             }
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-            Poll::Pending => greeting
+            Poll::Pending => preface
                 .deadline
                 .as_mut()
                 .poll(cx)
@@ -259,11 +260,11 @@ mod tests {
     use futures::StreamExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    use super::super::slots::Guest;
+    use super::super::slots::PeerKind;
     use super::*;
 
     async fn listen(
-        bounds: Bounds,
+        bounds: ConnectionLimits,
     ) -> (std::net::SocketAddr, Pin<Box<dyn Stream<Item = io::Result<Connection>> + Send>>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("its address");
@@ -276,10 +277,10 @@ mod tests {
 
     #[tokio::test]
     async fn whoever_comes_beyond_the_limit_is_closed_and_a_place_comes_free() {
-        let (address, mut incoming) = listen(Bounds { connections: 1, ..Bounds::default() }).await;
+        let (address, mut incoming) = listen(ConnectionLimits { connections: 1, ..ConnectionLimits::default() }).await;
         let _first = TcpStream::connect(address).await.expect("connected");
         let inside = next(&mut incoming).await;
-        assert!(inside.connect_info().standing.stays(Guest::Client));
+        assert!(inside.connect_info().slot_handle.mark_authenticated(PeerKind::Client));
         let mut second = TcpStream::connect(address).await.expect("connected");
         let turned_away = async { second.read(&mut [0; 8]).await.unwrap_or(0) };
         tokio::select! {
@@ -293,7 +294,7 @@ mod tests {
 
     #[tokio::test]
     async fn who_shows_nothing_makes_room_for_others() {
-        let (address, mut incoming) = listen(Bounds { connections: 1, ..Bounds::default() }).await;
+        let (address, mut incoming) = listen(ConnectionLimits { connections: 1, ..ConnectionLimits::default() }).await;
         let _patient = TcpStream::connect(address).await.expect("connected");
         let mut patient = next(&mut incoming).await;
         let _second = TcpStream::connect(address).await.expect("connected");
@@ -307,11 +308,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("its address");
         let stop = CancellationToken::new();
-        let mut incoming = incoming(listener, Bounds::default(), stop.clone()).boxed();
+        let mut incoming = incoming(listener, ConnectionLimits::default(), stop.clone()).boxed();
         let mut peer = TcpStream::connect(address).await.expect("connected");
         let mut taken = next(&mut incoming).await;
-        peer.write_all(&[b'x'; PREFACE]).await.expect("sent");
-        taken.read_exact(&mut [0; PREFACE]).await.expect("the preface");
+        peer.write_all(&[b'x'; PREFACE_BYTES]).await.expect("sent");
+        taken.read_exact(&mut [0; PREFACE_BYTES]).await.expect("the preface");
         let (read, ()) = tokio::join!(taken.read_u8(), async { stop.cancel() });
         assert_eq!(read.expect_err("it is cut").kind(), io::ErrorKind::ConnectionAborted);
     }
@@ -319,7 +320,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_has_to_begin_to_speak() {
         let (address, mut incoming) =
-            listen(Bounds { handshake: Duration::from_millis(50), ..Bounds::default() }).await;
+            listen(ConnectionLimits { handshake: Duration::from_millis(50), ..ConnectionLimits::default() }).await;
         for said in [&b""[..], b"PRI * HTT"] {
             let mut silent = TcpStream::connect(address).await.expect("connected");
             silent.write_all(said).await.expect("sent");
@@ -332,7 +333,7 @@ mod tests {
         let mut polite = TcpStream::connect(address).await.expect("connected");
         polite.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.expect("sent");
         let mut taken = next(&mut incoming).await;
-        taken.read_exact(&mut [0; PREFACE]).await.expect("the preface");
+        taken.read_exact(&mut [0; PREFACE_BYTES]).await.expect("the preface");
         tokio::time::sleep(Duration::from_millis(60)).await;
         polite.write_all(b"x").await.expect("sent");
         taken.read_exact(&mut [0; 1]).await.expect("it may be silent now");

@@ -28,49 +28,49 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, Request};
 use tower_layer::Layer;
 
-use super::incoming::Arrival;
-use super::slots::Guest;
+use super::incoming::ConnectionInfo;
+use super::slots::PeerKind;
 
 /// Flag and length come before every message.
-const PREFIX: usize = 5;
+const PREFIX_BYTES: usize = 5;
 /// Messages up to this have a budget of their own.
-const SMALL: usize = 64 << 10;
+const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// Each such part of a message extends its deadline, so that large uploads need only about 1 MiB/s.
 const BYTES_PER_EXTENSION: usize = 32 << 20;
 /// Calls between nodes have budgets of their own, …
-const BETWEEN_NODES: &str = "/rekindle.v1.Raft/";
+const NODE_SERVICE: &str = "/rekindle.v1.Raft/";
 /// … and so have the streams of agents.
-const OF_AGENTS: [&str; 2] = ["/rekindle.v1.Agents/", "/rekindle.v1.AppHosts/"];
+const AGENT_SERVICES: [&str; 2] = ["/rekindle.v1.Agents/", "/rekindle.v1.AppHosts/"];
 
 /// How much memory messages under way may take, and how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes of small messages together.
     pub small: usize,
-    /// Bytes of great ones together. One that is greater than that takes all of it.
-    pub great: usize,
-    /// From the beginning of a message to its end.
-    pub patience: Duration,
+    /// Total bytes of large messages. A message that exceeds this takes the whole budget.
+    pub large: usize,
+    /// Time allowed from the first byte of a message to its last.
+    pub timeout: Duration,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Limits { small: 16 << 20, great: 64 << 20, patience: Duration::from_secs(30) }
+        Limits { small: 16 << 20, large: 64 << 20, timeout: Duration::from_secs(30) }
     }
 }
 
-/// All strangers together have no more than this.
+/// The budget that all unauthenticated calls share.
 const UNAUTHENTICATED_BYTES: usize = 1 << 20;
 
-/// Whether a call with these headers shows a right to something.
-pub type Knows = Arc<dyn Fn(&HeaderMap) -> bool + Send + Sync>;
+/// Whether a call with these headers is authenticated.
+pub type AuthCheck = Arc<dyn Fn(&HeaderMap) -> bool + Send + Sync>;
 
-/// Puts every call under budgets.
+/// Charges the partly received messages of every call to a memory budget.
 #[derive(Clone)]
-pub struct Arriving {
-    guest: Guest,
-    knows: Knows,
-    strangers: Budget,
+pub struct RequestLimitLayer {
+    peer_kind: PeerKind,
+    is_authenticated: AuthCheck,
+    unauthenticated: Budget,
     clients: Budget,
     agents: Budget,
     nodes: Budget,
@@ -80,43 +80,43 @@ pub struct Arriving {
 struct Budget {
     limits: Limits,
     small: Arc<Semaphore>,
-    great: Arc<Semaphore>,
+    large: Arc<Semaphore>,
 }
 
-impl Arriving {
+impl RequestLimitLayer {
     /// With these limits for clients, the same again for agents, and again for nodes. Whoever is not known shares a
     /// little with all others who are not.
-    pub fn new(limits: Limits, guest: Guest, knows: Knows) -> Self {
+    pub fn new(limits: Limits, peer_kind: PeerKind, is_authenticated: AuthCheck) -> Self {
         let little = Limits {
             small: limits.small.min(UNAUTHENTICATED_BYTES),
-            great: limits.great.min(UNAUTHENTICATED_BYTES),
+            large: limits.large.min(UNAUTHENTICATED_BYTES),
             ..limits
         };
         let [clients, agents, nodes] = [(); 3].map(|()| Budget::new(limits));
-        Arriving { guest, knows, strangers: Budget::new(little), clients, agents, nodes }
+        RequestLimitLayer { peer_kind, is_authenticated, unauthenticated: Budget::new(little), clients, agents, nodes }
     }
 
-    /// The same budgets, for a server of others.
+    /// The same budgets, for a server with another kind of peer.
     #[must_use]
-    pub fn at_a_server_for(&self, guest: Guest, knows: Knows) -> Self {
-        Arriving { guest, knows, ..self.clone() }
+    pub fn for_peers(&self, peer_kind: PeerKind, is_authenticated: AuthCheck) -> Self {
+        RequestLimitLayer { peer_kind, is_authenticated, ..self.clone() }
     }
 
     /// What the messages of a call are taken out of. Over a connection that somebody is known on, others may come too, so this is
     /// asked for each call.
     fn admit<B>(&self, request: &mut Request<B>) -> Budget {
-        let is_known = (self.knows)(request.headers());
-        if let Some(Arrival { tcp, standing }) = request.extensions_mut().remove::<Arrival>() {
+        let is_known = (self.is_authenticated)(request.headers());
+        if let Some(ConnectionInfo { tcp, slot_handle }) = request.extensions_mut().remove::<ConnectionInfo>() {
             request.extensions_mut().insert(tcp);
             if is_known {
                 // One for which there is no place is cut: its call ends with it.
-                standing.stays(self.guest);
+                slot_handle.mark_authenticated(self.peer_kind);
             }
         }
         let budget = match request.uri().path() {
-            _ if !is_known => &self.strangers,
-            path if path.starts_with(BETWEEN_NODES) => &self.nodes,
-            path if OF_AGENTS.iter().any(|service| path.starts_with(service)) => &self.agents,
+            _ if !is_known => &self.unauthenticated,
+            path if path.starts_with(NODE_SERVICE) => &self.nodes,
+            path if AGENT_SERVICES.iter().any(|service| path.starts_with(service)) => &self.agents,
             _ => &self.clients,
         };
         budget.clone()
@@ -126,14 +126,14 @@ impl Arriving {
 impl Budget {
     fn new(limits: Limits) -> Self {
         let small = Arc::new(Semaphore::new(limits.small));
-        Budget { limits, small, great: Arc::new(Semaphore::new(limits.great)) }
+        Budget { limits, small, large: Arc::new(Semaphore::new(limits.large)) }
     }
 
     fn take(&self, length: usize) -> BoxFuture<'static, Option<OwnedSemaphorePermit>> {
-        let (pool, most) = if length <= SMALL {
+        let (pool, most) = if length <= SMALL_MESSAGE_BYTES {
             (Arc::clone(&self.small), self.limits.small)
         } else {
-            (Arc::clone(&self.great), self.limits.great)
+            (Arc::clone(&self.large), self.limits.large)
         };
         let share = u32::try_from(length.min(most)).unwrap_or(u32::MAX);
         // The pools are never closed.
@@ -141,7 +141,7 @@ impl Budget {
     }
 }
 
-impl<S> Layer<S> for Arriving {
+impl<S> Layer<S> for RequestLimitLayer {
     type Service = Budgeted<S>;
 
     fn layer(&self, inner: S) -> Budgeted<S> {
@@ -153,7 +153,7 @@ impl<S> Layer<S> for Arriving {
 #[derive(Clone)]
 pub struct Budgeted<S> {
     inner: S,
-    budgets: Arriving,
+    budgets: RequestLimitLayer,
 }
 
 impl<S: Service<Request<Body>>> Service<Request<Body>> for Budgeted<S> {
@@ -167,12 +167,12 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for Budgeted<S> {
 
     fn call(&mut self, mut request: Request<Body>) -> S::Future {
         let budget = self.budgets.admit(&mut request);
-        self.inner.call(request.map(|body| Body::new(Counted::new(body, budget))))
+        self.inner.call(request.map(|body| Body::new(BudgetedBody::new(body, budget))))
     }
 }
 
 /// The messages of one call.
-struct Counted {
+struct BudgetedBody {
     inner: Body,
     budget: Budget,
     framing: Framing,
@@ -182,15 +182,15 @@ struct Counted {
     waiting: Option<(Frame<Bytes>, BoxFuture<'static, Option<OwnedSemaphorePermit>>)>,
 }
 
-impl Counted {
+impl BudgetedBody {
     fn new(inner: Body, budget: Budget) -> Self {
-        Counted { inner, budget, framing: Framing::default(), share: None, deadline: None, waiting: None }
+        BudgetedBody { inner, budget, framing: Framing::default(), share: None, deadline: None, waiting: None }
     }
 
     /// Takes note of a frame, and holds it back if a share is needed for what it begins.
     fn note(&mut self, frame: Frame<Bytes>) -> Option<Frame<Bytes>> {
         let Some(data) = frame.data_ref() else { return Some(frame) };
-        let Passed { ended, left_open } = self.framing.pass(data);
+        let FramingProgress { ended, left_open } = self.framing.pass(data);
         if ended {
             self.share = None;
             self.deadline = None;
@@ -198,7 +198,7 @@ impl Counted {
         match left_open {
             Some(length) => {
                 let periods = 1 + u32::try_from(length / BYTES_PER_EXTENSION).unwrap_or_default();
-                self.deadline = Some(Box::pin(sleep(self.budget.limits.patience * periods)));
+                self.deadline = Some(Box::pin(sleep(self.budget.limits.timeout * periods)));
                 self.waiting = Some((frame, self.budget.take(length)));
                 None
             }
@@ -207,7 +207,7 @@ impl Counted {
     }
 }
 
-impl http_body::Body for Counted {
+impl http_body::Body for BudgetedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -253,9 +253,9 @@ struct Framing {
     left: usize,
 }
 
-/// What a piece of the stream did.
+/// The message boundaries in one chunk of the stream.
 #[derive(Debug, PartialEq, Eq)]
-struct Passed {
+struct FramingProgress {
     /// The message that was under way has ended.
     ended: bool,
     /// The length of a message that began in this piece and goes on after it.
@@ -263,8 +263,8 @@ struct Passed {
 }
 
 impl Framing {
-    fn pass(&mut self, mut data: &[u8]) -> Passed {
-        let mut passed = Passed { ended: false, left_open: None };
+    fn pass(&mut self, mut data: &[u8]) -> FramingProgress {
+        let mut passed = FramingProgress { ended: false, left_open: None };
         loop {
             let now = self.left.min(data.len());
             data.advance(now);
@@ -272,11 +272,11 @@ impl Framing {
             if self.left > 0 {
                 return passed;
             }
-            passed = Passed { ended: true, left_open: None };
-            let now = (PREFIX - self.prefix.len()).min(data.len());
+            passed = FramingProgress { ended: true, left_open: None };
+            let now = (PREFIX_BYTES - self.prefix.len()).min(data.len());
             self.prefix.extend_from_slice(&data[..now]);
             data.advance(now);
-            if self.prefix.len() < PREFIX {
+            if self.prefix.len() < PREFIX_BYTES {
                 return passed;
             }
             let mut length = [0; 4];
@@ -300,14 +300,15 @@ mod tests {
     fn message(length: u32, sent: usize) -> Vec<u8> {
         let mut bytes = vec![0];
         bytes.extend_from_slice(&length.to_be_bytes());
-        bytes.resize(PREFIX + sent, 7);
+        bytes.resize(PREFIX_BYTES + sent, 7);
         bytes
     }
 
     #[test]
     fn messages_are_found_however_they_are_cut() {
-        let open = |length| Passed { ended: true, left_open: Some(length) };
-        let (whole, nothing) = (Passed { ended: true, left_open: None }, Passed { ended: false, left_open: None });
+        let open = |length| FramingProgress { ended: true, left_open: Some(length) };
+        let (whole, nothing) =
+            (FramingProgress { ended: true, left_open: None }, FramingProgress { ended: false, left_open: None });
         let mut framing = Framing::default();
         assert_eq!(framing.pass(&message(3, 3)), whole);
         assert_eq!(framing.pass(&[message(3, 3), message(9, 2)].concat()), open(9));
@@ -324,30 +325,30 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_under_way_stays_within_the_budget() {
-        let limits = Limits { small: 1000, great: 1 << 20, patience: Duration::from_secs(600) };
+        let limits = Limits { small: 1000, large: 1 << 20, timeout: Duration::from_secs(600) };
         let budget = Budget::new(limits);
-        let mut first = Counted::new(body(vec![message(800, 10), vec![7; 790]]), budget.clone());
-        let mut second = Counted::new(body(vec![message(800, 10)]), budget.clone());
-        let mut great = Counted::new(body(vec![message(1 << 30, 10)]), budget);
+        let mut first = BudgetedBody::new(body(vec![message(800, 10), vec![7; 790]]), budget.clone());
+        let mut second = BudgetedBody::new(body(vec![message(800, 10)]), budget.clone());
+        let mut large = BudgetedBody::new(body(vec![message(1 << 30, 10)]), budget);
         first.frame().now_or_never().expect("its share is there");
         assert!(second.frame().now_or_never().is_none(), "there is no share left");
-        great.frame().now_or_never().expect("great ones have a budget of their own");
+        large.frame().now_or_never().expect("great ones have a budget of their own");
         first.frame().now_or_never().expect("the rest of the message");
         second.frame().now_or_never().expect("the share came free");
     }
 
     #[tokio::test]
     async fn strangers_take_nothing_that_others_need() {
-        let limits = Limits { small: 1000, great: 1 << 20, patience: Duration::from_secs(600) };
-        let knows: Knows = Arc::new(|headers| headers.contains_key("known"));
-        let arriving = Arriving::new(limits, Guest::Client, knows);
+        let limits = Limits { small: 1000, large: 1 << 20, timeout: Duration::from_secs(600) };
+        let is_authenticated: AuthCheck = Arc::new(|headers| headers.contains_key("known"));
+        let arriving = RequestLimitLayer::new(limits, PeerKind::Client, is_authenticated);
         let begin = |path: &str, known: bool| {
             let mut request = Request::post(format!("http://node{path}"));
             if known {
                 request = request.header("known", "1");
             }
             let mut request = request.body(()).expect("a request");
-            Counted::new(body(vec![message(1 << 20, 10)]), arriving.admit(&mut request))
+            BudgetedBody::new(body(vec![message(1 << 20, 10)]), arriving.admit(&mut request))
         };
         let (health, register) = ("/grpc.health.v1.Health/Check", "/rekindle.v1.Cluster/RegisterProtocol");
         let mut first = begin(health, false);
@@ -359,8 +360,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_that_does_not_end_ends_its_call() {
-        let limits = Limits { small: 1000, great: 1000, patience: Duration::from_millis(20) };
-        let mut slow = Counted::new(body(vec![message(800, 10)]), Budget::new(limits));
+        let limits = Limits { small: 1000, large: 1000, timeout: Duration::from_millis(20) };
+        let mut slow = BudgetedBody::new(body(vec![message(800, 10)]), Budget::new(limits));
         slow.frame().await.expect("a frame").expect("its beginning");
         let error = slow.frame().await.expect("a frame").expect_err("it never ends");
         assert_eq!(error.code(), tonic::Code::DeadlineExceeded);

@@ -15,132 +15,132 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio_util::sync::CancellationToken;
 
-/// One place of so many is not for clients …
-const KEPT_FROM_CLIENTS: usize = 8;
-/// … and one of so many not for nodes, which need a few each.
-const KEPT_FROM_NODES: usize = 2;
+/// One slot in this many is not available to clients.
+const NODE_RESERVE_DIVISOR: usize = 8;
+/// One slot in this many is not available to nodes, which need only a few each.
+const CLIENT_RESERVE_DIVISOR: usize = 2;
 
-/// Whom a server is for.
+/// The kind of peer that a server serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Guest {
+pub enum PeerKind {
     /// Anybody whom the cluster knows.
     Client,
     /// Another node.
     Node,
 }
 
-/// All places of a listener.
-pub(super) struct Places {
+/// The connection slots of a listener.
+pub(super) struct SlotPool {
     most: usize,
-    taken: Mutex<Taken>,
+    occupancy: Mutex<Occupancy>,
 }
 
 #[derive(Default)]
-struct Taken {
+struct Occupancy {
     /// Numbers are given once, so the lowest one came first.
     next: u64,
-    /// Who has shown nothing, and what cuts it.
-    strangers: BTreeMap<u64, CancellationToken>,
-    known: HashMap<u64, Guest>,
+    /// Unauthenticated connections, each with the token that closes it.
+    unauthenticated: BTreeMap<u64, CancellationToken>,
+    known: HashMap<u64, PeerKind>,
     clients: usize,
     nodes: usize,
 }
 
-impl Taken {
-    fn count(&mut self, guest: Guest) -> &mut usize {
-        match guest {
-            Guest::Client => &mut self.clients,
-            Guest::Node => &mut self.nodes,
+impl Occupancy {
+    fn count(&mut self, peer_kind: PeerKind) -> &mut usize {
+        match peer_kind {
+            PeerKind::Client => &mut self.clients,
+            PeerKind::Node => &mut self.nodes,
         }
     }
 }
 
-/// One of them. It is free again when this is gone.
-pub(super) struct Place(Standing);
+/// The slot of one connection, released on drop.
+pub(super) struct Slot(SlotHandle);
 
-/// What a connection is to its server. Clones are of the same one.
+/// A shared reference to a connection's slot, through which a call marks the connection as authenticated.
 #[derive(Clone)]
-pub struct Standing(Arc<Seat>);
+pub struct SlotHandle(Arc<SlotState>);
 
-struct Seat {
+struct SlotState {
     number: u64,
     /// So that not each call takes the lock.
     known: AtomicBool,
-    places: Arc<Places>,
+    slots: Arc<SlotPool>,
 }
 
-impl Places {
+impl SlotPool {
     pub(super) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Places { most, taken: Mutex::default() })
+        Arc::new(SlotPool { most, occupancy: Mutex::default() })
     }
 
     /// A place for a connection that `cut` ends, and whether another one had to make room. `None` if everybody who is here
     /// has shown a right to be.
-    pub(super) fn take(self: &Arc<Self>, cut: CancellationToken) -> Option<(Place, bool)> {
-        let mut taken = self.taken();
-        let full = taken.strangers.len() + taken.known.len() >= self.most;
+    pub(super) fn take(self: &Arc<Self>, cut: CancellationToken) -> Option<(Slot, bool)> {
+        let mut occupancy = self.occupancy();
+        let full = occupancy.unauthenticated.len() + occupancy.known.len() >= self.most;
         if full {
-            let (_, longest) = taken.strangers.pop_first()?;
+            let (_, longest) = occupancy.unauthenticated.pop_first()?;
             longest.cancel();
         }
-        let number = taken.next;
-        taken.next += 1;
-        taken.strangers.insert(number, cut);
-        let seat = Seat { number, known: AtomicBool::new(false), places: Arc::clone(self) };
-        Some((Place(Standing(Arc::new(seat))), full))
+        let number = occupancy.next;
+        occupancy.next += 1;
+        occupancy.unauthenticated.insert(number, cut);
+        let state = SlotState { number, known: AtomicBool::new(false), slots: Arc::clone(self) };
+        Some((Slot(SlotHandle(Arc::new(state))), full))
     }
 
-    /// How many of them may keep theirs.
-    fn most_of(&self, guest: Guest) -> usize {
-        match guest {
-            Guest::Client => self.most - self.most / KEPT_FROM_CLIENTS,
-            Guest::Node => self.most - self.most / KEPT_FROM_NODES,
+    /// Maximum number of authenticated connections of this kind.
+    fn limit_for(&self, peer_kind: PeerKind) -> usize {
+        match peer_kind {
+            PeerKind::Client => self.most - self.most / NODE_RESERVE_DIVISOR,
+            PeerKind::Node => self.most - self.most / CLIENT_RESERVE_DIVISOR,
         }
     }
 
-    fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn occupancy(&self) -> MutexGuard<'_, Occupancy> {
+        self.occupancy.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Place {
-    pub(super) fn standing(&self) -> Standing {
+impl Slot {
+    pub(super) fn slot_handle(&self) -> SlotHandle {
         self.0.clone()
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        let Seat { number, places, .. } = &*self.0.0;
-        let mut taken = places.taken();
+        let SlotState { number, slots, .. } = &*self.0.0;
+        let mut occupancy = slots.occupancy();
         // One that had to make room is in neither.
-        taken.strangers.remove(number);
-        if let Some(guest) = taken.known.remove(number) {
-            *taken.count(guest) -= 1;
+        occupancy.unauthenticated.remove(number);
+        if let Some(peer_kind) = occupancy.known.remove(number) {
+            *occupancy.count(peer_kind) -= 1;
         }
     }
 }
 
-impl Standing {
-    /// Somebody has shown a right over this connection: it stays. `false` if it is cut, since its kind has every place that it may
-    /// have, or is gone already.
-    pub(super) fn stays(&self, guest: Guest) -> bool {
-        let Seat { number, known, places } = &*self.0;
+impl SlotHandle {
+    /// Protects the connection from eviction after an authenticated call. Returns `false` if it is closed instead,
+    /// because its kind of peer has reached its limit, or if it was already evicted.
+    pub(super) fn mark_authenticated(&self, peer_kind: PeerKind) -> bool {
+        let SlotState { number, known, slots } = &*self.0;
         if known.load(Ordering::Acquire) {
             return true;
         }
-        let mut taken = places.taken();
+        let mut occupancy = slots.occupancy();
         // Another call may have been faster.
-        if taken.known.contains_key(number) {
+        if occupancy.known.contains_key(number) {
             return true;
         }
-        let Some(cut) = taken.strangers.remove(number) else { return false };
-        if *taken.count(guest) >= places.most_of(guest) {
+        let Some(cut) = occupancy.unauthenticated.remove(number) else { return false };
+        if *occupancy.count(peer_kind) >= slots.limit_for(peer_kind) {
             cut.cancel();
             return false;
         }
-        *taken.count(guest) += 1;
-        taken.known.insert(*number, guest);
+        *occupancy.count(peer_kind) += 1;
+        occupancy.known.insert(*number, peer_kind);
         known.store(true, Ordering::Release);
         true
     }
@@ -150,26 +150,29 @@ impl Standing {
 mod tests {
     use super::*;
 
-    struct Guests(Arc<Places>);
+    struct Peers(Arc<SlotPool>);
 
-    impl Guests {
-        fn come(&self) -> Option<(Place, CancellationToken)> {
+    impl Peers {
+        fn come(&self) -> Option<(Slot, CancellationToken)> {
             let cut = CancellationToken::new();
-            self.0.take(cut.clone()).map(|(place, _)| (place, cut))
+            self.0.take(cut.clone()).map(|(slot, _)| (slot, cut))
         }
     }
 
     #[test]
     fn who_has_shown_nothing_for_longest_makes_room() {
-        let guests = Guests(Places::new(3));
+        let guests = Peers(SlotPool::new(3));
         let (known, kept) = guests.come().expect("a place");
-        assert!(known.standing().stays(Guest::Client));
+        assert!(known.slot_handle().mark_authenticated(PeerKind::Client));
         let (first, second) = (guests.come().expect("a place"), guests.come().expect("a place"));
         let third = guests.come().expect("the first stranger makes room");
         assert!(first.1.is_cancelled() && !second.1.is_cancelled() && !kept.is_cancelled());
-        assert!(!first.0.standing().stays(Guest::Client), "it is too late");
+        assert!(!first.0.slot_handle().mark_authenticated(PeerKind::Client), "it is too late");
         drop(first);
-        assert!(second.0.standing().stays(Guest::Client) && third.0.standing().stays(Guest::Client));
+        assert!(
+            second.0.slot_handle().mark_authenticated(PeerKind::Client)
+                && third.0.slot_handle().mark_authenticated(PeerKind::Client)
+        );
         assert!(guests.come().is_none(), "everybody has a right to be here");
         drop(known);
         guests.come().expect("the place of one that went");
@@ -177,14 +180,17 @@ mod tests {
 
     #[test]
     fn neither_clients_nor_nodes_keep_all() {
-        for (guest, other, most) in [(Guest::Client, Guest::Node, 7), (Guest::Node, Guest::Client, 4)] {
-            let guests = Guests(Places::new(8));
+        for (peer_kind, other, most) in [(PeerKind::Client, PeerKind::Node, 7), (PeerKind::Node, PeerKind::Client, 4)] {
+            let guests = Peers(SlotPool::new(8));
             let all = [(); 8].map(|()| guests.come().expect("a place"));
-            let stays = |index: usize, guest| all[index].0.standing().stays(guest);
-            assert!((0..most).all(|index| stays(index, guest)));
-            assert!(!stays(most, guest) && all[most].1.is_cancelled(), "{guest:?}: the next one is for others");
-            assert!(guests.come().expect("a place").0.standing().stays(other));
-            assert!(stays(0, guest), "it stays");
+            let mark_authenticated = |index: usize, peer_kind| all[index].0.slot_handle().mark_authenticated(peer_kind);
+            assert!((0..most).all(|index| mark_authenticated(index, peer_kind)));
+            assert!(
+                !mark_authenticated(most, peer_kind) && all[most].1.is_cancelled(),
+                "{peer_kind:?}: the next one is for others"
+            );
+            assert!(guests.come().expect("a place").0.slot_handle().mark_authenticated(other));
+            assert!(mark_authenticated(0, peer_kind), "it stays");
         }
     }
 }

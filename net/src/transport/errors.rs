@@ -29,7 +29,7 @@ pub fn is_refusal(error: &(dyn Error + 'static)) -> bool {
 pub(super) fn why(error: &io::Error) -> Option<&'static str> {
     find(error, &|error| match (error.downcast_ref::<Refusal>(), error.downcast_ref::<Tls>()) {
         (Some(Refusal(reason)), _) => Some(*reason),
-        (None, Some(error)) => Some(said(error)),
+        (None, Some(error)) => Some(describe(error)),
         (None, None) => None,
     })
 }
@@ -44,11 +44,11 @@ fn find<T>(error: &(dyn Error + 'static), look: &impl Fn(&(dyn Error + 'static))
     inner.or_else(|| error.source().and_then(|source| find(source, look)))
 }
 
-fn said(error: &Tls) -> &'static str {
+fn describe(error: &Tls) -> &'static str {
     match error {
         Tls::InvalidCertificate(problem) => certificate(problem),
         Tls::NoCertificatesPresented => "it presented no certificate",
-        Tls::AlertReceived(alert) => alerted(*alert),
+        Tls::AlertReceived(alert) => describe_alert(*alert),
         Tls::InvalidMessage(_) => NO_TLS,
         _ => "its TLS version or cipher suites are not supported",
     }
@@ -70,7 +70,7 @@ fn certificate(problem: &CertificateError) -> &'static str {
     }
 }
 
-fn alerted(alert: AlertDescription) -> &'static str {
+fn describe_alert(alert: AlertDescription) -> &'static str {
     match alert {
         AlertDescription::CertificateExpired => "it rejected our certificate, which has expired or is not valid yet",
         AlertDescription::CertificateRequired => "it rejected the connection: we presented no certificate",

@@ -33,7 +33,7 @@ pub struct TlsFiles {
 
 impl TlsFiles {
     /// `ca.pem`, `cert.pem` and `key.pem`.
-    pub fn in_folder(folder: &Path) -> Self {
+    pub fn in_directory(folder: &Path) -> Self {
         let file = |name| folder.join(name);
         TlsFiles { ca: file("ca.pem"), certificate: file("cert.pem"), key: file("key.pem") }
     }
@@ -71,13 +71,13 @@ pub enum TlsError {
     },
 }
 
-/// Which files were read: which one, how long, and when it was written.
-type Stamp = [Option<(u64, u64, i64, i64)>; 3];
+/// Inode, size and modification time of each file that was read.
+type FileStamps = [Option<(u64, u64, i64, i64)>; 3];
 
-/// What was in the files.
+/// The TLS configuration built from the files.
 #[derive(Clone)]
-pub(super) struct Loaded {
-    stamp: Stamp,
+pub(super) struct LoadedTls {
+    stamp: FileStamps,
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
     pub(super) certificates: Arc<Certificates>,
@@ -92,9 +92,9 @@ pub struct Certificates {
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-impl Loaded {
+impl LoadedTls {
     /// Whether the files are still those that were read.
-    pub(super) fn is_of(&self, files: &TlsFiles) -> bool {
+    pub(super) fn is_current(&self, files: &TlsFiles) -> bool {
         self.stamp == stamp(files)
     }
 
@@ -108,11 +108,11 @@ impl Loaded {
         let unfit = |reason: String| TlsError::Unfit { path: files.certificate.clone(), reason };
         let certificates = Arc::new(Certificates { authorities: authorities.clone(), chain: chain.clone() });
         let (client, server) = configure(authorities, chain, key).map_err(unfit)?;
-        Ok(Loaded { stamp, client: Arc::new(client), server: Arc::new(server), certificates })
+        Ok(LoadedTls { stamp, client: Arc::new(client), server: Arc::new(server), certificates })
     }
 }
 
-fn stamp(files: &TlsFiles) -> Stamp {
+fn stamp(files: &TlsFiles) -> FileStamps {
     [&files.ca, &files.certificate, &files.key].map(|path| {
         let known = fs::metadata(path).ok()?;
         Some((known.ino(), known.len(), known.mtime(), known.mtime_nsec()))
@@ -157,17 +157,17 @@ fn configure(
     server.alpn_protocols.clone_from(&client.alpn_protocols);
     // A session that is taken up again would skip the look at certificates.
     client.resumption = Resumption::disabled();
-    server.session_storage = Arc::new(Forgetful);
+    server.session_storage = Arc::new(NoopSessionStore);
     // It says that the client is let in, and is good for nothing else.
     server.send_tls13_tickets = 1;
     Ok((client, server))
 }
 
-/// Gives tickets for sessions, and remembers none.
+/// Lets the server issue session tickets, but stores no sessions.
 #[derive(Debug)]
-struct Forgetful;
+struct NoopSessionStore;
 
-impl StoresServerSessions for Forgetful {
+impl StoresServerSessions for NoopSessionStore {
     fn put(&self, _: Vec<u8>, _: Vec<u8>) -> bool {
         true
     }

@@ -13,19 +13,19 @@ use tonic::codegen::http::Uri;
 /// Makes connections.
 pub trait Network: Send + Sync + 'static {
     /// To `host:port`.
-    fn connect(&self, endpoint: &str) -> BoxFuture<'static, io::Result<Box<dyn Line>>>;
+    fn connect(&self, endpoint: &str) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
 }
 
-/// Bytes both ways.
-pub trait Line: AsyncRead + AsyncWrite + Send + Unpin {}
+/// A bidirectional byte stream.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl<IO: AsyncRead + AsyncWrite + Send + Unpin> Line for IO {}
+impl<IO: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for IO {}
 
 #[derive(Clone)]
-pub(super) struct Through(pub(super) Arc<dyn Network>);
+pub(super) struct NetworkConnector(pub(super) Arc<dyn Network>);
 
-impl Service<Uri> for Through {
-    type Response = TokioIo<Box<dyn Line>>;
+impl Service<Uri> for NetworkConnector {
+    type Response = TokioIo<Box<dyn ByteStream>>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
 

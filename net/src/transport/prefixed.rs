@@ -9,28 +9,28 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::transport::server::Connected;
 
-/// Whoever reads it gets that first.
-pub struct Opened<IO> {
+/// A stream that first yields the bytes that were already read from it.
+pub struct PrefixedStream<IO> {
     read: Bytes,
     io: IO,
-    /// Free again when it is gone.
-    _place: Option<OwnedSemaphorePermit>,
+    /// Released on drop.
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl<IO> Opened<IO> {
+impl<IO> PrefixedStream<IO> {
     /// With what was read.
     pub fn new(read: Bytes, io: IO) -> Self {
-        Opened { read, io, _place: None }
+        PrefixedStream { read, io, _permit: None }
     }
 
-    /// The same, in a place among so many.
+    /// The same stream, holding a permit of a connection limit.
     #[must_use]
-    pub fn at(self, place: OwnedSemaphorePermit) -> Self {
-        Opened { _place: Some(place), ..self }
+    pub fn at(self, permit: OwnedSemaphorePermit) -> Self {
+        PrefixedStream { _permit: Some(permit), ..self }
     }
 }
 
-impl<IO: AsyncRead + Unpin> AsyncRead for Opened<IO> {
+impl<IO: AsyncRead + Unpin> AsyncRead for PrefixedStream<IO> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.read.is_empty() {
@@ -42,7 +42,7 @@ impl<IO: AsyncRead + Unpin> AsyncRead for Opened<IO> {
     }
 }
 
-impl<IO: AsyncWrite + Unpin> AsyncWrite for Opened<IO> {
+impl<IO: AsyncWrite + Unpin> AsyncWrite for PrefixedStream<IO> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.get_mut().io).poll_write(cx, bytes)
     }
@@ -68,7 +68,7 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for Opened<IO> {
     }
 }
 
-impl<IO: Connected> Connected for Opened<IO> {
+impl<IO: Connected> Connected for PrefixedStream<IO> {
     type ConnectInfo = IO::ConnectInfo;
 
     fn connect_info(&self) -> IO::ConnectInfo {

@@ -12,10 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Semaphore, watch};
 
-use crate::runtime::priority::{begin_last, last};
+use crate::runtime::priority::{run_low_priority, spawn_low_priority};
 
-/// Under way at the same time. One is left out, if there are several, for what must not wait.
-fn width() -> usize {
+/// Jobs that may run at once. With several cores, one is left free for latency-sensitive work.
+fn max_parallelism() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get().saturating_sub(1).max(1))
 }
 
@@ -27,54 +27,54 @@ pub(crate) type Key = [u8; 32];
 
 /// Does work of one kind. Cheap to clone.
 pub(crate) struct BlockingPool<T> {
-    room: Arc<Semaphore>,
-    known: Arc<Mutex<Known<T>>>,
+    limiter: Arc<Semaphore>,
+    jobs: Arc<Mutex<Jobs<T>>>,
 }
 
 impl<T> Clone for BlockingPool<T> {
     fn clone(&self) -> Self {
-        BlockingPool { room: Arc::clone(&self.room), known: Arc::clone(&self.known) }
+        BlockingPool { limiter: Arc::clone(&self.limiter), jobs: Arc::clone(&self.jobs) }
     }
 }
 
-/// What is waiting, under way, or done lately; in the order in which it was asked for.
-struct Known<T>(VecDeque<(Key, watch::Receiver<Option<T>>)>);
+/// Jobs that are waiting, running or recently finished, in request order.
+struct Jobs<T>(VecDeque<(Key, watch::Receiver<Option<T>>)>);
 
 /// Whether anybody waits for what is being worked on. Once nobody did, nobody does: what was left out is missing.
 pub(crate) struct Demand<T> {
-    tell: watch::Sender<Option<T>>,
+    result_tx: watch::Sender<Option<T>>,
     ended: AtomicBool,
 }
 
 impl<T> Demand<T> {
-    pub(crate) fn lasts(&self) -> bool {
+    pub(crate) fn is_wanted(&self) -> bool {
         // The workshop itself holds one end.
-        if self.tell.receiver_count() <= 1 {
+        if self.result_tx.receiver_count() <= 1 {
             self.ended.store(true, Ordering::Relaxed);
         }
         !self.ended.load(Ordering::Relaxed)
     }
 }
 
-/// Forgets work that was never begun, because whoever was to begin it has gone.
-struct Intention<'a, T: Clone> {
-    workshop: &'a BlockingPool<T>,
+/// Removes a job that never started, because the caller that was to start it was cancelled.
+struct PendingJob<'a, T: Clone> {
+    pool: &'a BlockingPool<T>,
     key: Key,
     begun: bool,
 }
 
-impl<T: Clone> Drop for Intention<'_, T> {
+impl<T: Clone> Drop for PendingJob<'_, T> {
     fn drop(&mut self) {
         if !self.begun {
-            self.workshop.known().0.retain(|(key, _)| *key != self.key);
+            self.pool.jobs().0.retain(|(key, _)| *key != self.key);
         }
     }
 }
 
 impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
     /// One that shares its room with others.
-    pub(crate) fn new(room: &Room) -> Self {
-        BlockingPool { room: Arc::clone(&room.0), known: Arc::new(Mutex::new(Known(VecDeque::new()))) }
+    pub(crate) fn new(limiter: &WorkLimiter) -> Self {
+        BlockingPool { limiter: Arc::clone(&limiter.0), jobs: Arc::new(Mutex::new(Jobs(VecDeque::new()))) }
     }
 
     /// The result of `work` for the input with this key. `None` if the work panicked, or the node is stopping.
@@ -83,15 +83,15 @@ impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
     pub(crate) async fn result(&self, key: Key, work: impl FnOnce(&Arc<Demand<T>>) -> T + Send + 'static) -> Option<T> {
         let mut work = Some(work);
         loop {
-            let (tell, mut told) = match self.ask(key) {
-                Ok(told) => (None, told),
-                Err((tell, told)) => (Some(tell), told),
+            let (result_tx, mut result_rx) = match self.ask(key) {
+                Ok(result_rx) => (None, result_rx),
+                Err((result_tx, result_rx)) => (Some(result_tx), result_rx),
             };
-            if let Some(tell) = tell {
+            if let Some(result_tx) = result_tx {
                 let work = work.take()?;
-                self.begin(key, tell, work).await?;
+                self.begin(key, result_tx, work).await?;
             }
-            if let Ok(done) = told.wait_for(Option::is_some).await {
+            if let Ok(done) = result_rx.wait_for(Option::is_some).await {
                 return done.clone();
             }
             // Whoever was to do it has gone, so that it was not begun or not ended; or it panicked, and so would this one.
@@ -105,51 +105,51 @@ impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
         &self,
         key: Key,
     ) -> Result<watch::Receiver<Option<T>>, (watch::Sender<Option<T>>, watch::Receiver<Option<T>>)> {
-        let mut known = self.known();
-        known.forget_old();
-        if let Some((_, told)) = known.0.iter().find(|(of, _)| *of == key) {
-            return Ok(told.clone());
+        let mut jobs = self.jobs();
+        jobs.evict_old();
+        if let Some((_, result_rx)) = jobs.0.iter().find(|(of, _)| *of == key) {
+            return Ok(result_rx.clone());
         }
-        let (tell, told) = watch::channel(None);
-        known.0.push_back((key, told.clone()));
-        Err((tell, told))
+        let (result_tx, result_rx) = watch::channel(None);
+        jobs.0.push_back((key, result_rx.clone()));
+        Err((result_tx, result_rx))
     }
 
     async fn begin(
         &self,
         key: Key,
-        tell: watch::Sender<Option<T>>,
+        result_tx: watch::Sender<Option<T>>,
         work: impl FnOnce(&Arc<Demand<T>>) -> T + Send + 'static,
     ) -> Option<()> {
-        let mut intention = Intention { workshop: self, key, begun: false };
-        let room = Arc::clone(&self.room).acquire_owned().await.ok()?;
-        intention.begun = true;
+        let mut pending = PendingJob { pool: self, key, begun: false };
+        let limiter = Arc::clone(&self.limiter).acquire_owned().await.ok()?;
+        pending.begun = true;
         let work = move || {
-            let _room = room;
-            let demand = Arc::new(Demand { tell, ended: AtomicBool::new(false) });
+            let _permit = limiter;
+            let demand = Arc::new(Demand { result_tx, ended: AtomicBool::new(false) });
             let done = work(&demand);
             if !demand.ended.load(Ordering::Relaxed) {
-                demand.tell.send_replace(Some(done));
+                demand.result_tx.send_replace(Some(done));
             }
         };
         // Not waited for here: others may wait for it when whoever asked first has gone.
-        begin_last(work).ok()
+        spawn_low_priority(work).ok()
     }
 }
 
 impl<T: Clone> BlockingPool<T> {
-    fn known(&self) -> MutexGuard<'_, Known<T>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn jobs(&self) -> MutexGuard<'_, Jobs<T>> {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<T> Known<T> {
+impl<T> Jobs<T> {
     /// Drops the oldest results past the limit, and what ended without one.
-    fn forget_old(&mut self) {
+    fn evict_old(&mut self) {
         let mut done = 0;
         // Work ends on other threads meanwhile, so each is looked at once, and first whether it still runs.
-        let stays = |(_, told): &(Key, watch::Receiver<Option<T>>)| {
-            let (runs, is_done) = (told.has_changed().is_ok(), told.borrow().is_some());
+        let stays = |(_, result_rx): &(Key, watch::Receiver<Option<T>>)| {
+            let (runs, is_done) = (result_rx.has_changed().is_ok(), result_rx.borrow().is_some());
             done += usize::from(is_done);
             if is_done { done <= CACHED_RESULTS } else { runs }
         };
@@ -158,23 +158,23 @@ impl<T> Known<T> {
     }
 }
 
-/// How much work of all kinds is under way. Cheap to clone.
+/// Limits how many jobs run at once, across all pools that share it. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Room(Arc<Semaphore>);
+pub(crate) struct WorkLimiter(Arc<Semaphore>);
 
-impl Room {
+impl WorkLimiter {
     pub(crate) fn new() -> Self {
-        Room(Arc::new(Semaphore::new(width())))
+        WorkLimiter(Arc::new(Semaphore::new(max_parallelism())))
     }
 
     /// Does something that nobody else will ask for in the same words.
     pub(crate) async fn work<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-        let room = Arc::clone(&self.0).acquire_owned().await.ok()?;
+        let limiter = Arc::clone(&self.0).acquire_owned().await.ok()?;
         let work = move || {
-            let _room = room;
+            let _permit = limiter;
             work()
         };
-        last(work).await
+        run_low_priority(work).await
     }
 }
 
@@ -188,32 +188,32 @@ mod tests {
 
     use super::*;
 
-    fn one_at_a_time() -> Room {
-        Room(Arc::new(Semaphore::new(1)))
+    fn one_at_a_time() -> WorkLimiter {
+        WorkLimiter(Arc::new(Semaphore::new(1)))
     }
 
     #[test]
     fn work_may_end_while_old_results_are_forgotten() {
-        let (tell, told): (Vec<_>, Vec<_>) = (0..100_000).map(|_| watch::channel(None)).unzip();
-        let mut known = Known(told.into_iter().map(|told| ([0; 32], told)).collect());
+        let (result_tx, result_rx): (Vec<_>, Vec<_>) = (0..100_000).map(|_| watch::channel(None)).unzip();
+        let mut jobs = Jobs(result_rx.into_iter().map(|result_rx| ([0; 32], result_rx)).collect());
         let work = std::thread::spawn(move || {
-            for tell in tell {
-                tell.send_replace(Some(()));
+            for result_tx in result_tx {
+                result_tx.send_replace(Some(()));
             }
         });
         while !work.is_finished() {
-            known.forget_old();
+            jobs.evict_old();
         }
-        known.forget_old();
-        assert_eq!(known.0.len(), CACHED_RESULTS);
+        jobs.evict_old();
+        assert_eq!(jobs.0.len(), CACHED_RESULTS);
     }
 
     #[tokio::test]
     async fn the_same_input_is_worked_on_once() {
-        let (workshop, runs) = (BlockingPool::new(&one_at_a_time()), Arc::new(AtomicUsize::new(0)));
+        let (pool, runs) = (BlockingPool::new(&one_at_a_time()), Arc::new(AtomicUsize::new(0)));
         let ask = |key: u8| {
             let runs = Arc::clone(&runs);
-            workshop.result([key; 32], move |_| {
+            pool.result([key; 32], move |_| {
                 runs.fetch_add(1, Ordering::Relaxed);
                 key
             })
@@ -228,57 +228,57 @@ mod tests {
 
     #[tokio::test]
     async fn who_asks_again_finds_the_work_that_it_gave_up() {
-        let workshop = BlockingPool::new(&one_at_a_time());
+        let pool = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
-        let first = workshop.result([1; 32], move |_| held.recv().is_ok());
+        let first = pool.result([1; 32], move |_| held.recv().is_ok());
         assert!(first.now_or_never().is_none(), "it is under way, and its caller has gone");
-        let second = workshop.result([1; 32], |_| unreachable!("it is under way"));
+        let second = pool.result([1; 32], |_| unreachable!("it is under way"));
         let_go.send(()).expect("somebody works");
         assert_eq!(second.await, Some(true));
     }
 
     #[tokio::test]
     async fn what_nobody_waits_for_any_more_ends_and_is_done_anew() {
-        let workshop = BlockingPool::new(&one_at_a_time());
-        let (tell, told) = mpsc::channel();
+        let pool = BlockingPool::new(&one_at_a_time());
+        let (result_tx, result_rx) = mpsc::channel();
         let work = move |demand: &Arc<Demand<u8>>| {
-            tell.send("begun").expect("the test waits");
-            while demand.lasts() {
+            result_tx.send("begun").expect("the test waits");
+            while demand.is_wanted() {
                 std::thread::yield_now();
             }
-            tell.send("given up").expect("the test waits");
+            result_tx.send("given up").expect("the test waits");
             1
         };
-        let mut first = Box::pin(workshop.result([1; 32], work));
+        let mut first = Box::pin(pool.result([1; 32], work));
         assert!(futures::poll!(first.as_mut()).is_pending());
-        assert_eq!(told.recv(), Ok("begun"));
+        assert_eq!(result_rx.recv(), Ok("begun"));
         drop(first);
         // Whoever asks before that keeps the work going.
-        assert_eq!(told.recv(), Ok("given up"));
-        assert_eq!(workshop.result([1; 32], |_| 2).await, Some(2), "what it left is no result");
+        assert_eq!(result_rx.recv(), Ok("given up"));
+        assert_eq!(pool.result([1; 32], |_| 2).await, Some(2), "what it left is no result");
     }
 
     #[tokio::test]
     async fn what_nobody_waits_for_is_not_begun() {
-        let workshop = BlockingPool::new(&one_at_a_time());
+        let pool = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
-        let first = workshop.result([1; 32], move |_| held.recv().is_ok());
+        let first = pool.result([1; 32], move |_| held.recv().is_ok());
         assert!(first.now_or_never().is_none());
-        let given_up = workshop.result([2; 32], |_| unreachable!("nobody waits for it"));
+        let given_up = pool.result([2; 32], |_| unreachable!("nobody waits for it"));
         assert!(given_up.now_or_never().is_none());
-        let again = workshop.result([2; 32], |_| false);
+        let again = pool.result([2; 32], |_| false);
         let_go.send(()).expect("somebody works");
         assert_eq!(again.await, Some(false), "whoever asks later does it");
     }
 
     #[tokio::test]
     async fn one_that_waits_takes_over_from_one_that_goes() {
-        let workshop = BlockingPool::new(&one_at_a_time());
+        let pool = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
-        assert!(workshop.result([1; 32], move |_| held.recv().is_ok()).now_or_never().is_none());
-        let mut goes = Box::pin(workshop.result([2; 32], |_| unreachable!("it goes")));
+        assert!(pool.result([1; 32], move |_| held.recv().is_ok()).now_or_never().is_none());
+        let mut goes = Box::pin(pool.result([2; 32], |_| unreachable!("it goes")));
         assert!(futures::poll!(goes.as_mut()).is_pending());
-        let mut waits = Box::pin(workshop.result([2; 32], |_| true));
+        let mut waits = Box::pin(pool.result([2; 32], |_| true));
         assert!(futures::poll!(waits.as_mut()).is_pending());
         drop(goes);
         let_go.send(()).expect("somebody works");

@@ -20,13 +20,13 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-/// So many bytes count as much as another command.
-const BYTES: usize = 512;
-/// Commands under way at a time between nodes that are next to each other: with fewer the log would be idle now and then, with
-/// more others wait longer.
-const WINDOW: u64 = 96;
-/// For each millisecond that the way to another node and back takes, so many more.
-const PER_MS: u64 = 40;
+/// This many bytes weigh as much as one command.
+const BYTES_PER_COMMAND: usize = 512;
+/// Commands in flight between nodes with a negligible round trip. With fewer the log would sometimes be idle; with
+/// more, other callers wait longer.
+const BASE_WINDOW: u64 = 96;
+/// Added to the window for each millisecond of round-trip time.
+const WINDOW_PER_RTT_MS: u64 = 40;
 /// Callers that are remembered without a look at whether that matters.
 const PRUNE_THRESHOLD: usize = 1 << 10;
 
@@ -36,52 +36,52 @@ pub(crate) struct FairQueue(Arc<Shared>);
 
 struct Shared {
     window: AtomicU64,
-    lines: Mutex<Lines>,
+    state: Mutex<QueueState>,
 }
 
 #[derive(Default)]
-struct Lines {
-    under_way: u64,
+struct QueueState {
+    in_flight: u64,
     /// The window was full, and half of it is not done yet.
     full: bool,
     /// What whoever was let in last had had before. Who comes anew begins here: nobody saves anything up.
     now: u64,
-    /// What callers have had, where it is more than that.
-    had: HashMap<Arc<str>, u64>,
-    /// With how many of them it is looked who can be forgotten.
-    many: usize,
+    /// Each caller's virtual finish time, where it is later than `now`.
+    finish_tags: HashMap<Arc<str>, u64>,
+    /// The size of `finish_tags` at which stale callers are pruned next.
+    prune_at: usize,
     /// By what their callers had had before them, then by when they came.
-    waiting: BTreeMap<(u64, u64), Waiting>,
-    came: u64,
+    waiting: BTreeMap<(u64, u64), Waiter>,
+    arrivals: u64,
 }
 
-struct Waiting {
+struct Waiter {
     caller: Arc<str>,
     weight: u64,
-    tell: oneshot::Sender<Turn>,
+    permit_tx: oneshot::Sender<AdmissionPermit>,
 }
 
-/// Some commands of one caller that may go to the log. They are under way until it is dropped.
-pub(crate) struct Turn {
-    turns: FairQueue,
+/// Admits some commands of one caller to the log. They count as in flight until it is dropped.
+pub(crate) struct AdmissionPermit {
+    queue: FairQueue,
     weight: u64,
 }
 
 impl FairQueue {
     /// For nodes that are next to each other, as far as is known.
     pub(crate) fn new() -> Self {
-        FairQueue(Arc::new(Shared { window: AtomicU64::new(WINDOW), lines: Mutex::default() }))
+        FairQueue(Arc::new(Shared { window: AtomicU64::new(BASE_WINDOW), state: Mutex::default() }))
     }
 
-    /// The way to a majority and back takes so long.
-    pub(crate) fn fit(&self, round_trip: Duration) {
-        let more = u64::try_from(round_trip.as_millis()).unwrap_or(u64::MAX).saturating_mul(PER_MS);
-        self.0.window.store(WINDOW.saturating_add(more), Ordering::Relaxed);
+    /// Sizes the window for this round-trip time to a majority.
+    pub(crate) fn set_round_trip(&self, round_trip: Duration) {
+        let more = u64::try_from(round_trip.as_millis()).unwrap_or(u64::MAX).saturating_mul(WINDOW_PER_RTT_MS);
+        self.0.window.store(BASE_WINDOW.saturating_add(more), Ordering::Relaxed);
     }
 
     /// Requests that wait for their turn.
     pub(crate) fn waiting(&self) -> usize {
-        self.lines().waiting.len()
+        self.state().waiting.len()
     }
 
     fn window(&self) -> u64 {
@@ -89,90 +89,90 @@ impl FairQueue {
     }
 
     /// Returns when so many commands of this caller, of so many bytes together, may go to the log.
-    pub(crate) async fn next(&self, caller: &Arc<str>, commands: usize, bytes: usize) -> Turn {
-        let weight = u64::try_from(commands + bytes / BYTES).unwrap_or(u64::MAX);
-        let told = {
-            let mut lines = self.lines();
-            let place = lines.enter(caller, weight);
-            if lines.has_room(self.window()) && lines.waiting.is_empty() {
-                lines.let_in(place, weight);
-                return self.turn(weight);
+    pub(crate) async fn next(&self, caller: &Arc<str>, commands: usize, bytes: usize) -> AdmissionPermit {
+        let weight = u64::try_from(commands + bytes / BYTES_PER_COMMAND).unwrap_or(u64::MAX);
+        let permit_rx = {
+            let mut state = self.state();
+            let place = state.enter(caller, weight);
+            if state.has_capacity(self.window()) && state.waiting.is_empty() {
+                state.admit(place, weight);
+                return self.permit(weight);
             }
-            let (tell, told) = oneshot::channel();
-            lines.waiting.insert(place, Waiting { caller: Arc::clone(caller), weight, tell });
-            told
+            let (permit_tx, permit_rx) = oneshot::channel();
+            state.waiting.insert(place, Waiter { caller: Arc::clone(caller), weight, permit_tx });
+            permit_rx
         };
-        match told.await {
-            Ok(turn) => turn,
+        match permit_rx.await {
+            Ok(permit) => permit,
             // Invariant: who waits is taken out of the line only to be told, or once it has gone.
             Err(_) => unreachable!("a waiter was dropped from the admission queue"),
         }
     }
 
-    fn turn(&self, weight: u64) -> Turn {
-        Turn { turns: self.clone(), weight }
+    fn permit(&self, weight: u64) -> AdmissionPermit {
+        AdmissionPermit { queue: self.clone(), weight }
     }
 
-    /// Tells whose turn it is now.
-    fn go_on(&self) {
+    /// Hands permits to waiters while the window has capacity.
+    fn admit_waiters(&self) {
         loop {
-            let next = self.lines().next(self.window());
-            let Some(Waiting { weight, tell, .. }) = next else { return };
+            let next = self.state().next(self.window());
+            let Some(Waiter { weight, permit_tx, .. }) = next else { return };
             // Whoever went away this very moment gives its turn back by dropping it.
-            drop(tell.send(self.turn(weight)));
+            drop(permit_tx.send(self.permit(weight)));
         }
     }
 
-    fn lines(&self) -> MutexGuard<'_, Lines> {
-        self.0.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, QueueState> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Lines {
+impl QueueState {
     /// The place in the line of somebody's next commands.
     fn enter(&mut self, caller: &Arc<str>, weight: u64) -> (u64, u64) {
-        if self.had.len() >= self.many.max(PRUNE_THRESHOLD) {
-            self.had.retain(|_, had| *had > self.now);
-            self.many = self.had.len() * 2;
+        if self.finish_tags.len() >= self.prune_at.max(PRUNE_THRESHOLD) {
+            self.finish_tags.retain(|_, finish_tags| *finish_tags > self.now);
+            self.prune_at = self.finish_tags.len() * 2;
         }
-        let had = self.had.entry(Arc::clone(caller)).or_default();
-        let start = self.now.max(*had);
-        *had = start + weight;
-        self.came += 1;
-        (start, self.came)
+        let finish_tags = self.finish_tags.entry(Arc::clone(caller)).or_default();
+        let start = self.now.max(*finish_tags);
+        *finish_tags = start + weight;
+        self.arrivals += 1;
+        (start, self.arrivals)
     }
 
-    fn has_room(&mut self, window: u64) -> bool {
-        self.full = if self.full { self.under_way > window / 2 } else { self.under_way >= window };
+    fn has_capacity(&mut self, window: u64) -> bool {
+        self.full = if self.full { self.in_flight > window / 2 } else { self.in_flight >= window };
         !self.full
     }
 
-    fn let_in(&mut self, (start, _): (u64, u64), weight: u64) {
+    fn admit(&mut self, (start, _): (u64, u64), weight: u64) {
         self.now = self.now.max(start);
-        self.under_way += weight;
+        self.in_flight += weight;
     }
 
     /// Takes the next one out of the line, if there is room for it.
-    fn next(&mut self, window: u64) -> Option<Waiting> {
-        while self.has_room(window) {
+    fn next(&mut self, window: u64) -> Option<Waiter> {
+        while self.has_capacity(window) {
             let (place, next) = self.waiting.pop_first()?;
-            if !next.tell.is_closed() {
-                self.let_in(place, next.weight);
+            if !next.permit_tx.is_closed() {
+                self.admit(place, next.weight);
                 return Some(next);
             }
             // It has had nothing.
-            if let Some(had) = self.had.get_mut(&next.caller) {
-                *had = had.saturating_sub(next.weight);
+            if let Some(finish_tags) = self.finish_tags.get_mut(&next.caller) {
+                *finish_tags = finish_tags.saturating_sub(next.weight);
             }
         }
         None
     }
 }
 
-impl Drop for Turn {
+impl Drop for AdmissionPermit {
     fn drop(&mut self) {
-        self.turns.lines().under_way -= self.weight;
-        self.turns.go_on();
+        self.queue.state().in_flight -= self.weight;
+        self.queue.admit_waiters();
     }
 }
 
@@ -185,39 +185,39 @@ mod tests {
 
     use super::*;
 
-    type Asked = (&'static str, BoxFuture<'static, Turn>);
+    type Asked = (&'static str, BoxFuture<'static, AdmissionPermit>);
 
     /// Lets four commands in at a time.
-    fn turns() -> FairQueue {
-        let turns = FairQueue::new();
-        turns.0.window.store(4, Ordering::Relaxed);
-        turns
+    fn queue() -> FairQueue {
+        let queue = FairQueue::new();
+        queue.0.window.store(4, Ordering::Relaxed);
+        queue
     }
 
     /// Asks for a turn, and looks once whether it is there.
-    fn ask(turns: &FairQueue, caller: &'static str, bytes: usize) -> Asked {
-        let (turns, name) = (turns.clone(), Arc::from(caller));
-        let mut turn = async move { turns.next(&name, 1, bytes).await }.boxed();
-        let turn = match turn.as_mut().now_or_never() {
-            Some(turn) => std::future::ready(turn).boxed(),
-            None => turn,
+    fn ask(queue: &FairQueue, caller: &'static str, bytes: usize) -> Asked {
+        let (queue, name) = (queue.clone(), Arc::from(caller));
+        let mut permit = async move { queue.next(&name, 1, bytes).await }.boxed();
+        let permit = match permit.as_mut().now_or_never() {
+            Some(permit) => std::future::ready(permit).boxed(),
+            None => permit,
         };
-        (caller, turn)
+        (caller, permit)
     }
 
     /// Ends the turns one by one, the oldest first. Who got them, in order.
     fn order(mut asked: Vec<Asked>) -> Vec<&'static str> {
-        let (mut order, mut under_way) = (Vec::new(), VecDeque::new());
+        let (mut order, mut in_flight) = (Vec::new(), VecDeque::new());
         loop {
-            asked.retain_mut(|(caller, turn)| match turn.now_or_never() {
-                Some(turn) => {
+            asked.retain_mut(|(caller, permit)| match permit.now_or_never() {
+                Some(permit) => {
                     order.push(*caller);
-                    under_way.push_back(turn);
+                    in_flight.push_back(permit);
                     false
                 }
                 None => true,
             });
-            if under_way.pop_front().is_none() {
+            if in_flight.pop_front().is_none() {
                 assert!(asked.is_empty(), "somebody waits for ever");
                 return order;
             }
@@ -226,52 +226,52 @@ mod tests {
 
     #[test]
     fn one_request_does_not_wait_for_a_thousand_of_somebody_else() {
-        let turns = turns();
-        let mut asked: Vec<Asked> = (0..1_000).map(|_| ask(&turns, "many", 0)).collect();
-        asked.push(ask(&turns, "one", 0));
+        let queue = queue();
+        let mut asked: Vec<Asked> = (0..1_000).map(|_| ask(&queue, "many", 0)).collect();
+        asked.push(ask(&queue, "one", 0));
         let at = order(asked).iter().position(|caller| *caller == "one");
         assert!(at.is_some_and(|at| at <= 5), "it came after {at:?} others");
     }
 
     #[test]
     fn small_commands_do_not_wait_for_large_ones() {
-        let turns = turns();
-        let mut asked: Vec<Asked> = (0..10).map(|_| ask(&turns, "large", 100 * BYTES)).collect();
-        asked.extend((0..50).map(|_| ask(&turns, "small", 0)));
+        let queue = queue();
+        let mut asked: Vec<Asked> = (0..10).map(|_| ask(&queue, "large", 100 * BYTES_PER_COMMAND)).collect();
+        asked.extend((0..50).map(|_| ask(&queue, "small", 0)));
         let order = order(asked);
         assert_eq!(order.iter().rposition(|caller| *caller == "small"), Some(50), "{order:?}");
     }
 
     #[test]
     fn callers_take_turns_and_nobody_saves_any_up() {
-        let turns = turns();
-        assert_eq!(order((0..40).map(|_| ask(&turns, "a", 0)).collect()).len(), 40);
-        let order = order((0..40).map(|at| ask(&turns, if at < 20 { "a" } else { "b" }, 0)).collect());
+        let queue = queue();
+        assert_eq!(order((0..40).map(|_| ask(&queue, "a", 0)).collect()).len(), 40);
+        let order = order((0..40).map(|at| ask(&queue, if at < 20 { "a" } else { "b" }, 0)).collect());
         let of_a = order[..20].iter().filter(|caller| **caller == "a").count();
         assert!((8..=14).contains(&of_a), "{order:?}");
     }
 
     #[test]
     fn who_goes_away_leaves_nothing_behind() {
-        let turns = turns();
-        let held: Vec<Asked> = (0..4).map(|_| ask(&turns, "a", 0)).collect();
-        let gone: Vec<Asked> = (0..4).map(|_| ask(&turns, "b", 0)).collect();
-        let (_, last) = ask(&turns, "c", 0);
+        let queue = queue();
+        let held: Vec<Asked> = (0..4).map(|_| ask(&queue, "a", 0)).collect();
+        let gone: Vec<Asked> = (0..4).map(|_| ask(&queue, "b", 0)).collect();
+        let (_, last) = ask(&queue, "c", 0);
         drop(gone);
         drop(held);
         assert!(last.now_or_never().is_some(), "nobody is before it");
-        let lines = turns.lines();
-        assert_eq!((lines.under_way, lines.waiting.len()), (0, 0));
+        let state = queue.state();
+        assert_eq!((state.in_flight, state.waiting.len()), (0, 0));
     }
 
     #[test]
     fn callers_are_forgotten_that_had_no_more_than_others() {
-        let turns = turns();
+        let queue = queue();
         for at in 0..5 * PRUNE_THRESHOLD {
             for name in [Arc::from(at.to_string()), Arc::from("always")] {
-                drop(turns.next(&name, 1, 0).now_or_never().expect("a turn"));
+                drop(queue.next(&name, 1, 0).now_or_never().expect("a turn"));
             }
         }
-        assert!(turns.lines().had.len() <= PRUNE_THRESHOLD);
+        assert!(queue.state().finish_tags.len() <= PRUNE_THRESHOLD);
     }
 }

@@ -14,15 +14,15 @@ use tokio::time::Instant;
 
 const BURST: Duration = Duration::from_secs(1);
 
-pub(crate) struct Rates {
+pub(crate) struct RateLimiter {
     per_second: NonZeroU32,
     /// When each token would have made its last request, had it kept to its rate.
     due: Mutex<HashMap<TokenName, Instant>>,
 }
 
-impl Rates {
+impl RateLimiter {
     pub(crate) fn new(per_second: NonZeroU32) -> Self {
-        Rates { per_second, due: Mutex::default() }
+        RateLimiter { per_second, due: Mutex::default() }
     }
 
     /// Counts a request of a token that the cluster knows, or refuses it.
@@ -48,10 +48,10 @@ mod tests {
 
     #[test]
     fn each_token_has_its_rate_and_saves_up_a_second_of_it() {
-        let (rates, begin) = (Rates::new(NonZeroU32::new(10).expect("not 0")), Instant::now());
+        let (rate_limiter, begin) = (RateLimiter::new(NonZeroU32::new(10).expect("not 0")), Instant::now());
         let admitted = |token: &str, ms| {
             let (token, now) = (TokenName(token.to_owned()), begin + Duration::from_millis(ms));
-            (0..100).filter(|_| rates.admit(&token, now).is_ok()).count()
+            (0..100).filter(|_| rate_limiter.admit(&token, now).is_ok()).count()
         };
         assert_eq!([admitted("a", 0), admitted("a", 50), admitted("b", 50), admitted("a", 300)], [10, 0, 10, 3]);
         assert_eq!(admitted("a", 60_000), 10);

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use tokio::time::Instant;
 
 use crate::leases::Holder;
-use crate::runtime::threads::aside;
+use crate::runtime::threads::run_blocking;
 use crate::state::replica::Replica;
 
 /// After a look, nobody looks for so many times as long as it took.
@@ -28,9 +28,9 @@ impl LeaseExpiry {
         }
         let silence = replica.state().silence(silent.iter().map(|(agent, _)| agent.clone()));
         let start = Instant::now();
-        let useless = aside(|| silence.useless());
+        let expirable = run_blocking(|| silence.expirable());
         let end = Instant::now();
         self.next = Some(end + (end - start) * IDLE_FACTOR);
-        silent.iter().filter(|(agent, _)| useless.contains(agent)).cloned().collect()
+        silent.iter().filter(|(agent, _)| expirable.contains(agent)).cloned().collect()
     }
 }

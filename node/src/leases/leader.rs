@@ -11,7 +11,7 @@ use futures::StreamExt;
 use futures::future::join;
 use rekindle_net::backoff::Backoff;
 use rekindle_os::load::Load;
-use rekindle_statemachine::agents::Owed;
+use rekindle_statemachine::agents::AckKind;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::effect::Effect;
 use rekindle_statemachine::ids::{EntryTime, RequestId};
@@ -49,7 +49,7 @@ pub(crate) struct Leader {
 impl Leader {
     /// Runs for as long as the node does.
     pub(crate) async fn run(self) {
-        join(self.learn_ttl(), self.take_turns()).await;
+        join(self.learn_ttl(), self.follow_leadership()).await;
     }
 
     /// Learns how long leases run, as soon as the log has it: also if this node never leads.
@@ -64,7 +64,7 @@ impl Leader {
         }
     }
 
-    async fn take_turns(&self) {
+    async fn follow_leadership(&self) {
         let mut leadership = self.consensus.leadership();
         loop {
             let now = leadership.borrow_and_update().clone();
@@ -116,17 +116,17 @@ impl Leader {
 
     async fn keep_leases(&self) {
         let look = (self.leases.ttl() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-        let (mut debts, mut looks, mut alone_since) = (PendingAcks::new(), LeaseTimer::default(), None);
-        let mut useless = LeaseExpiry::default();
+        let (mut pending_acks, mut lease_timer, mut alone_since) = (PendingAcks::new(), LeaseTimer::default(), None);
+        let mut lease_expiry = LeaseExpiry::default();
         loop {
             let (agents, page) = {
                 let state = self.replica.state();
-                (state.view(), debts.look(&state))
+                (state.view(), pending_acks.next_page(&state))
             };
             let now = Instant::now();
             let holders = || agents.agents().map(|agent| (agent.id.clone(), agent.instance)).collect();
             let load = runtime::load();
-            let mut silent: HashSet<Holder> = looks.silent(&self.leases, now, holders).into_iter().collect();
+            let mut silent: HashSet<Holder> = lease_timer.silent(&self.leases, now, holders).into_iter().collect();
             silent.retain(|holder| !self.leases.is_slow(holder, load, now));
             // Entries would copy what it holds.
             drop(agents);
@@ -136,19 +136,19 @@ impl Leader {
             } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after * load.slowdown() {
                 self.hub.refuse_all();
             }
-            let late = debts.take(page, now, |debt| self.patience(debt, silent.contains(&debt.holder), load));
+            let late = pending_acks.take(page, now, |ack| self.ack_timeout(ack, silent.contains(&ack.holder), load));
             let (lost, late): (Vec<PendingAck>, Vec<PendingAck>) =
-                late.into_iter().partition(|debt| silent.contains(&debt.holder));
-            let mut ended = useless.among(&silent, now, &self.replica);
+                late.into_iter().partition(|ack| silent.contains(&ack.holder));
+            let mut ended = lease_expiry.among(&silent, now, &self.replica);
             ended.extend(silent.iter().filter(|holder| self.leases.is_revoked(holder)).cloned());
-            ended.extend(lost.into_iter().map(|debt| debt.holder));
+            ended.extend(lost.into_iter().map(|ack| ack.holder));
             ended.sort();
             ended.dedup();
             if !ended.is_empty() {
-                looks.start_over();
+                lease_timer.start_over();
             }
             self.expire(ended).await;
-            self.do_without(late, now).await;
+            self.handle_overdue_acks(late, now).await;
             sleep(look).await;
         }
     }
@@ -167,14 +167,14 @@ impl Leader {
         }
     }
 
-    /// Agents that live owe something for too long. What others can do is given to them, and nothing else is taken from anybody: who
-    /// only cannot be helped is waited for. Whoever does not even let go of what it has lost may not hear the cluster, and may
-    /// run it still: then its lease has to run out.
-    async fn do_without(&self, late: Vec<PendingAck>, now: Instant) {
+    /// Handles live agents whose acknowledgements are overdue. Roles that other agents can run are reassigned, and
+    /// nothing else is taken away: an agent that cannot be relieved is waited for. An agent that does not even release
+    /// a role it has lost may not be receiving from the cluster and may still run the role, so its lease has to expire.
+    async fn handle_overdue_acks(&self, late: Vec<PendingAck>, now: Instant) {
         let mut relieved = Vec::new();
         for PendingAck { holder, session, generation, recovery, what, revision, .. } in late {
             let agent = holder.0.clone();
-            if what == Owed::LettingGo {
+            if what == AckKind::Release {
                 if !self.leases.is_revoked(&holder) {
                     tracing::warn!(%agent, %session, "an agent has not released a role that was reassigned: its lease is not renewed");
                     self.leases.revoke(holder.clone(), now);
@@ -189,13 +189,13 @@ impl Leader {
         self.submit(relieved).await;
     }
 
-    /// How long something may be owed. Whoever is silent may be lost.
-    fn patience(&self, debt: &PendingAck, silent: bool, own_load: Load) -> Duration {
-        let slowdown = self.leases.load(&debt.holder).max(own_load).slowdown();
-        match debt.what {
-            _ if silent => debt.lost_after,
-            Owed::Positions | Owed::LettingGo => self.position_timeout * slowdown,
-            Owed::Acknowledgements => self.restore_timeout * slowdown,
+    /// How long an acknowledgement may be pending. A silent agent may be lost.
+    fn ack_timeout(&self, ack: &PendingAck, silent: bool, own_load: Load) -> Duration {
+        let slowdown = self.leases.load(&ack.holder).max(own_load).slowdown();
+        match ack.what {
+            _ if silent => ack.lost_after,
+            AckKind::Positions | AckKind::Release => self.position_timeout * slowdown,
+            AckKind::Acknowledgements => self.restore_timeout * slowdown,
         }
     }
 

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::agents::{Awaited, Owed};
+use rekindle_statemachine::agents::{AckKind, AwaitedAck};
 use rekindle_statemachine::ids::{Generation, RecoveryNumber, SessionId};
 use tokio::time::{Duration, Instant};
 
 use crate::leases::Holder;
 
-/// Sessions that are looked at while the state stands still.
-const SESSIONS: usize = 256;
+/// Sessions that are examined while the state is locked.
+const SESSIONS_PER_PAGE: usize = 256;
 
 /// What an agent owes to a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,15 +23,15 @@ pub(crate) struct PendingAck {
     pub(crate) session: SessionId,
     pub(crate) generation: Generation,
     pub(crate) recovery: RecoveryNumber,
-    pub(crate) what: Owed,
+    pub(crate) what: AckKind,
     /// A new order is a new debt.
     pub(crate) revision: u64,
     /// How long the session waits for an agent that is silent.
     pub(crate) lost_after: Duration,
 }
 
-impl From<Awaited> for PendingAck {
-    fn from(owed: Awaited) -> Self {
+impl From<AwaitedAck> for PendingAck {
+    fn from(owed: AwaitedAck) -> Self {
         PendingAck {
             holder: (owed.agent, owed.instance),
             session: owed.session,
@@ -47,7 +47,7 @@ impl From<Awaited> for PendingAck {
 /// Sessions with an open recovery, from one name on, and what is owed to each.
 pub(crate) struct Page {
     after: Bound<SessionId>,
-    sessions: Vec<(SessionId, Vec<Awaited>)>,
+    sessions: Vec<(SessionId, Vec<AwaitedAck>)>,
 }
 
 /// Every debt that was seen.
@@ -62,9 +62,9 @@ impl PendingAcks {
     }
 
     /// The next sessions, as the state has them now.
-    pub(crate) fn look(&self, state: &StateMachine) -> Page {
+    pub(crate) fn next_page(&self, state: &StateMachine) -> Page {
         let after = self.next.clone();
-        let sessions = state.awaited((after.clone(), Bound::Unbounded)).take(SESSIONS);
+        let sessions = state.awaited((after.clone(), Bound::Unbounded)).take(SESSIONS_PER_PAGE);
         Page { after, sessions: sessions.map(|(id, owed)| (id.clone(), owed)).collect() }
     }
 
@@ -77,7 +77,7 @@ impl PendingAcks {
     ) -> Vec<PendingAck> {
         let Page { after, sessions } = page;
         let end = match sessions.last() {
-            Some((last, _)) if sessions.len() == SESSIONS => Bound::Included(last.clone()),
+            Some((last, _)) if sessions.len() == SESSIONS_PER_PAGE => Bound::Included(last.clone()),
             _ => Bound::Unbounded,
         };
         self.next = match &end {
@@ -90,16 +90,16 @@ impl PendingAcks {
         let mut late = Vec::new();
         for (session, owed) in sessions {
             let earlier = before.remove(&session).unwrap_or_default();
-            let since = |debt: PendingAck| {
-                let known = earlier.iter().find(|(known, _)| *known == debt);
+            let since = |ack: PendingAck| {
+                let known = earlier.iter().find(|(known, _)| *known == ack);
                 let since = known.map_or(now, |(_, since)| *since);
-                (debt, since)
+                (ack, since)
             };
-            let debts: Vec<(PendingAck, Instant)> = owed.into_iter().map(PendingAck::from).map(since).collect();
-            let over = debts.iter().filter(|(debt, since)| now.duration_since(*since) > limit(debt));
-            late.extend(over.map(|(debt, _)| debt.clone()));
-            if !debts.is_empty() {
-                self.known.insert(session, debts);
+            let acks: Vec<(PendingAck, Instant)> = owed.into_iter().map(PendingAck::from).map(since).collect();
+            let over = acks.iter().filter(|(ack, since)| now.duration_since(*since) > limit(ack));
+            late.extend(over.map(|(ack, _)| ack.clone()));
+            if !acks.is_empty() {
+                self.known.insert(session, acks);
             }
         }
         late
@@ -114,9 +114,9 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(5);
 
-    fn owed(session: usize, revision: u64) -> (SessionId, Vec<Awaited>) {
+    fn owed(session: usize, revision: u64) -> (SessionId, Vec<AwaitedAck>) {
         let id = SessionId(format!("s{session:05}"));
-        let awaited = Awaited {
+        let awaited = AwaitedAck {
             agent: AgentId("a".to_owned()),
             instance: AgentInstance(1),
             session: id.clone(),
@@ -124,7 +124,7 @@ mod tests {
             recovery: RecoveryNumber(1),
             revision,
             roles: Vec::new(),
-            what: Owed::Positions,
+            what: AckKind::Positions,
             since: EntryTime(0),
             lost_after_ms: 0,
         };
@@ -132,14 +132,14 @@ mod tests {
     }
 
     /// One look after the other, until all sessions were seen.
-    fn round(debts: &mut PendingAcks, all: &[(SessionId, Vec<Awaited>)], now: Instant) -> usize {
+    fn round(acks: &mut PendingAcks, all: &[(SessionId, Vec<AwaitedAck>)], now: Instant) -> usize {
         let mut late = 0;
         loop {
-            let after = debts.next.clone();
+            let after = acks.next.clone();
             let is_next = |id: &SessionId| !matches!(&after, Bound::Excluded(last) if id <= last);
-            let sessions = all.iter().filter(|(id, _)| is_next(id)).take(SESSIONS).cloned().collect();
-            late += debts.take(Page { after, sessions }, now, |_| LIMIT).len();
-            if debts.next == Bound::Unbounded {
+            let sessions = all.iter().filter(|(id, _)| is_next(id)).take(SESSIONS_PER_PAGE).cloned().collect();
+            late += acks.take(Page { after, sessions }, now, |_| LIMIT).len();
+            if acks.next == Bound::Unbounded {
                 return late;
             }
         }
@@ -147,17 +147,17 @@ mod tests {
 
     #[test]
     fn a_debt_counts_from_when_it_was_seen_first_on_whatever_page() {
-        let (mut debts, start) = (PendingAcks::new(), Instant::now());
-        let mut all: Vec<_> = (0..SESSIONS * 2 + 10).map(|session| owed(session, 1)).collect();
-        assert_eq!(round(&mut debts, &all, start), 0);
+        let (mut acks, start) = (PendingAcks::new(), Instant::now());
+        let mut all: Vec<_> = (0..SESSIONS_PER_PAGE * 2 + 10).map(|session| owed(session, 1)).collect();
+        assert_eq!(round(&mut acks, &all, start), 0);
         // One is asked for something else, one is settled.
         all[3] = owed(3, 2);
-        all.remove(SESSIONS + 1);
-        assert_eq!(round(&mut debts, &all, start + LIMIT), 0);
-        assert_eq!(debts.known.len(), all.len(), "what is settled is forgotten");
-        assert_eq!(round(&mut debts, &all, start + LIMIT * 3 / 2), all.len() - 1);
-        assert_eq!(round(&mut debts, &all, start + LIMIT * 3), all.len());
-        assert_eq!(round(&mut debts, &[], start + LIMIT * 3), 0);
-        assert!(debts.known.is_empty());
+        all.remove(SESSIONS_PER_PAGE + 1);
+        assert_eq!(round(&mut acks, &all, start + LIMIT), 0);
+        assert_eq!(acks.known.len(), all.len(), "what is settled is forgotten");
+        assert_eq!(round(&mut acks, &all, start + LIMIT * 3 / 2), all.len() - 1);
+        assert_eq!(round(&mut acks, &all, start + LIMIT * 3), all.len());
+        assert_eq!(round(&mut acks, &[], start + LIMIT * 3), 0);
+        assert!(acks.known.is_empty());
     }
 }

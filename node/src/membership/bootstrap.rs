@@ -26,21 +26,21 @@ use tonic::transport::Channel;
 
 use crate::config::NodeConfig;
 use crate::error::Refusal;
-use crate::membership::participation::{ClusterIdentity, Part, Participation};
-use crate::membership::peer_info::{self, Introduction, peers_to_wire, way};
+use crate::membership::participation::{Affiliation, ClusterIdentity, Participation};
+use crate::membership::peer_info::{self, PeerInfo, peer_channel, peers_to_wire};
 use crate::net::connector::Connector;
 use crate::raft::consensus::Consensus;
 
-const FIRST_WAIT: Duration = Duration::from_millis(20);
-const LONGEST_WAIT: Duration = Duration::from_millis(300);
-/// For this long nothing is said: nodes of a new cluster are rarely started in the same moment.
-const GRACE: Duration = Duration::from_secs(2);
-/// Then what is waited for is said at most this often.
-const SAY_EVERY: Duration = Duration::from_secs(30);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(300);
+/// Nothing is logged for this long: the nodes of a new cluster rarely start at the same moment.
+const LOG_GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// After that, the same obstacles are logged at most this often.
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// What follows from what the peers said.
+/// The conclusion from the peers' responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Finding {
+enum BootstrapDecision {
     /// The cluster has begun without this folder.
     Refused(Refusal),
     /// It has begun, and this folder is part of it.
@@ -55,18 +55,18 @@ enum Finding {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Obstacle {
     Silent { node: NodeId, endpoint: String },
-    Stranger { node: NodeId, endpoint: String, cluster: String, answers_as: NodeId },
+    WrongNode { node: NodeId, endpoint: String, cluster: String, answers_as: NodeId },
     OtherPeers { node: NodeId, peers: String },
     Identities { identities: String },
     Founder { node: NodeId },
-    Unwilling { node: NodeId, reason: String },
+    JoinFailed { node: NodeId, reason: String },
 }
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Obstacle::Silent { node, endpoint } => write!(f, "node {node} at {endpoint} does not answer"),
-            Obstacle::Stranger { node, endpoint, cluster, answers_as } => {
+            Obstacle::WrongNode { node, endpoint, cluster, answers_as } => {
                 write!(f, "node {answers_as} of cluster `{cluster}` answers at {endpoint}, where node {node} should be")
             }
             Obstacle::OtherPeers { node, peers } => write!(f, "node {node} was started with other --peers: {peers}"),
@@ -78,7 +78,7 @@ impl fmt::Display for Obstacle {
                 )
             }
             Obstacle::Founder { node } => write!(f, "waiting for node {node} to bootstrap the cluster"),
-            Obstacle::Unwilling { node, reason } => write!(f, "node {node} does not join: {reason}"),
+            Obstacle::JoinFailed { node, reason } => write!(f, "node {node} does not join: {reason}"),
         }
     }
 }
@@ -89,47 +89,51 @@ pub(crate) fn list(peers: &BTreeMap<NodeId, String>) -> String {
     peers.join(",")
 }
 
-/// Judges what was said. `said` has an answer, or none, for every other node.
-fn judge(config: &NodeConfig, own: Part, said: &BTreeMap<NodeId, Option<Introduction>>) -> Finding {
+/// Decides from the peers' responses, which have an entry for every other node: `None` if it did not respond.
+fn decide(config: &NodeConfig, own: Affiliation, said: &BTreeMap<NodeId, Option<PeerInfo>>) -> BootstrapDecision {
     let mut obstacles = Vec::new();
     let mut identities: BTreeSet<ClusterIdentity> = own.identity().into_iter().collect();
-    for (&node, introduction) in said {
+    for (&node, peer_info) in said {
         let endpoint = config.peers.get(&node).cloned().unwrap_or_default();
-        let Some(introduction) = introduction else {
+        let Some(peer_info) = peer_info else {
             obstacles.push(Obstacle::Silent { node, endpoint });
             continue;
         };
-        if introduction.cluster != config.cluster || introduction.node != node {
-            let (cluster, answers_as) = (introduction.cluster.clone(), introduction.node);
-            obstacles.push(Obstacle::Stranger { node, endpoint, cluster, answers_as });
-        } else if introduction.history {
-            return begun(config, own, node, introduction);
-        } else if introduction.peers != config.peers {
-            obstacles.push(Obstacle::OtherPeers { node, peers: list(&introduction.peers) });
+        if peer_info.cluster != config.cluster || peer_info.node != node {
+            let (cluster, answers_as) = (peer_info.cluster.clone(), peer_info.node);
+            obstacles.push(Obstacle::WrongNode { node, endpoint, cluster, answers_as });
+        } else if peer_info.history {
+            return begun(config, own, node, peer_info);
+        } else if peer_info.peers != config.peers {
+            obstacles.push(Obstacle::OtherPeers { node, peers: list(&peer_info.peers) });
         } else {
-            identities.extend(introduction.identity);
+            identities.extend(peer_info.identity);
         }
     }
     if identities.len() > 1 {
         let identities: Vec<String> = identities.iter().map(ToString::to_string).collect();
         obstacles.push(Obstacle::Identities { identities: identities.join(", ") });
     }
-    if obstacles.is_empty() { Finding::New(identities.pop_first()) } else { Finding::Wait(obstacles) }
+    if obstacles.is_empty() {
+        BootstrapDecision::New(identities.pop_first())
+    } else {
+        BootstrapDecision::Wait(obstacles)
+    }
 }
 
 /// One node has a log.
-fn begun(config: &NodeConfig, own: Part, node: NodeId, introduction: &Introduction) -> Finding {
+fn begun(config: &NodeConfig, own: Affiliation, node: NodeId, peer_info: &PeerInfo) -> BootstrapDecision {
     let endpoint = config.peers.get(&node).cloned().unwrap_or_default();
-    if own.identity().is_some() && own.identity() == introduction.identity {
-        return Finding::Begun;
+    if own.identity().is_some() && own.identity() == peer_info.identity {
+        return BootstrapDecision::Begun;
     }
     let (id, folder) = (config.id, config.data_dir.clone());
-    Finding::Refused(if own != Part::None {
+    BootstrapDecision::Refused(if own != Affiliation::None {
         Refusal::OtherCluster { id, folder, node, endpoint }
-    } else if introduction.peers.contains_key(&config.id) {
+    } else if peer_info.peers.contains_key(&config.id) {
         Refusal::Forgotten { id, folder, node, endpoint }
     } else {
-        Refusal::NoMember { id, node, endpoint, members: list(&introduction.peers) }
+        Refusal::NoMember { id, node, endpoint, members: list(&peer_info.peers) }
     })
 }
 
@@ -139,16 +143,17 @@ struct Peers(BTreeMap<NodeId, Channel>);
 impl Peers {
     fn new(config: &NodeConfig, connector: &dyn Connector) -> Self {
         let others = config.peers.iter().filter(|(id, _)| **id != config.id);
-        let channel =
-            |(id, endpoint): (&NodeId, &String)| Some((*id, way(connector, endpoint, config.timings.reach())?));
+        let channel = |(id, endpoint): (&NodeId, &String)| {
+            Some((*id, peer_channel(connector, endpoint, config.timings.connect_timeout())?))
+        };
         Peers(others.filter_map(channel).collect())
     }
 
     /// Asks all of them at once.
-    async fn ask(&self, config: &NodeConfig) -> BTreeMap<NodeId, Option<Introduction>> {
+    async fn ask(&self, config: &NodeConfig) -> BTreeMap<NodeId, Option<PeerInfo>> {
         let credential = Credential::new(config.secret.as_ref());
-        let patience = config.timings.reach();
-        let ask = async |id: NodeId| peer_info::ask(self.0.get(&id)?.clone(), credential.clone(), patience).await;
+        let time_limit = config.timings.connect_timeout();
+        let ask = async |id: NodeId| peer_info::ask(self.0.get(&id)?.clone(), credential.clone(), time_limit).await;
         let others = config.peers.keys().copied().filter(|id| *id != config.id);
         join_all(others.map(async |id| (id, ask(id).await))).await.into_iter().collect()
     }
@@ -163,13 +168,13 @@ impl Peers {
         let credential = Credential::new(config.secret.as_ref());
         let ask = async |id: NodeId, channel: Channel| {
             let mut node = IdentityClient::with_interceptor(channel, credential.clone());
-            let reason = match timeout(config.timings.reach(), node.found(request.clone())).await {
+            let reason = match timeout(config.timings.connect_timeout(), node.found(request.clone())).await {
                 Ok(Ok(answer)) if answer.get_ref().identity == request.identity => return None,
                 Ok(Ok(_)) => "it has another identity".to_owned(),
                 Ok(Err(status)) => status.message().to_owned(),
                 Err(_) => "no answer in time".to_owned(),
             };
-            Some(Obstacle::Unwilling { node: id, reason })
+            Some(Obstacle::JoinFailed { node: id, reason })
         };
         let asked = self.0.iter().map(|(id, channel)| ask(*id, channel.clone()));
         join_all(asked).await.into_iter().flatten().collect()
@@ -186,12 +191,12 @@ pub(crate) async fn settle(
     let founder = config.peers.keys().next() == Some(&config.id);
     let peers = Peers::new(&config, connector.as_ref());
     let mut changes = participation.changes();
-    let mut talk = Talk::default();
-    let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
+    let mut obstacle_log = ObstacleLog::default();
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         let own = *changes.borrow_and_update();
         // With a part and without a log a node has just to be written to, unless it is the one that begins.
-        if consensus.has_history() || (own != Part::None && !founder) {
+        if consensus.has_history() || (own != Affiliation::None && !founder) {
             return Ok(());
         }
         let said = peers.ask(&config).await;
@@ -199,10 +204,10 @@ pub(crate) async fn settle(
             // This node was given its part meanwhile: what the others say is about a cluster that it belongs to.
             continue;
         }
-        let obstacles = match judge(&config, own, &said) {
-            Finding::Refused(refusal) => return Err(refusal),
-            Finding::Begun => return Ok(()),
-            Finding::New(known) if founder => {
+        let obstacles = match decide(&config, own, &said) {
+            BootstrapDecision::Refused(refusal) => return Err(refusal),
+            BootstrapDecision::Begun => return Ok(()),
+            BootstrapDecision::New(known) if founder => {
                 let identity = known.unwrap_or_else(ClusterIdentity::random);
                 let obstacles = found(&config, &peers, &participation, &consensus, identity).await;
                 if obstacles.is_empty() {
@@ -210,10 +215,12 @@ pub(crate) async fn settle(
                 }
                 obstacles
             }
-            Finding::New(_) => config.peers.keys().take(1).map(|node| Obstacle::Founder { node: *node }).collect(),
-            Finding::Wait(obstacles) => obstacles,
+            BootstrapDecision::New(_) => {
+                config.peers.keys().take(1).map(|node| Obstacle::Founder { node: *node }).collect()
+            }
+            BootstrapDecision::Wait(obstacles) => obstacles,
         };
-        talk.about(&config, obstacles);
+        obstacle_log.report(&config, obstacles);
         tokio::select! {
             () = sleep(backoff.next_wait()) => {}
             _ = changes.changed() => {}
@@ -229,9 +236,9 @@ async fn found(
     consensus: &Consensus,
     identity: ClusterIdentity,
 ) -> Vec<Obstacle> {
-    let unwilling = |reason: String| vec![Obstacle::Unwilling { node: config.id, reason }];
+    let join_failed = |reason: String| vec![Obstacle::JoinFailed { node: config.id, reason }];
     if let Err(error) = participation.join(identity).await {
-        return unwilling(error.to_string());
+        return join_failed(error.to_string());
     }
     let obstacles = peers.found(config, identity).await;
     if !obstacles.is_empty() {
@@ -242,24 +249,26 @@ async fn found(
             tracing::info!(cluster = config.cluster, %identity, "bootstrapping the cluster");
             Vec::new()
         }
-        Err(error) => unwilling(error.to_string()),
+        Err(error) => join_failed(error.to_string()),
     }
 }
 
-/// Says what is waited for: once, when it changes, and rarely.
+/// Logs what the bootstrap is waiting for: once, on a change, and then rarely.
 #[derive(Default)]
-struct Talk {
+struct ObstacleLog {
     since: Option<Instant>,
     said: Option<(Instant, Vec<Obstacle>)>,
 }
 
-impl Talk {
-    fn about(&mut self, config: &NodeConfig, obstacles: Vec<Obstacle>) {
+impl ObstacleLog {
+    fn report(&mut self, config: &NodeConfig, obstacles: Vec<Obstacle>) {
         let now = Instant::now();
         let since = *self.since.get_or_insert(now);
         let quiet = match &self.said {
-            None => now.duration_since(since) < GRACE,
-            Some((at, said)) => now.duration_since(*at) < if *said == obstacles { SAY_EVERY } else { GRACE },
+            None => now.duration_since(since) < LOG_GRACE_PERIOD,
+            Some((at, said)) => {
+                now.duration_since(*at) < if *said == obstacles { LOG_REPEAT_INTERVAL } else { LOG_GRACE_PERIOD }
+            }
         };
         if quiet {
             return;

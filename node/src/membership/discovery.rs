@@ -22,18 +22,18 @@ use tokio::time::sleep;
 use crate::config::NodeConfig;
 use crate::error::Refusal;
 use crate::membership::participation::Participation;
-use crate::membership::peer_info::{Inquirer, Introduction};
+use crate::membership::peer_info::{PeerInfo, PeerInfoClient};
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::state::replica::{Nodes, Replica};
 
 /// A leader that is not heard for so long may be none for this node.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
-const FIRST_WAIT: Duration = Duration::from_millis(100);
-const LONGEST_WAIT: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 pub(crate) struct Discovery {
     pub(crate) config: NodeConfig,
-    pub(crate) inquirer: Inquirer,
+    pub(crate) peer_client: PeerInfoClient,
     pub(crate) consensus: Consensus,
     pub(crate) participation: Arc<Participation>,
     pub(crate) replica: Arc<Replica>,
@@ -42,28 +42,28 @@ pub(crate) struct Discovery {
 impl Discovery {
     /// Runs for as long as the node is one of the cluster; returns why it is none any more.
     pub(crate) async fn run(self) -> Refusal {
-        let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
-        let mut heard = self.consensus.heard_leaders();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        let mut heard = self.consensus.leader_message_count();
         // A folder changes only while no node runs on it, so it is looked at once.
-        let mut is_whole = false;
+        let mut has_acked_entries = false;
         loop {
             let strange = tokio::select! {
                 () = sleep(DISCOVERY_INTERVAL) => false,
-                () = self.consensus.stranger() => true,
+                () = self.consensus.unknown_peer_seen() => true,
             };
-            let before = std::mem::replace(&mut heard, self.consensus.heard_leaders());
-            if self.replica.nodes().is_some_and(|nodes| self.is_out_of(&nodes)) {
+            let before = std::mem::replace(&mut heard, self.consensus.leader_message_count());
+            if self.replica.nodes().is_some_and(|nodes| self.is_removed_from(&nodes)) {
                 return self.removed(None);
             }
-            if !is_whole {
-                match self.is_whole().await {
-                    Some(Ok(())) => is_whole = true,
+            if !has_acked_entries {
+                match self.has_acked_entries().await {
+                    Some(Ok(())) => has_acked_entries = true,
                     Some(Err(refusal)) => return refusal,
                     None => {}
                 }
             }
             if let Some(here) = self.moved() {
-                self.tell(&here).await;
+                self.announce_address(&here).await;
             } else if !strange && (before != heard || self.consensus.is_confirmed().await) {
                 backoff.reset();
                 continue;
@@ -76,18 +76,18 @@ impl Discovery {
     }
 
     /// Whether everything is here that this node has acknowledged to the leader; `None` while that is not known.
-    async fn is_whole(&self) -> Option<Result<(), Refusal>> {
+    async fn has_acked_entries(&self) -> Option<Result<(), Refusal>> {
         let leader = match &*self.consensus.leadership().borrow() {
             Leadership::Leading { .. } => return Some(Ok(())),
             Leadership::Following(leader) => leader.clone(),
             Leadership::Unknown => return None,
         };
-        let said = self.inquirer.ask(&leader.endpoint).await?;
-        if let Some(refusal) = self.is_elsewhere(std::slice::from_ref(&said)) {
+        let said = self.peer_client.ask(&leader.endpoint).await?;
+        if let Some(refusal) = self.check_level(std::slice::from_ref(&said)) {
             return Some(Err(refusal));
         }
         // Under one leader a log loses nothing. What an earlier one was told may have been replaced since.
-        if said.term != Some(self.consensus.term()) || said.identity != self.participation.part().identity() {
+        if said.term != Some(self.consensus.term()) || said.identity != self.participation.affiliation().identity() {
             return None;
         }
         let acknowledged = said.acknowledged.get(&self.config.id).copied().unwrap_or(0);
@@ -104,47 +104,46 @@ impl Discovery {
         Some(Err(Refusal::Older { id, folder, end, acknowledged, node, endpoint }))
     }
 
-    /// Whether the cluster is at a feature level that this node does not speak.
-    fn is_elsewhere(&self, said: &[Introduction]) -> Option<Refusal> {
-        let (own, highest) = (self.participation.part().identity(), self.config.highest_level);
-        let strange = |said: &&Introduction| {
-            said.identity == own && said.history && !(Level::LOWEST..=highest).contains(&said.level)
-        };
+    /// A refusal if the cluster is at a feature level that this node does not support.
+    fn check_level(&self, said: &[PeerInfo]) -> Option<Refusal> {
+        let (own, highest) = (self.participation.affiliation().identity(), self.config.highest_level);
+        let strange =
+            |said: &&PeerInfo| said.identity == own && said.history && !(Level::LOWEST..=highest).contains(&said.level);
         let said = said.iter().find(strange)?;
         let endpoint = said.peers.get(&said.node).cloned().unwrap_or_default();
         Some(Refusal::Level { id: self.config.id, highest, level: said.level, node: said.node, endpoint })
     }
 
-    fn is_out_of(&self, nodes: &Nodes) -> bool {
+    fn is_removed_from(&self, nodes: &Nodes) -> bool {
         self.config.id <= nodes.last && !nodes.endpoints.contains_key(&self.config.id)
     }
 
-    fn removed(&self, by: Option<&Introduction>) -> Refusal {
+    fn removed(&self, by: Option<&PeerInfo>) -> Refusal {
         Refusal::Removed { id: self.config.id, folder: self.config.data_dir.clone(), by: by.map(|said| said.node) }
     }
 
     /// Asks everybody who may know. Returns the reason if this node is none of the cluster any more.
     async fn ask(&self) -> Option<Refusal> {
-        let own = self.participation.part().identity()?;
+        let own = self.participation.affiliation().identity()?;
         let known: BTreeSet<String> =
             self.consensus.others().into_values().chain(self.config.join.iter().cloned()).collect();
-        let mut said = self.inquirer.ask_all(known.clone()).await;
+        let mut said = self.peer_client.ask_all(known.clone()).await;
         // Those that others know and this node does not.
         let news = said.iter().filter(|said| said.identity == Some(own)).flat_map(|said| said.peers.values().cloned());
         let news = news.filter(|endpoint| !known.contains(endpoint) && endpoint != self.config.endpoint()).collect();
-        said.extend(self.inquirer.ask_all(news).await);
+        said.extend(self.peer_client.ask_all(news).await);
         said.retain(|said| said.identity == Some(own));
-        if let Some(refusal) = self.is_elsewhere(&said) {
+        if let Some(refusal) = self.check_level(&said) {
             return Some(refusal);
         }
-        self.consensus.hear_of_terms(&said.iter().filter_map(|said| Some((said.node, said.term?))).collect());
+        self.consensus.learn_terms(&said.iter().filter_map(|said| Some((said.node, said.term?))).collect());
         let newest = said.into_iter().max_by_key(|said| said.peers_at)?;
         let at = newest.peers_at.filter(|at| self.replica.nodes().is_none_or(|nodes| nodes.at < *at))?;
-        self.consensus.hear_of_members(at, newest.peers.keys().copied());
+        self.consensus.learn_members(at, newest.peers.keys().copied());
         // It may have moved before it had applied anything.
         let here = self.config.endpoint();
         if self.moved().is_none() && newest.peers.get(&self.config.id).is_some_and(|known| known != here) {
-            self.tell(here).await;
+            self.announce_address(here).await;
         }
         newest.has_removed(self.config.id).then(|| self.removed(Some(&newest)))
     }
@@ -157,7 +156,7 @@ impl Discovery {
         (known != here).then(|| here.to_owned())
     }
 
-    async fn tell(&self, here: &str) {
+    async fn announce_address(&self, here: &str) {
         let known = self.consensus.others().into_values().chain(self.config.join.iter().cloned());
         let Ok(client) = self.config.client(known) else { return };
         match client.move_node(self.config.id.0, here).await {

@@ -22,21 +22,21 @@ use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::time::{Instant, sleep};
 
 use crate::config::NodeConfig;
-use crate::membership::peer_info::Inquirer;
+use crate::membership::peer_info::PeerInfoClient;
 use crate::raft::consensus::{Consensus, Member};
 use crate::state::replica::Replica;
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Whoever has said what it speaks holds its lease by then, or says it again.
-const REGISTERS_WITHIN: Duration = Duration::from_secs(15);
-/// Of what the level waits for.
-const SAID_AT_ONCE: usize = 8;
+/// An agent that has reported its level holds a lease within this time, or reports it again.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
+/// Limits the list of nodes and agents that hold the level back.
+const MAX_REPORTED_OBSTACLES: usize = 8;
 
 pub(crate) struct Levels {
     highest: Level,
     raise_after: Duration,
-    inquirer: Inquirer,
+    peer_client: PeerInfoClient,
     consensus: Consensus,
     replica: Arc<Replica>,
     agents: Mutex<Agents>,
@@ -48,27 +48,32 @@ pub(crate) struct Levels {
 struct Agents {
     /// Whoever speaks less gets no lease, whatever is in force.
     least: Level,
-    said: BTreeMap<AgentId, Said>,
+    said: BTreeMap<AgentId, ReportedLevel>,
 }
 
-struct Said {
+struct ReportedLevel {
     instance: AgentInstance,
     highest: Level,
     at: Instant,
 }
 
-/// Somebody who has to speak a level before it is raised.
-struct Speaker {
+/// A node or agent that must support a level before it is raised.
+struct Participant {
     who: String,
     /// `None` if it has not said it.
     highest: Option<Level>,
 }
 
 impl Levels {
-    pub(crate) fn new(config: &NodeConfig, inquirer: Inquirer, consensus: Consensus, replica: Arc<Replica>) -> Self {
+    pub(crate) fn new(
+        config: &NodeConfig,
+        peer_client: PeerInfoClient,
+        consensus: Consensus,
+        replica: Arc<Replica>,
+    ) -> Self {
         let (highest, raise_after) = (config.highest_level, config.raise_after);
         let (agents, waits_for) = (Mutex::default(), Mutex::default());
-        Levels { highest, raise_after, inquirer, consensus, replica, agents, waits_for }
+        Levels { highest, raise_after, peer_client, consensus, replica, agents, waits_for }
     }
 
     /// The highest that this node speaks.
@@ -86,7 +91,7 @@ impl Levels {
         self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn tell(&self, waits_for: Vec<String>) {
+    fn set_waits_for(&self, waits_for: Vec<String>) {
         *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = waits_for;
     }
 
@@ -97,11 +102,16 @@ impl Levels {
     /// This node leads from now on. What a run of an agent has said before still holds.
     pub(crate) fn start_over(&self) {
         self.agents().least = Level::FIRST;
-        self.tell(Vec::new());
+        self.set_waits_for(Vec::new());
     }
 
-    /// Takes note of what an agent speaks that asks for a lease, and refuses one that speaks too little.
-    pub(crate) fn let_in(&self, agent: &AgentId, instance: AgentInstance, highest: Level) -> Result<(), RequestError> {
+    /// Records the highest level of an agent that requests a lease, and rejects the agent if that level is too low.
+    pub(crate) fn admit_agent(
+        &self,
+        agent: &AgentId,
+        instance: AgentInstance,
+        highest: Level,
+    ) -> Result<(), RequestError> {
         let in_force = self.in_force();
         let mut agents = self.agents();
         let least = agents.least.max(in_force);
@@ -109,13 +119,13 @@ impl Levels {
             let who = format!("agent `{agent}`");
             return Err(RequestError::Invalid { reason: "LEVEL", message: too_low(&who, highest, least) });
         }
-        agents.said.insert(agent.clone(), Said { instance, highest, at: Instant::now() });
+        agents.said.insert(agent.clone(), ReportedLevel { instance, highest, at: Instant::now() });
         Ok(())
     }
 
     /// Raises the level when it can be, for as long as this node leads; at once in a cluster that `begins`.
     pub(crate) async fn keep(&self, begins: bool) {
-        let calm = if begins { Duration::ZERO } else { self.raise_after };
+        let raise_delay = if begins { Duration::ZERO } else { self.raise_after };
         let mut ready: Option<(Level, Instant)> = None;
         let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         while self.in_force() < self.highest {
@@ -123,13 +133,13 @@ impl Levels {
                 Ok(to) => {
                     let (_, since) =
                         *ready.insert(ready.filter(|(known, _)| *known == to).unwrap_or((to, Instant::now())));
-                    let left = calm.saturating_sub(since.elapsed());
+                    let left = raise_delay.saturating_sub(since.elapsed());
                     if left.is_zero() {
                         if let Err(error) = self.raise(to).await {
                             tracing::debug!(%error, "the feature level is not raised yet");
                         }
                     } else {
-                        self.tell(vec![format!(
+                        self.set_waits_for(vec![format!(
                             "all nodes and agents support level {to}, which takes effect in {} s",
                             left.as_secs() + 1
                         )]);
@@ -137,14 +147,14 @@ impl Levels {
                 }
                 Err(obstacles) => {
                     ready = None;
-                    self.tell(obstacles);
+                    self.set_waits_for(obstacles);
                 }
             }
             sleep(backoff.next_wait()).await;
         }
         let held = (self.highest < Level::HIGHEST)
             .then(|| format!("--highest-level limits this node to level {}", self.highest));
-        self.tell(held.into_iter().collect());
+        self.set_waits_for(held.into_iter().collect());
         future::pending::<()>().await;
     }
 
@@ -169,7 +179,11 @@ impl Levels {
         {
             let mut agents = self.agents();
             // Some may have come since they were looked at.
-            if self.holders(&mut agents).iter().any(|speaker| speaker.highest.is_none_or(|highest| highest < to)) {
+            if self
+                .holders(&mut agents)
+                .iter()
+                .any(|participant| participant.highest.is_none_or(|highest| highest < to))
+            {
                 let what = "an agent that supports only a lower feature level has connected".to_owned();
                 return Err(RequestError::Overloaded { what });
             }
@@ -191,32 +205,35 @@ impl Levels {
         let members = self.consensus.progress().members;
         let ask = async |member: &Member| {
             if member.id == self.consensus.id() {
-                return Speaker { who: format!("node {}", member.id), highest: Some(self.highest) };
+                return Participant { who: format!("node {}", member.id), highest: Some(self.highest) };
             }
-            let said = self.inquirer.ask(&member.endpoint).await.filter(|said| said.node == member.id);
-            Speaker { who: format!("node {}", member.id), highest: said.map(|said| said.highest_level) }
+            let said = self.peer_client.ask(&member.endpoint).await.filter(|said| said.node == member.id);
+            Participant { who: format!("node {}", member.id), highest: said.map(|said| said.highest_level) }
         };
-        let mut speakers = join_all(members.iter().map(ask)).await;
-        speakers.extend(self.holders(&mut self.agents()));
-        let low = speakers.iter().filter(|speaker| speaker.highest.is_none_or(|highest| highest <= in_force));
-        let obstacles: Vec<String> = low.take(SAID_AT_ONCE).map(ToString::to_string).collect();
-        let common = speakers.iter().filter_map(|speaker| speaker.highest).min();
+        let mut participants = join_all(members.iter().map(ask)).await;
+        participants.extend(self.holders(&mut self.agents()));
+        let low =
+            participants.iter().filter(|participant| participant.highest.is_none_or(|highest| highest <= in_force));
+        let obstacles: Vec<String> = low.take(MAX_REPORTED_OBSTACLES).map(ToString::to_string).collect();
+        let common = participants.iter().filter_map(|participant| participant.highest).min();
         common.filter(|_| obstacles.is_empty()).ok_or(obstacles)
     }
 
     /// The agents that hold a lease, or are about to.
-    fn holders(&self, agents: &mut Agents) -> Vec<Speaker> {
+    fn holders(&self, agents: &mut Agents) -> Vec<Participant> {
         let state = self.replica.view();
         let holders: BTreeMap<&AgentId, AgentInstance> =
             state.agents().map(|agent| (&agent.id, agent.instance)).collect();
-        agents.said.retain(|id, said| holders.get(id) == Some(&said.instance) || said.at.elapsed() < REGISTERS_WITHIN);
-        let speaker = |id: &AgentId, highest| Speaker { who: format!("agent `{id}`"), highest };
+        agents
+            .said
+            .retain(|id, said| holders.get(id) == Some(&said.instance) || said.at.elapsed() < REGISTRATION_TIMEOUT);
+        let participant = |id: &AgentId, highest| Participant { who: format!("agent `{id}`"), highest };
         let known = holders.iter().map(|(id, instance)| {
             let said = agents.said.get(*id).filter(|said| said.instance == *instance);
-            speaker(id, said.map(|said| said.highest))
+            participant(id, said.map(|said| said.highest))
         });
         let coming = agents.said.iter().filter(|(id, said)| holders.get(id) != Some(&said.instance));
-        known.chain(coming.map(|(id, said)| speaker(id, Some(said.highest)))).collect()
+        known.chain(coming.map(|(id, said)| participant(id, Some(said.highest)))).collect()
     }
 }
 
@@ -228,7 +245,7 @@ pub(crate) fn too_low(who: &str, highest: Level, in_force: Level) -> String {
     )
 }
 
-impl std::fmt::Display for Speaker {
+impl std::fmt::Display for Participant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.highest {
             Some(highest) => write!(f, "{} supports no level above {highest}", self.who),

@@ -22,13 +22,13 @@ use tokio::time::sleep;
 
 use crate::config::NodeConfig;
 use crate::error::{Refusal, StartError};
-use crate::membership::participation::{ClusterIdentity, Part, Participation};
-use crate::membership::peer_info::{Inquirer, Introduction};
+use crate::membership::participation::{Affiliation, ClusterIdentity, Participation};
+use crate::membership::peer_info::{PeerInfo, PeerInfoClient};
 use crate::raft::consensus::Consensus;
 use crate::storage::data_dir;
 
-const FIRST_WAIT: Duration = Duration::from_millis(50);
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The configuration of a node that joins a cluster, or has joined one, with the defaults for everything else.
 ///
@@ -61,17 +61,17 @@ pub async fn join(
 /// Waits until a node that joins has its part in the cluster. One that has it looks whether it is in that cluster.
 pub(crate) async fn settle(
     config: &NodeConfig,
-    inquirer: &Inquirer,
+    peer_client: &PeerInfoClient,
     participation: &Participation,
     consensus: &Consensus,
 ) -> Result<(), Refusal> {
-    if let Some(own) = participation.part().identity() {
-        let said = inquirer.ask_all(config.join.iter().cloned().collect()).await;
-        return elsewhere(config, own, &said).map_or(Ok(()), Err);
+    if let Some(own) = participation.affiliation().identity() {
+        let said = peer_client.ask_all(config.join.iter().cloned().collect()).await;
+        return check_other_cluster(config, own, &said).map_or(Ok(()), Err);
     }
-    let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
-    while participation.part() == Part::None {
-        match take_part(config, inquirer, participation, consensus).await {
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+    while participation.affiliation() == Affiliation::None {
+        match request_join(config, peer_client, participation, consensus).await {
             Ok(()) => return Ok(()),
             Err(ClientError::Refused { message, .. }) => {
                 return Err(Refusal::NoPlace { id: config.id, folder: config.data_dir.clone(), message });
@@ -85,18 +85,18 @@ pub(crate) async fn settle(
     Ok(())
 }
 
-/// Whether all who answer where the cluster should be are part of another one.
-fn elsewhere(config: &NodeConfig, own: ClusterIdentity, said: &[Introduction]) -> Option<Refusal> {
-    let stranger = said.first()?;
-    let other = |said: &Introduction| said.identity.is_some_and(|identity| identity != own);
-    let endpoint = stranger.peers.get(&stranger.node).cloned().unwrap_or_default();
-    let (id, folder, node) = (config.id, config.data_dir.clone(), stranger.node);
+/// A refusal if all nodes that respond at the join addresses belong to another cluster.
+fn check_other_cluster(config: &NodeConfig, own: ClusterIdentity, said: &[PeerInfo]) -> Option<Refusal> {
+    let responder = said.first()?;
+    let other = |said: &PeerInfo| said.identity.is_some_and(|identity| identity != own);
+    let endpoint = responder.peers.get(&responder.node).cloned().unwrap_or_default();
+    let (id, folder, node) = (config.id, config.data_dir.clone(), responder.node);
     said.iter().all(other).then_some(Refusal::OtherCluster { id, folder, node, endpoint })
 }
 
-async fn take_part(
+async fn request_join(
     config: &NodeConfig,
-    inquirer: &Inquirer,
+    peer_client: &PeerInfoClient,
     participation: &Participation,
     consensus: &Consensus,
 ) -> Result<(), ClientError> {
@@ -109,9 +109,9 @@ async fn take_part(
         wrong("the cluster has no identity: an earlier release created it, and it accepts no new nodes".to_owned())
     })?;
     // Before anybody is answered: else the leader would be a stranger to this node at first.
-    for said in inquirer.ask_all(config.join.iter().cloned().collect()).await {
+    for said in peer_client.ask_all(config.join.iter().cloned().collect()).await {
         if let Some(at) = said.peers_at.filter(|_| said.identity == Some(identity)) {
-            consensus.hear_of_members(at, said.peers.into_keys());
+            consensus.learn_members(at, said.peers.into_keys());
         }
     }
     participation.join(identity).await.map_err(|error| wrong(error.to_string()))

@@ -12,7 +12,7 @@ use rekindle_statemachine::ids::NodeId;
 use tokio::time::{sleep, timeout};
 
 use crate::config::NodeConfig;
-use crate::membership::peer_info::Inquirer;
+use crate::membership::peer_info::PeerInfoClient;
 use crate::raft::consensus::{Consensus, Leadership, Member};
 
 /// From one try to the next: an election is over by then.
@@ -22,15 +22,15 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// An entry that is not committed from one look to the next is worth a question to the others.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whoever leads can let go with this.
+/// Transfers this node's leadership to another node.
 #[derive(Clone)]
-pub(crate) struct Handover {
+pub(crate) struct LeaderTransfer {
     pub(crate) config: NodeConfig,
-    pub(crate) inquirer: Inquirer,
+    pub(crate) peer_client: PeerInfoClient,
     pub(crate) consensus: Consensus,
 }
 
-impl Handover {
+impl LeaderTransfer {
     /// Runs for as long as the node does.
     pub(crate) async fn when_unfit(self) {
         loop {
@@ -60,7 +60,7 @@ impl Handover {
             let voters = self.voters().await;
             if let Some(to) = voters.successor().filter(|_| voters.may_do_better() && is_stuck()) {
                 tracing::warn!(id = %self.config.id, %to, "too few reachable nodes accept entries: transferring leadership");
-                self.consensus.stand_back();
+                self.consensus.suspend_candidacy();
                 if self.consensus.hand_over(to).await.is_err() {
                     return;
                 }
@@ -68,8 +68,8 @@ impl Handover {
         }
     }
 
-    /// Before this node ends: nobody is to miss a leader.
-    pub(crate) async fn before_the_end(&self) {
+    /// Transfers leadership before this node stops, so that the cluster is not left without a leader.
+    pub(crate) async fn before_shutdown(&self) {
         if self.consensus.leading().is_ok()
             && let Some(to) = self.successor().await
             && let Err(error) = self.to(to).await
@@ -100,7 +100,7 @@ impl Handover {
     async fn voters(&self) -> Voters {
         let members = self.consensus.progress().members;
         let others = members.into_iter().filter(|member| member.voter && member.id != self.config.id);
-        let ask = async |member: Member| (self.inquirer.ask(&member.endpoint).await, member);
+        let ask = async |member: Member| (self.peer_client.ask(&member.endpoint).await, member);
         let mut voters = Voters::default();
         for (said, member) in join_all(others.map(ask)).await {
             match said.filter(|said| said.node == member.id && said.cluster == self.config.cluster) {

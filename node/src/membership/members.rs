@@ -22,11 +22,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::config::NodeConfig;
 use crate::membership::feature_level::too_low;
-use crate::membership::leader_transfer::Handover;
+use crate::membership::leader_transfer::LeaderTransfer;
 use crate::membership::participation::Participation;
-use crate::membership::peer_info::Inquirer;
+use crate::membership::peer_info::PeerInfoClient;
 use crate::raft::consensus::{Consensus, Member};
-use crate::raft::membership::{Change, under_way};
+use crate::raft::membership::{Change, change_in_progress};
 use crate::state::replica::Replica;
 
 /// A node that the leader has not heard from for this long is not there, whatever the heartbeat.
@@ -36,19 +36,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Members {
     pub(crate) config: NodeConfig,
-    pub(crate) inquirer: Inquirer,
+    pub(crate) peer_client: PeerInfoClient,
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
     pub(crate) participation: Arc<Participation>,
-    pub(crate) handover: Handover,
+    pub(crate) leader_transfer: LeaderTransfer,
     /// Held during a change.
-    pub(crate) turn: Mutex<Expected>,
+    pub(crate) turn: Mutex<ExpectedNodes>,
 }
 
-/// Places for nodes that have not come yet, by endpoint. Only in the memory of the leader that made them: a node that
-/// comes to another one gets a new number.
+/// Ids reserved for nodes that have not joined yet, by endpoint. Kept only in the memory of the leader that reserved
+/// them: a node that joins through another leader gets a new id.
 #[derive(Debug, Default)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedNodes {
     term: u64,
     places: BTreeMap<String, NodeId>,
 }
@@ -58,8 +58,8 @@ fn unfit(reason: &'static str, message: String) -> RequestError {
 }
 
 impl Member {
-    /// Whether the leader hears from it.
-    fn is_heard(&self) -> bool {
+    /// Whether the leader has received a response from it recently.
+    fn is_responsive(&self) -> bool {
         self.heard.is_some_and(|heard| heard <= UNREACHABLE_AFTER)
     }
 }
@@ -87,7 +87,7 @@ impl Members {
             // Who has all that there was at the last look is never behind for long.
             let before = std::mem::replace(&mut end, progress.last_log);
             let fit = |member: &&Member| {
-                !member.voter && member.is_heard() && member.matched.is_some_and(|index| index >= before)
+                !member.voter && member.is_responsive() && member.matched.is_some_and(|index| index >= before)
             };
             let fit: Vec<NodeId> = progress.members.iter().filter(fit).map(|member| member.id).collect();
             keeps_up.retain(|id, _| fit.contains(id));
@@ -108,8 +108,8 @@ impl Members {
     pub(crate) async fn add(&self, endpoint: &str) -> Result<NodeId, RequestError> {
         let endpoint = checked(endpoint)?;
         // It may run already and wait for its place.
-        if let Some(said) = self.inquirer.ask(&endpoint).await {
-            self.speaks(&endpoint, said.highest_level)?;
+        if let Some(said) = self.peer_client.ask(&endpoint).await {
+            self.check_level(&endpoint, said.highest_level)?;
         }
         let mut turn = self.turn()?;
         match self.at(&endpoint) {
@@ -123,7 +123,7 @@ impl Members {
     pub(crate) async fn join(&self, endpoint: &str, node: NodeId, highest: Level) -> Result<NodeId, RequestError> {
         let endpoint = checked(endpoint)?;
         let mut turn = self.turn()?;
-        self.speaks(&endpoint, highest)?;
+        self.check_level(&endpoint, highest)?;
         if node != NodeId::default() {
             let known = self.member(node)?;
             if known.endpoint != endpoint {
@@ -156,7 +156,7 @@ impl Members {
     }
 
     /// Refuses a node that could not apply the log.
-    fn speaks(&self, endpoint: &str, highest: Level) -> Result<(), RequestError> {
+    fn check_level(&self, endpoint: &str, highest: Level) -> Result<(), RequestError> {
         let in_force = self.replica.state().level();
         if highest >= in_force {
             return Ok(());
@@ -172,7 +172,7 @@ impl Members {
         if known.voter {
             return Ok(());
         }
-        if !known.is_heard() || matched + self.config.compaction.snapshot_after < end {
+        if !known.is_responsive() || matched + self.config.compaction.snapshot_after < end {
             let message =
                 format!("node {node} has the log up to {matched} of {end}: it can vote when it has caught up");
             return Err(unfit("NOT_CAUGHT_UP", message));
@@ -187,14 +187,14 @@ impl Members {
             return Ok(());
         }
         let known = self.member(node)?;
-        self.spare(&known).await?;
+        self.check_quorum_without(&known).await?;
         if node == self.config.id {
             drop(turn);
             // Whoever asks goes on to the next leader, which does it.
-            let Some(to) = self.handover.successor().await else {
+            let Some(to) = self.leader_transfer.successor().await else {
                 return Err(unfit("NO_SUCCESSOR", "no other node is eligible to lead".to_owned()));
             };
-            self.handover.to(to).await?;
+            self.leader_transfer.to(to).await?;
             return Err(self.consensus.not_leading());
         }
         self.consensus.change(Change::Exchange { out: Some(node), into: None }).await?;
@@ -214,7 +214,7 @@ impl Members {
             return Ok(next.id);
         }
         let known = self.member(node)?;
-        if self.is_there(&known).await {
+        if self.is_reachable(&known).await {
             let message = format!(
                 "node {node} is running: only an unreachable node can be replaced\n\
                  hint: add the new node first, and remove this one when the new node is a voter"
@@ -224,7 +224,7 @@ impl Members {
         if let Some(other) = at.filter(|other| other.id != node) {
             return Err(taken(&other));
         }
-        self.spare(&known).await?;
+        self.check_quorum_without(&known).await?;
         self.place(&mut turn, endpoint, Some(node)).await
     }
 
@@ -240,8 +240,8 @@ impl Members {
             return Err(taken(&other));
         }
         // Another node behind that endpoint would vote in place of this one.
-        let identity = self.participation.part().identity();
-        let said = self.inquirer.ask(&endpoint).await;
+        let identity = self.participation.affiliation().identity();
+        let said = self.peer_client.ask(&endpoint).await;
         if !said
             .is_some_and(|said| said.node == node && said.identity == identity && said.cluster == self.config.cluster)
         {
@@ -265,29 +265,29 @@ impl Members {
                 if !known.voter {
                     return Err(unfit("NO_VOTE", format!("node {to} is not a voter yet, so it cannot lead")));
                 }
-                if !self.is_there(&known).await {
+                if !self.is_reachable(&known).await {
                     return Err(unfit("NOT_THERE", format!("node {to} does not answer, so it cannot lead")));
                 }
                 to
             }
             None => self
-                .handover
+                .leader_transfer
                 .successor()
                 .await
                 .ok_or_else(|| unfit("NO_SUCCESSOR", "no other node is eligible to lead".to_owned()))?,
         };
-        let leader = self.handover.to(to).await?;
+        let leader = self.leader_transfer.to(to).await?;
         // A third one was faster: whoever asks goes on to that one, which hands over in turn.
         if wanted.is_none_or(|wanted| wanted == leader) { Ok(leader) } else { Err(self.consensus.not_leading()) }
     }
 
     /// The right to change something, while this node leads.
-    fn turn(&self) -> Result<MutexGuard<'_, Expected>, RequestError> {
+    fn turn(&self) -> Result<MutexGuard<'_, ExpectedNodes>, RequestError> {
         let term = self.consensus.leading()?;
         self.consensus.takes_work()?;
-        let mut turn = self.turn.try_lock().map_err(|_| under_way())?;
+        let mut turn = self.turn.try_lock().map_err(|_| change_in_progress())?;
         if turn.term != term {
-            *turn = Expected { term, places: BTreeMap::new() };
+            *turn = ExpectedNodes { term, places: BTreeMap::new() };
         }
         Ok(turn)
     }
@@ -295,17 +295,17 @@ impl Members {
     /// A new number for a node at an endpoint, in place of another one if there was one.
     async fn place(
         &self,
-        expected: &mut Expected,
+        expected: &mut ExpectedNodes,
         endpoint: String,
         out: Option<NodeId>,
     ) -> Result<NodeId, RequestError> {
         // All that was committed before is applied then, and so the greatest number is known.
         self.consensus.read_barrier().await?;
-        let nodes = self.replica.nodes().ok_or_else(under_way)?;
+        let nodes = self.replica.nodes().ok_or_else(change_in_progress)?;
         // A change goes on when whoever asked for it has gone, and may have come since the caller looked.
         let is_taken = nodes.endpoints.iter().any(|(id, at)| *at == endpoint && Some(*id) != out);
         if is_taken || self.consensus.members().await? != nodes.endpoints {
-            return Err(under_way());
+            return Err(change_in_progress());
         }
         let id = NodeId(nodes.last.0 + 1);
         self.consensus.change(Change::Exchange { out, into: Some((id, endpoint.clone())) }).await?;
@@ -334,22 +334,22 @@ impl Members {
 
     /// Whether a node answers, asked now: what was heard of it a moment ago says nothing of one that has just died, and a
     /// change that needs its vote would never end.
-    async fn is_there(&self, member: &Member) -> bool {
+    async fn is_reachable(&self, member: &Member) -> bool {
         if member.id == self.config.id {
             return true;
         }
-        let said = self.inquirer.ask(&member.endpoint).await;
+        let said = self.peer_client.ask(&member.endpoint).await;
         said.is_some_and(|said| said.node == member.id && said.history)
     }
 
-    /// Refuses to do without a node if the others could decide nothing.
-    async fn spare(&self, node: &Member) -> Result<(), RequestError> {
+    /// Rejects the removal of a node if the remaining ones would have no quorum.
+    async fn check_quorum_without(&self, node: &Member) -> Result<(), RequestError> {
         if !node.voter {
             return Ok(());
         }
         let members = self.consensus.progress().members;
         let others: Vec<Member> = members.into_iter().filter(|member| member.voter && member.id != node.id).collect();
-        let there = join_all(others.iter().map(|member| self.is_there(member))).await;
+        let there = join_all(others.iter().map(|member| self.is_reachable(member))).await;
         let away: Vec<String> =
             others.iter().zip(&there).filter(|(_, there)| !**there).map(|(member, _)| member.id.to_string()).collect();
         if others.len() > 2 * away.len() {

@@ -22,7 +22,7 @@ use crate::membership::peers::{self, Peers};
 use crate::storage::writer::Writer;
 use crate::storage::{Disk, Op, Table};
 
-const IDENTITY: &[u8] = b"identity";
+const IDENTITY_KEY: &[u8] = b"identity";
 /// Of [`ClusterIdentity`].
 pub(crate) const IDENTITY_FORMAT: Format = Format::disk("cluster's identity", 1);
 
@@ -55,9 +55,9 @@ impl fmt::Display for ClusterIdentity {
     }
 }
 
-/// What the folder is part of.
+/// The cluster that the data directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum Affiliation {
     /// Of nothing yet.
     None,
     /// Of this cluster.
@@ -66,11 +66,11 @@ pub(crate) enum Part {
     Unnamed,
 }
 
-impl Part {
+impl Affiliation {
     pub(crate) fn identity(self) -> Option<ClusterIdentity> {
         match self {
-            Part::Of(identity) => Some(identity),
-            Part::None | Part::Unnamed => None,
+            Affiliation::Of(identity) => Some(identity),
+            Affiliation::None | Affiliation::Unnamed => None,
         }
     }
 }
@@ -80,7 +80,7 @@ pub(crate) struct Participation {
     writer: Writer,
     /// What this node was started with.
     peers: Peers,
-    part: watch::Sender<Part>,
+    affiliation: watch::Sender<Affiliation>,
     /// Held while an identity is written, so that there is never a second one. Guards the order, no data.
     joining: Mutex<()>,
 }
@@ -99,34 +99,34 @@ pub(crate) enum JoinError {
 impl Participation {
     /// As the disk has it; `history` is whether there is a log.
     pub(crate) fn open(disk: &dyn Disk, writer: Writer, peers: Peers, history: bool) -> io::Result<Self> {
-        let part = match stored(disk)? {
-            Some(identity) => Part::Of(identity),
-            None if history => Part::Unnamed,
-            None => Part::None,
+        let affiliation = match stored(disk)? {
+            Some(identity) => Affiliation::Of(identity),
+            None if history => Affiliation::Unnamed,
+            None => Affiliation::None,
         };
-        Ok(Participation { writer, peers, part: watch::Sender::new(part), joining: Mutex::default() })
+        Ok(Participation { writer, peers, affiliation: watch::Sender::new(affiliation), joining: Mutex::default() })
     }
 
-    pub(crate) fn part(&self) -> Part {
-        *self.part.borrow()
+    pub(crate) fn affiliation(&self) -> Affiliation {
+        *self.affiliation.borrow()
     }
 
     /// Its changes: there is at most one.
-    pub(crate) fn changes(&self) -> watch::Receiver<Part> {
-        self.part.subscribe()
+    pub(crate) fn changes(&self) -> watch::Receiver<Affiliation> {
+        self.affiliation.subscribe()
     }
 
     /// Becomes part of a cluster that begins. Returns when that is on disk.
     pub(crate) async fn join(&self, identity: ClusterIdentity) -> Result<(), JoinError> {
         let _one_at_a_time = self.joining.lock().await;
-        match self.part() {
-            Part::Of(own) if own == identity => return Ok(()),
-            Part::Of(own) => return Err(JoinError::Elsewhere(own)),
-            Part::Unnamed => return Err(JoinError::Unnamed),
-            Part::None => {}
+        match self.affiliation() {
+            Affiliation::Of(own) if own == identity => return Ok(()),
+            Affiliation::Of(own) => return Err(JoinError::Elsewhere(own)),
+            Affiliation::Unnamed => return Err(JoinError::Unnamed),
+            Affiliation::None => {}
         }
         self.writer.commit(vec![peers::keep(&self.peers), keep(identity)]).await?;
-        self.part.send_replace(Part::Of(identity));
+        self.affiliation.send_replace(Affiliation::Of(identity));
         Ok(())
     }
 }
@@ -134,7 +134,7 @@ impl Participation {
 /// The cluster that a disk belongs to.
 pub(crate) fn stored(disk: &dyn Disk) -> io::Result<Option<ClusterIdentity>> {
     let decode = |bytes: Vec<u8>| IDENTITY_FORMAT.decode(&bytes);
-    disk.get(Table::Meta, IDENTITY)?
+    disk.get(Table::Meta, IDENTITY_KEY)?
         .map(decode)
         .transpose()
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
@@ -143,12 +143,12 @@ pub(crate) fn stored(disk: &dyn Disk) -> io::Result<Option<ClusterIdentity>> {
 /// Makes a folder part of a cluster.
 pub(crate) fn keep(identity: ClusterIdentity) -> Op {
     let value = IDENTITY_FORMAT.encode(&identity).into();
-    Op::Put { table: Table::Meta, key: Bytes::from_static(IDENTITY), value }
+    Op::Put { table: Table::Meta, key: Bytes::from_static(IDENTITY_KEY), value }
 }
 
 /// Keeps the consensus from answering anybody while this node has no part in the cluster.
 #[derive(Clone)]
-pub(crate) struct Gate(watch::Receiver<Part>);
+pub(crate) struct Gate(watch::Receiver<Affiliation>);
 
 impl Gate {
     pub(crate) fn of(participation: &Participation) -> Self {
@@ -159,8 +159,8 @@ impl Gate {
 impl Interceptor for Gate {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         match *self.0.borrow() {
-            Part::Of(_) | Part::Unnamed => Ok(request),
-            Part::None => {
+            Affiliation::Of(_) | Affiliation::Unnamed => Ok(request),
+            Affiliation::None => {
                 Err(Status::unavailable("the directory of this node is empty: it is not a member of the cluster"))
             }
         }

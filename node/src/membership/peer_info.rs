@@ -17,9 +17,9 @@ use crate::config::NodeConfig;
 use crate::membership::participation::ClusterIdentity;
 use crate::net::connector::Connector;
 
-/// What a node said of itself.
+/// What a node reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Introduction {
+pub(crate) struct PeerInfo {
     pub(crate) cluster: String,
     pub(crate) node: NodeId,
     pub(crate) identity: Option<ClusterIdentity>,
@@ -41,9 +41,9 @@ pub(crate) struct Introduction {
     pub(crate) release: String,
 }
 
-impl From<v1::Introduction> for Introduction {
+impl From<v1::Introduction> for PeerInfo {
     fn from(wire: v1::Introduction) -> Self {
-        Introduction {
+        PeerInfo {
             cluster: wire.cluster,
             node: NodeId(wire.node),
             identity: ClusterIdentity::from_wire(&wire.identity),
@@ -61,7 +61,7 @@ impl From<v1::Introduction> for Introduction {
     }
 }
 
-impl Introduction {
+impl PeerInfo {
     /// Whether the cluster had this node and has taken it out.
     pub(crate) fn has_removed(&self, node: NodeId) -> bool {
         self.peers_at.is_some() && node <= self.last_node && !self.peers.contains_key(&node)
@@ -81,40 +81,42 @@ pub(crate) fn peers_to_wire(peers: &BTreeMap<NodeId, String>) -> Vec<v1::Peer> {
     peers.iter().map(|(id, endpoint)| v1::Peer { id: id.0, endpoint: endpoint.clone() }).collect()
 }
 
-/// A way to a node that does not need the consensus. An endpoint that cannot be parsed is one that does not answer.
-pub(crate) fn way(connector: &dyn Connector, endpoint: &str, patience: Duration) -> Option<Channel> {
+/// A channel to a node that does not depend on Raft. An endpoint that cannot be parsed counts as one that does not
+/// respond.
+pub(crate) fn peer_channel(connector: &dyn Connector, endpoint: &str, time_limit: Duration) -> Option<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).ok()?;
-    Some(connector.connect(endpoint.connect_timeout(patience).tcp_nodelay(true)))
+    Some(connector.connect(endpoint.connect_timeout(time_limit).tcp_nodelay(true)))
 }
 
-/// Who asks.
+/// Requests [`PeerInfo`] from other nodes.
 #[derive(Clone)]
-pub(crate) struct Inquirer {
+pub(crate) struct PeerInfoClient {
     connector: Arc<dyn Connector>,
     credential: Credential,
     /// How long one node is given to say who it is.
-    patience: Duration,
+    time_limit: Duration,
 }
 
-impl Inquirer {
+impl PeerInfoClient {
     pub(crate) fn new(config: &NodeConfig, connector: Arc<dyn Connector>) -> Self {
-        let (credential, patience) = (Credential::new(config.secret.as_ref()), config.timings.reach());
-        Inquirer { connector, credential, patience }
+        let (credential, time_limit) = (Credential::new(config.secret.as_ref()), config.timings.connect_timeout());
+        PeerInfoClient { connector, credential, time_limit }
     }
 
     /// What the node at an endpoint says, if it says anything in time.
-    pub(crate) async fn ask(&self, endpoint: &str) -> Option<Introduction> {
-        ask(way(self.connector.as_ref(), endpoint, self.patience)?, self.credential.clone(), self.patience).await
+    pub(crate) async fn ask(&self, endpoint: &str) -> Option<PeerInfo> {
+        ask(peer_channel(self.connector.as_ref(), endpoint, self.time_limit)?, self.credential.clone(), self.time_limit)
+            .await
     }
 
     /// Asks all of them at once; returns what was said.
-    pub(crate) async fn ask_all(&self, endpoints: BTreeSet<String>) -> Vec<Introduction> {
+    pub(crate) async fn ask_all(&self, endpoints: BTreeSet<String>) -> Vec<PeerInfo> {
         join_all(endpoints.iter().map(|endpoint| self.ask(endpoint))).await.into_iter().flatten().collect()
     }
 }
 
-pub(crate) async fn ask(channel: Channel, credential: Credential, patience: Duration) -> Option<Introduction> {
+pub(crate) async fn ask(channel: Channel, credential: Credential, time_limit: Duration) -> Option<PeerInfo> {
     let mut node = IdentityClient::with_interceptor(channel, credential);
-    let answer = timeout(patience, node.introduce(v1::IntroduceRequest {})).await.ok()?.ok()?;
-    Some(Introduction::from(answer.into_inner()))
+    let answer = timeout(time_limit, node.introduce(v1::IntroduceRequest {})).await.ok()?.ok()?;
+    Some(PeerInfo::from(answer.into_inner()))
 }

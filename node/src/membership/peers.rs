@@ -18,7 +18,7 @@ use crate::raft::consensus::Consensus;
 use crate::storage::writer::Writer;
 use crate::storage::{Disk, Op, Table};
 
-const STARTED_WITH: &[u8] = b"started with";
+const STARTED_WITH_KEY: &[u8] = b"started with";
 /// Of the peers that a node was started with.
 pub(crate) const STARTED_WITH_FORMAT: Format = Format::disk("list of peers", 1);
 
@@ -27,7 +27,7 @@ pub(crate) type Peers = BTreeMap<NodeId, String>;
 /// Keeps what this node was started with.
 pub(crate) fn keep(peers: &Peers) -> Op {
     let value = STARTED_WITH_FORMAT.encode(peers).into();
-    Op::Put { table: Table::Meta, key: Bytes::from_static(STARTED_WITH), value }
+    Op::Put { table: Table::Meta, key: Bytes::from_static(STARTED_WITH_KEY), value }
 }
 
 /// Refuses peers that are neither those of the log nor those that it was started with before.
@@ -54,7 +54,7 @@ pub(crate) async fn check(
 }
 
 fn recall(disk: &dyn Disk) -> io::Result<Option<Peers>> {
-    let Some(bytes) = disk.get(Table::Meta, STARTED_WITH)? else { return Ok(None) };
+    let Some(bytes) = disk.get(Table::Meta, STARTED_WITH_KEY)? else { return Ok(None) };
     STARTED_WITH_FORMAT.decode(&bytes).map(Some).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 

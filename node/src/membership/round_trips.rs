@@ -19,11 +19,11 @@ use crate::net::connector::Connector;
 use crate::raft::consensus::Consensus;
 
 /// Between two measurements of one node. Not a retry: what is not answered is measured at the next turn.
-const PERIOD: Duration = Duration::from_secs(10);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 /// Of one call; a node that takes longer is away, which others notice.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Calls of one measurement. The first opens the connection.
-const CALLS: usize = 4;
+/// The first call opens the connection.
+const CALLS_PER_MEASUREMENT: usize = 4;
 
 /// Measures the way to each of the other nodes.
 pub(crate) struct RoundTrips {
@@ -32,59 +32,60 @@ pub(crate) struct RoundTrips {
     pub(crate) connector: Arc<dyn Connector>,
 }
 
-/// The way to one node.
-struct Way {
+/// Measures the round trip to one node.
+struct Probe {
     endpoint: String,
     channel: Channel,
     before: Option<Duration>,
     /// As far as is known.
-    takes: Option<Duration>,
-    told: bool,
+    estimate: Option<Duration>,
+    warned: bool,
 }
 
 impl RoundTrips {
     /// Runs for as long as the node does. Warns once for each node that is too far away.
     pub(crate) async fn run(self) {
-        let mut ways: BTreeMap<NodeId, Way> = BTreeMap::new();
+        let mut probes: BTreeMap<NodeId, Probe> = BTreeMap::new();
         loop {
             let others = self.consensus.others();
             // Whoever is gone, or lives elsewhere, is not called there any more.
-            ways.retain(|id, way| others.get(id) == Some(&way.endpoint));
+            probes.retain(|id, probe| others.get(id) == Some(&probe.endpoint));
             for (id, endpoint) in others {
                 // One that cannot be parsed is reported by those who need it.
                 let Ok(parsed) = Endpoint::from_shared(format!("http://{endpoint}")) else { continue };
-                ways.entry(id).or_insert_with(|| {
+                probes.entry(id).or_insert_with(|| {
                     let channel = self.connector.connect(parsed.connect_timeout(REQUEST_TIMEOUT).tcp_nodelay(true));
-                    Way { endpoint, channel, before: None, takes: None, told: false }
+                    Probe { endpoint, channel, before: None, estimate: None, warned: false }
                 });
             }
-            let untold = ways.iter_mut().filter(|(_, way)| !way.told);
-            join_all(untold.map(|(id, way)| way.look(*id, &self.timings))).await;
-            if let Some(round_trip) = to_a_majority(ways.values().map(|way| way.takes).collect()) {
-                self.consensus.majority_is_away(round_trip);
+            let unwarned = probes.iter_mut().filter(|(_, probe)| !probe.warned);
+            join_all(unwarned.map(|(id, probe)| probe.sample(*id, &self.timings))).await;
+            if let Some(round_trip) = majority_round_trip(probes.values().map(|probe| probe.estimate).collect()) {
+                self.consensus.set_majority_round_trip(round_trip);
             }
-            sleep(PERIOD).await;
+            sleep(MEASURE_INTERVAL).await;
         }
     }
 }
 
-impl Way {
-    async fn look(&mut self, id: NodeId, timings: &Timings) {
+impl Probe {
+    async fn sample(&mut self, id: NodeId, timings: &Timings) {
         let now = measure(&self.channel).await;
         if let (Some(before), Some(now)) = (self.before, now)
             && let Some(advice) = advice(now.min(before), timings)
         {
             tracing::warn!(node = %id, "{advice}");
-            self.told = true;
+            self.warned = true;
         }
-        self.takes = [self.before, now].into_iter().flatten().min();
+        self.estimate = [self.before, now].into_iter().flatten().min();
         self.before = now;
     }
 }
 
-/// The way to the farthest of those who make up a majority with this node. One that is not known is the farthest.
-fn to_a_majority(mut others: Vec<Option<Duration>>) -> Option<Duration> {
-    others.sort_by_key(|way| way.unwrap_or(Duration::MAX));
+/// The round trip to the farthest node of the nearest majority that includes this node. An unmeasured node counts as
+/// the farthest.
+fn majority_round_trip(mut others: Vec<Option<Duration>>) -> Option<Duration> {
+    others.sort_by_key(|probe| probe.unwrap_or(Duration::MAX));
     let needed = others.len().div_ceil(2);
     *others.get(needed.checked_sub(1)?)?
 }
@@ -92,7 +93,7 @@ fn to_a_majority(mut others: Vec<Option<Duration>>) -> Option<Duration> {
 /// The fastest of some calls; `None` if none was answered.
 async fn measure(channel: &Channel) -> Option<Duration> {
     let mut fastest = None;
-    for _ in 0..CALLS {
+    for _ in 0..CALLS_PER_MEASUREMENT {
         let mut client = HealthClient::new(channel.clone());
         let start = Instant::now();
         // Any answer is one: what it says is not looked at.
@@ -133,8 +134,8 @@ mod tests {
 
     #[test]
     fn a_majority_is_as_far_away_as_the_last_of_it() {
-        let ways = |ms: &[u64]| ms.iter().map(|ms| (*ms > 0).then(|| Duration::from_millis(*ms))).collect();
-        let away = |others: &[u64]| to_a_majority(ways(others)).map(|way| way.as_millis());
+        let probes = |ms: &[u64]| ms.iter().map(|ms| (*ms > 0).then(|| Duration::from_millis(*ms))).collect();
+        let away = |others: &[u64]| majority_round_trip(probes(others)).map(|probe| probe.as_millis());
         assert_eq!([away(&[]), away(&[9]), away(&[9, 2]), away(&[9, 0, 2, 5])], [None, Some(9), Some(2), Some(5)]);
         assert_eq!(away(&[0, 0, 0, 5]), None, "nobody knows how far away a majority is");
     }

@@ -1,7 +1,7 @@
 //! One port for nodes and clients, and threads of their own for each.
 //!
 //! What a connection is for is in its first bytes: HTTP/2 begins with the client's settings, and a connection between
-//! nodes says there that it takes headers of [`NODE_HEADERS`] bytes. Who says so without being a node has its requests
+//! nodes says there that it takes headers of [`NODE_HEADER_LIST_SIZE`] bytes. Who says so without being a node has its requests
 //! refused as anywhere else, and its place goes to the next who comes if there is no other. Over TLS, these are the first
 //! bytes inside of it.
 
@@ -11,7 +11,7 @@ use std::{error, io};
 use bytes::Buf;
 use futures::{Stream, StreamExt};
 use rekindle_net::backoff::Backoff;
-use rekindle_net::transport::{Opened, Secured, Transport};
+use rekindle_net::transport::{AcceptedStream, PrefixedStream, Transport};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -20,30 +20,30 @@ use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected;
 
 /// The setting by which a connection between nodes is known.
-pub(crate) const NODE_HEADERS: u32 = 0x5252;
+pub(crate) const NODE_HEADER_LIST_SIZE: u32 = 0x5252;
 /// Connections that are accepted and not taken up yet.
-const QUEUE: usize = 128;
+const ACCEPT_QUEUE_CAPACITY: usize = 128;
 /// How long a connection may take to say what it is for.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Before another connection is accepted where one could not be.
-const FIRST_WAIT: Duration = Duration::from_millis(5);
-const LONGEST_WAIT: Duration = Duration::from_millis(500);
+/// Delay after a failed accept.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 /// What every connection begins with.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const FRAME_HEADER: usize = 9;
-const SETTINGS: u8 = 4;
+const FRAME_HEADER_BYTES: usize = 9;
+const SETTINGS_FRAME_TYPE: u8 = 4;
 /// More settings than there are.
-const SETTINGS_BYTES: usize = 6 * 64;
+const MAX_SETTINGS_BYTES: usize = 6 * 64;
 const MAX_HEADER_LIST_SIZE: u16 = 6;
 
-/// A connection that was let in, and of which the first bytes have been looked at.
-type Known<IO> = Opened<Secured<IO>>;
+/// An accepted connection whose first bytes have been inspected.
+type Classified<IO> = PrefixedStream<AcceptedStream<IO>>;
 
 /// What comes out for a server.
-pub(crate) type Incoming<IO> = mpsc::Receiver<io::Result<Known<IO>>>;
+pub(crate) type Incoming<IO> = mpsc::Receiver<io::Result<Classified<IO>>>;
 
-/// The connections of both kinds.
-pub(crate) struct Sorted<IO> {
+/// Incoming connections, split into those of nodes and those of clients.
+pub(crate) struct SplitIncoming<IO> {
     pub(crate) nodes: Incoming<IO>,
     pub(crate) clients: Incoming<IO>,
 }
@@ -55,18 +55,18 @@ pub(crate) fn sort<IO, E>(
     transport: Transport,
     tasks: &TaskTracker,
     stop: CancellationToken,
-) -> Sorted<IO>
+) -> SplitIncoming<IO>
 where
     IO: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     E: Into<Box<dyn error::Error + Send + Sync>> + Send + 'static,
 {
-    let (to_nodes, nodes) = mpsc::channel(QUEUE);
-    let (to_clients, clients) = mpsc::channel(QUEUE);
+    let (to_nodes, nodes) = mpsc::channel(ACCEPT_QUEUE_CAPACITY);
+    let (to_clients, clients) = mpsc::channel(ACCEPT_QUEUE_CAPACITY);
     let each = tasks.clone();
     let over = stop.clone();
     let accept = async move {
         let mut incoming = Box::pin(incoming);
-        let mut backoff = Backoff::new(FIRST_WAIT, LONGEST_WAIT);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         while let Some(next) = incoming.next().await {
             let io = match next {
                 Ok(io) => io,
@@ -98,7 +98,7 @@ where
         }
     };
     tasks.spawn(stop.run_until_cancelled_owned(accept));
-    Sorted { nodes, clients }
+    SplitIncoming { nodes, clients }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,8 +107,8 @@ enum Purpose {
     Clients,
 }
 
-async fn open<IO: AsyncRead + Unpin>(mut io: IO) -> io::Result<(Purpose, Opened<IO>)> {
-    let mut read = Vec::with_capacity(PREFACE.len() + FRAME_HEADER + SETTINGS_BYTES);
+async fn open<IO: AsyncRead + Unpin>(mut io: IO) -> io::Result<(Purpose, PrefixedStream<IO>)> {
+    let mut read = Vec::with_capacity(PREFACE.len() + FRAME_HEADER_BYTES + MAX_SETTINGS_BYTES);
     let purpose = loop {
         if let Some(purpose) = purpose(&read) {
             break purpose;
@@ -117,7 +117,7 @@ async fn open<IO: AsyncRead + Unpin>(mut io: IO) -> io::Result<(Purpose, Opened<
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     };
-    Ok((purpose, Opened::new(read.into(), io)))
+    Ok((purpose, PrefixedStream::new(read.into(), io)))
 }
 
 /// What a connection that begins like this is for; `None` as long as its settings are not all there. What is no HTTP/2
@@ -128,15 +128,15 @@ fn purpose(read: &[u8]) -> Option<Purpose> {
         return Some(Purpose::Clients);
     }
     let frame = read.get(PREFACE.len()..)?;
-    let header = frame.get(..FRAME_HEADER)?;
+    let header = frame.get(..FRAME_HEADER_BYTES)?;
     let length = usize::from(header[0]) << 16 | usize::from(header[1]) << 8 | usize::from(header[2]);
-    if header[3] != SETTINGS || length > SETTINGS_BYTES {
+    if header[3] != SETTINGS_FRAME_TYPE || length > MAX_SETTINGS_BYTES {
         return Some(Purpose::Clients);
     }
-    let settings = frame.get(FRAME_HEADER..FRAME_HEADER + length)?;
+    let settings = frame.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + length)?;
     let is_node = settings
         .chunks_exact(6)
-        .any(|mut setting| setting.get_u16() == MAX_HEADER_LIST_SIZE && setting.get_u32() == NODE_HEADERS);
+        .any(|mut setting| setting.get_u16() == MAX_HEADER_LIST_SIZE && setting.get_u32() == NODE_HEADER_LIST_SIZE);
     Some(if is_node { Purpose::Nodes } else { Purpose::Clients })
 }
 
@@ -146,7 +146,7 @@ mod tests {
 
     fn beginning(settings: &[(u16, u32)]) -> Vec<u8> {
         let length = u8::try_from(settings.len() * 6).expect("few settings");
-        let mut bytes = [PREFACE, &[0, 0, length, SETTINGS, 0, 0, 0, 0, 0]].concat();
+        let mut bytes = [PREFACE, &[0, 0, length, SETTINGS_FRAME_TYPE, 0, 0, 0, 0, 0]].concat();
         for (name, value) in settings {
             bytes.extend(name.to_be_bytes());
             bytes.extend(value.to_be_bytes());
@@ -156,10 +156,10 @@ mod tests {
 
     #[test]
     fn a_connection_says_what_it_is_for_in_its_settings() {
-        let node = beginning(&[(2, 0), (MAX_HEADER_LIST_SIZE, NODE_HEADERS)]);
+        let node = beginning(&[(2, 0), (MAX_HEADER_LIST_SIZE, NODE_HEADER_LIST_SIZE)]);
         assert_eq!(purpose(&node), Some(Purpose::Nodes));
         assert_eq!(purpose(&beginning(&[(2, 0), (MAX_HEADER_LIST_SIZE, 16_384)])), Some(Purpose::Clients));
-        assert_eq!(purpose(&beginning(&[(4, NODE_HEADERS)])), Some(Purpose::Clients));
+        assert_eq!(purpose(&beginning(&[(4, NODE_HEADER_LIST_SIZE)])), Some(Purpose::Clients));
         assert_eq!(purpose(&beginning(&[])), Some(Purpose::Clients));
         for end in 0..node.len() {
             assert_eq!(purpose(&node[..end]), None, "{end} bytes do not say it yet");
@@ -180,7 +180,7 @@ mod tests {
     #[tokio::test]
     async fn nothing_of_a_connection_is_lost() {
         let (mut client, server) = tokio::io::duplex(7);
-        let sent = [beginning(&[(MAX_HEADER_LIST_SIZE, NODE_HEADERS)]), b"and more".to_vec()].concat();
+        let sent = [beginning(&[(MAX_HEADER_LIST_SIZE, NODE_HEADER_LIST_SIZE)]), b"and more".to_vec()].concat();
         let expected = sent.clone();
         let write = tokio::spawn(async move {
             tokio::io::AsyncWriteExt::write_all(&mut client, &sent).await.expect("written");

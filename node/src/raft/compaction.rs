@@ -17,25 +17,25 @@ use crate::config::Compaction;
 
 /// A log that is so many times its snapshot is worth another one: then a fifth of what is written are snapshots (Ongaro,
 /// *Consensus: Bridging Theory and Practice*, 5.1.2).
-const EXPANSION: u64 = 4;
+const EXPANSION_FACTOR: u64 = 4;
 /// Entries are not purged for their bytes before they are so old: who is sent a snapshot needs those that come meanwhile.
 const MIN_PURGE_AGE: Duration = Duration::from_secs(10);
 /// A snapshot of this size takes about as long to load as the configured replay takes. A larger one allows a longer replay in
 /// proportion; otherwise a busy node with a large state would write snapshots without a pause.
 const REPLAY_BYTES: u64 = 32 << 20;
 
-/// Whether the disk has room for something of this size.
-pub(super) type Room = Box<dyn Fn(u64) -> bool + Send + Sync>;
+/// Whether the disk has free space for this many bytes.
+pub(super) type HasFreeSpace = Box<dyn Fn(u64) -> bool + Send + Sync>;
 
 /// Decides by what was applied.
 pub(super) struct Compactor {
     settings: Compaction,
-    room: Room,
+    has_free_space: HasFreeSpace,
     replay: Replay,
     /// `None` before the first snapshot.
-    kept: Option<Kept>,
+    retained: Option<RetainedEntries>,
     /// Index up to which the log is not worth keeping, however few entries come after it.
-    superfluous: watch::Sender<u64>,
+    purgeable: watch::Sender<u64>,
 }
 
 /// The entries since the last snapshot.
@@ -47,34 +47,40 @@ struct Replay {
 }
 
 /// The entries after an earlier snapshot.
-struct Kept {
+struct RetainedEntries {
     after: u64,
     since: Instant,
     bytes: u64,
 }
 
-impl Kept {
+impl RetainedEntries {
     fn after(index: u64, now: Instant) -> Self {
-        Kept { after: index, since: now, bytes: 0 }
+        RetainedEntries { after: index, since: now, bytes: 0 }
     }
 }
 
 impl Compactor {
-    pub(super) fn new(settings: Compaction, room: Room) -> Self {
-        Compactor { settings, room, replay: Replay::default(), kept: None, superfluous: watch::Sender::default() }
+    pub(super) fn new(settings: Compaction, has_free_space: HasFreeSpace) -> Self {
+        Compactor {
+            settings,
+            has_free_space,
+            replay: Replay::default(),
+            retained: None,
+            purgeable: watch::Sender::default(),
+        }
     }
 
     /// For [`purge`].
-    pub(super) fn superfluous(&self) -> watch::Receiver<u64> {
-        self.superfluous.subscribe()
+    pub(super) fn purgeable(&self) -> watch::Receiver<u64> {
+        self.purgeable.subscribe()
     }
 
     /// An entry with a command of so many bytes is applied.
     pub(super) fn count(&mut self, bytes: usize) {
         self.replay.entries += 1;
         self.replay.bytes += bytes as u64;
-        if let Some(kept) = &mut self.kept {
-            kept.bytes += bytes as u64;
+        if let Some(retained) = &mut self.retained {
+            retained.bytes += bytes as u64;
         }
     }
 
@@ -95,26 +101,26 @@ impl Compactor {
         // Fewer bytes than a snapshot has are no reason for one, however short room is.
         let Some(size) = size().filter(|size| is_wanted || self.replay.bytes >= *size) else { return false };
         let replay = replay.saturating_mul((size / REPLAY_BYTES).max(1).try_into().unwrap_or(u32::MAX));
-        let is_early = self.replay.bytes / EXPANSION < size && self.replay.takes < replay;
+        let is_early = self.replay.bytes / EXPANSION_FACTOR < size && self.replay.takes < replay;
         // Where room is short, the log is not to grow.
-        let may_wait = is_early && (self.room)(size.saturating_mul(2 * EXPANSION));
-        !may_wait && (self.room)(size.saturating_mul(2))
+        let may_wait = is_early && (self.has_free_space)(size.saturating_mul(2 * EXPANSION_FACTOR));
+        !may_wait && (self.has_free_space)(size.saturating_mul(2))
     }
 
     /// A snapshot of the log up to `index` is begun, after one of `size` bytes.
     pub(super) fn begin(&mut self, index: u64, size: u64, now: Instant) {
         self.replay = Replay::default();
-        let Kept { after, since, bytes } = *self.kept.get_or_insert(Kept::after(index, now));
+        let RetainedEntries { after, since, bytes } = *self.retained.get_or_insert(RetainedEntries::after(index, now));
         // Who lacks more than these entries is better off with a snapshot.
         if self.weight(bytes) > self.settings.keep && bytes >= size && now >= since + MIN_PURGE_AGE {
-            self.superfluous.send_replace(after);
-            self.kept = Some(Kept::after(index, now));
+            self.purgeable.send_replace(after);
+            self.retained = Some(RetainedEntries::after(index, now));
         }
     }
 
     /// The log goes on after a snapshot that was installed, which ends at `index`.
     pub(super) fn start_at(&mut self, index: u64, now: Instant) {
-        (self.kept, self.replay) = (Some(Kept::after(index, now)), Replay::default());
+        (self.retained, self.replay) = (Some(RetainedEntries::after(index, now)), Replay::default());
     }
 
     /// As how many entries so many bytes count.
@@ -124,9 +130,9 @@ impl Compactor {
 }
 
 /// Purges what is superfluous: the library keeps a number of entries, however large they are. It purges nothing that no snapshot holds.
-pub(super) async fn purge(raft: Raft, mut superfluous: watch::Receiver<u64>) {
-    while superfluous.changed().await.is_ok() {
-        let index = *superfluous.borrow_and_update();
+pub(super) async fn purge(raft: Raft, mut purgeable: watch::Receiver<u64>) {
+    while purgeable.changed().await.is_ok() {
+        let index = *purgeable.borrow_and_update();
         if raft.trigger().purge_log(index).await.is_err() {
             return;
         }
@@ -141,8 +147,8 @@ mod tests {
 
     /// Applies 50,000 entries of one size, 500 a second, to a state of another. Where snapshots were made, and up to where the log is
     /// superfluous.
-    fn apply(entry: usize, state: u64, room: u64) -> (Vec<u64>, u64) {
-        let mut compactor = Compactor::new(Compaction::default(), Box::new(move |bytes| bytes <= room));
+    fn apply(entry: usize, state: u64, has_free_space: u64) -> (Vec<u64>, u64) {
+        let mut compactor = Compactor::new(Compaction::default(), Box::new(move |bytes| bytes <= has_free_space));
         let (mut made, start) = (Vec::new(), Instant::now());
         for index in 1..=50_000 {
             compactor.count(entry);
@@ -151,7 +157,7 @@ mod tests {
                 made.push(index);
             }
         }
-        (made, *compactor.superfluous().borrow())
+        (made, *compactor.purgeable().borrow())
     }
 
     #[test]
@@ -161,8 +167,8 @@ mod tests {
 
     #[test]
     fn large_entries_are_weighed_and_those_of_ten_seconds_are_kept() {
-        let (made, superfluous) = apply(12_800, 1_000, u64::MAX);
-        assert_eq!((made[0], made.len(), superfluous), (100, 500, 40_100));
+        let (made, purgeable) = apply(12_800, 1_000, u64::MAX);
+        assert_eq!((made[0], made.len(), purgeable), (100, 500, 40_100));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use openraft::errors::{ForwardToLeader, InitializeError, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::{BasicNode, ServerState};
 use rekindle_files::volume;
-use rekindle_net::log_throttle::Complaints;
+use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::Guard;
 use rekindle_proto::status::{LeaderHint, RequestError};
 use rekindle_proto::v1::raft_server::RaftServer;
@@ -30,27 +30,27 @@ use tonic::service::interceptor::InterceptedService;
 
 use super::compaction::{Compactor, purge};
 use super::directory::Directory;
-use super::election_timer::{Heard, listen};
-use super::group_commit::Groups;
+use super::election_timer::{LeaderActivity, run_election_timer};
+use super::group_commit::GroupCommitter;
 use super::heartbeat::beat;
 use super::history::HistoryStore;
-use super::level_check::Spoken;
+use super::level_check::SupportedLevel;
 use super::log_store::LogStore;
 use super::network::Network;
-use super::reachability::Reaches;
+use super::reachability::Reachability;
 use super::reads::Reads;
-use super::service::{Addressee, RaftService};
+use super::service::{RaftService, TargetCheck};
 use super::settings::{SettingsError, settings};
-use super::snapshot_receiver::{Received, Reception};
+use super::snapshot_receiver::{Received, SnapshotReceiver};
 use super::snapshots::Snapshots;
 use super::state_store::StateStore;
 use super::submission::{Committed, Submission};
 use super::types::{EntryBytes, Membership, Raft, TypeConfig};
-use super::unknown_peers::Hearsay;
-use super::validation::Admission;
-use super::{ENTRY_LIMIT, addressee};
+use super::unknown_peers::PeerReports;
+use super::validation::MessageValidator;
+use super::{ENTRY_LIMIT, target_name};
 use crate::admission::fair_queue::FairQueue;
-use crate::config::{NodeConfig, Seams, Timings};
+use crate::config::{Environment, NodeConfig, Timings};
 use crate::error::FailureCause;
 use crate::raft::disk_watchdog;
 use crate::runtime::mutants::Mutant;
@@ -62,8 +62,9 @@ use crate::storage::writer::Writer;
 
 /// A write or a read that takes longer is answered with doubt: the majority may be gone.
 pub(super) const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
-/// So many commands that come together take a node as long as one in a call of its own, and count as one in its turn.
-const AS_ONE: usize = 3;
+/// This many commands in one batch cost a node as much as a single command in its own call, so they weigh as one in the
+/// admission queue.
+const COMMANDS_PER_WEIGHT: usize = 3;
 
 /// A handle on the consensus. Cheap to clone.
 #[derive(Clone)]
@@ -74,13 +75,13 @@ pub(crate) struct Consensus {
     history: HistoryStore,
     /// What this node was started with.
     peers: Arc<BTreeMap<NodeId, String>>,
-    hearsay: Hearsay,
-    admission: Arc<Admission>,
-    heard: Heard,
+    peer_reports: PeerReports,
+    validator: Arc<MessageValidator>,
+    leader_activity: LeaderActivity,
     replica: Arc<Replica>,
-    turns: FairQueue,
+    fair_queue: FairQueue,
     reads: Reads,
-    groups: Groups,
+    groups: GroupCommitter,
     leadership: watch::Receiver<Leadership>,
     /// Whether the disk does.
     hangs: watch::Receiver<bool>,
@@ -89,7 +90,7 @@ pub(crate) struct Consensus {
 /// What runs behind a [`Consensus`].
 pub(crate) struct Engine {
     pub(crate) consensus: Consensus,
-    pub(crate) service: InterceptedService<RaftServer<RaftService>, Addressee>,
+    pub(crate) service: InterceptedService<RaftServer<RaftService>, TargetCheck>,
     /// Ends, with the reason, when the node cannot go on.
     pub(crate) failure: JoinHandle<FailureCause>,
     tasks: [JoinHandle<()>; 7],
@@ -121,7 +122,7 @@ impl From<SettingsError> for EngineError {
 /// `clients` are the threads that serve those.
 pub(crate) async fn start(
     config: NodeConfig,
-    seams: Seams,
+    environment: Environment,
     disk: Arc<dyn Disk>,
     writer: Writer,
     replica: Arc<Replica>,
@@ -131,73 +132,91 @@ pub(crate) async fn start(
     let log = LogStore::open(Arc::clone(&disk), writer.clone())?;
     let history = HistoryStore::new(Arc::clone(&disk), writer.clone(), Arc::clone(replica.apps()));
     let snapshots = Snapshots::new(disk, writer.clone());
-    let reaches = Reaches::default();
-    let witnesses = Arc::clone(&reaches.witnesses);
-    let directory = Directory::new(Arc::clone(&seams.connector), config.timings.reach());
-    let hearsay = Hearsay::default();
-    let network =
-        Network::new(&config, directory.clone(), (log.clone(), history.clone()), hearsay.clone(), reaches.clone());
+    let reachability = Reachability::default();
+    let quorum_acks = Arc::clone(&reachability.quorum_acks);
+    let directory = Directory::new(Arc::clone(&environment.connector), config.timings.connect_timeout());
+    let peer_reports = PeerReports::default();
+    let network = Network::new(
+        &config,
+        directory.clone(),
+        (log.clone(), history.clone()),
+        peer_reports.clone(),
+        reachability.clone(),
+    );
     let settings = Arc::new(settings(&config)?);
     let received = Received::default();
     // A node whose disk is replaced has no folder of its own.
-    let own_folder = seams.disk.is_none().then(|| config.data_dir.clone());
-    let (folder, space) = (own_folder.clone(), log.space());
-    let has_room = move |bytes: u64| {
+    let own_directory = environment.disk.is_none().then(|| config.data_dir.clone());
+    let (folder, space) = (own_directory.clone(), log.space());
+    let has_free_space = move |bytes: u64| {
         let free = folder.as_deref().map_or(Ok(u64::MAX), |folder| volume(folder).map(|volume| volume.free));
         *space.borrow() == Space::Enough && free.is_ok_and(|free| free / 2 >= bytes)
     };
-    let spoken = Spoken(config.highest_level);
-    let compactor = Compactor::new(config.compaction, Box::new(has_room));
-    let superfluous = compactor.superfluous();
-    let state = StateStore::new(Arc::clone(&replica), snapshots, history.clone(), received.clone(), spoken, compactor);
+    let supported = SupportedLevel(config.highest_level);
+    let compactor = Compactor::new(config.compaction, Box::new(has_free_space));
+    let purgeable = compactor.purgeable();
+    let state =
+        StateStore::new(Arc::clone(&replica), snapshots, history.clone(), received.clone(), supported, compactor);
     let raft = Raft::new(config.id.0, settings, network, log.clone(), state)
         .await
         .map_err(|fatal| EngineError(fatal.to_string()))?;
-    let own = addressee(&config.cluster, config.id.0).map_err(|error| EngineError(error.to_string()))?;
+    let own = target_name(&config.cluster, config.id.0).map_err(|error| EngineError(error.to_string()))?;
     let space = log.space();
     let peers = config.peers.keys().map(|id| id.0).collect();
-    let transfer_lasts = config.timings.election_max;
-    let admission =
-        Admission::new(config.id.0, peers, hearsay.clone(), log.clone(), raft.clone(), spoken, transfer_lasts);
-    let admission = Arc::new(admission);
+    let transfer_timeout = config.timings.election_max;
+    let validator = MessageValidator::new(
+        config.id.0,
+        peers,
+        peer_reports.clone(),
+        log.clone(),
+        raft.clone(),
+        supported,
+        transfer_timeout,
+    );
+    let validator = Arc::new(validator);
     let directory = tokio::spawn(directory.follow(raft.clone()));
-    let folder = own_folder.unwrap_or_else(std::env::temp_dir);
-    let reception = Reception::new(folder, config.timings.snapshot_timeout, received, spoken);
-    let addressee = Addressee { own, guard, complaints: Complaints::default() };
-    let heard = reaches.leader.clone();
+    let folder = own_directory.unwrap_or_else(std::env::temp_dir);
+    let snapshot_receiver = SnapshotReceiver::new(folder, config.timings.snapshot_timeout, received, supported);
+    let target_check = TargetCheck { own, guard, log_throttle: LogThrottle::default() };
+    let leader_activity = reachability.leader.clone();
     let service = RaftService::server(
         raft.clone(),
-        Arc::clone(&admission),
-        (reception, history.clone()),
+        Arc::clone(&validator),
+        (snapshot_receiver, history.clone()),
         space,
-        reaches,
-        addressee,
+        reachability,
+        target_check,
         stop,
     );
-    let (tell, leadership) = watch::channel(Leadership::Unknown);
-    let follow = tokio::spawn(follow_leadership(raft.clone(), tell));
+    let (leadership_tx, leadership) = watch::channel(Leadership::Unknown);
+    let follow = tokio::spawn(follow_leadership(raft.clone(), leadership_tx));
     let heartbeat = tokio::spawn(beat(raft.clone(), leadership.clone(), config.timings.heartbeat));
-    let (tell_hang, hangs) = watch::channel(false);
-    let silence =
-        tokio::spawn(listen(raft.clone(), heard.clone(), (leadership.clone(), hangs.clone()), config.timings));
-    let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, tell_hang));
+    let (hang_tx, hangs) = watch::channel(false);
+    let election_timer = tokio::spawn(run_election_timer(
+        raft.clone(),
+        leader_activity.clone(),
+        (leadership.clone(), hangs.clone()),
+        config.timings,
+    ));
+    let failure = tokio::spawn(watch_for_failure(raft.clone(), writer, config.timings, hang_tx));
     let peers = Arc::new(config.peers);
-    let turns = FairQueue::new();
-    let (reads, confirming) = Reads::new(raft.clone(), witnesses);
-    let (groups, committing) = Groups::new(raft.clone());
-    let purging = tokio::spawn(purge(raft.clone(), superfluous));
-    let tasks = [follow, heartbeat, silence, directory, purging, clients.spawn(confirming), clients.spawn(committing)];
+    let fair_queue = FairQueue::new();
+    let (reads, confirming) = Reads::new(raft.clone(), quorum_acks);
+    let (groups, committing) = GroupCommitter::new(raft.clone());
+    let purging = tokio::spawn(purge(raft.clone(), purgeable));
+    let tasks =
+        [follow, heartbeat, election_timer, directory, purging, clients.spawn(confirming), clients.spawn(committing)];
     let consensus = Consensus {
         id: config.id,
         raft,
         log,
         history,
         peers,
-        hearsay,
-        admission,
-        heard,
+        peer_reports,
+        validator,
+        leader_activity,
         replica,
-        turns,
+        fair_queue,
         reads,
         groups,
         leadership,
@@ -252,48 +271,48 @@ impl Consensus {
         nodes
     }
 
-    /// Somebody who has seen the entry at this index says that it names these members.
-    pub(crate) fn hear_of_members(&self, at: u64, members: impl IntoIterator<Item = NodeId>) {
-        self.hearsay.hear(at, members.into_iter().map(|id| id.0).collect::<BTreeSet<u64>>());
+    /// Records that, according to another node, the entry at this index names these members.
+    pub(crate) fn learn_members(&self, at: u64, members: impl IntoIterator<Item = NodeId>) {
+        self.peer_reports.learn_members(at, members.into_iter().map(|id| id.0).collect::<BTreeSet<u64>>());
     }
 
     /// The term in which this node has voted last.
     pub(crate) fn term(&self) -> u64 {
-        self.log.standing().vote.map_or(0, |vote| vote.leader_id.term)
+        self.log.log_status().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
-    /// Nodes say at which terms they are.
-    pub(crate) fn hear_of_terms(&self, said: &BTreeMap<NodeId, u64>) {
+    /// Records the terms that other nodes report.
+    pub(crate) fn learn_terms(&self, said: &BTreeMap<NodeId, u64>) {
         let others = self.others();
         let terms = others.keys().filter_map(|id| said.get(id).copied()).chain([self.term()]);
-        self.hearsay.hear_of_terms(terms.collect(), others.len() + 1);
+        self.peer_reports.learn_terms(terms.collect(), others.len() + 1);
     }
 
-    /// Returns when somebody has called who is no member, or whose term is out of reach, as far as is known here.
-    pub(crate) async fn stranger(&self) {
-        self.hearsay.stranger().await;
+    /// Returns after a call from a node that is not a known member, or whose term is implausibly high.
+    pub(crate) async fn unknown_peer_seen(&self) {
+        self.peer_reports.unknown_peer_seen().await;
     }
 
-    /// The way to a majority and back takes so long: the farther that is, the more is under way.
-    pub(crate) fn majority_is_away(&self, round_trip: Duration) {
-        self.turns.fit(round_trip);
+    /// Sets the round-trip time to a majority: the longer it is, the more commands may be in flight.
+    pub(crate) fn set_majority_round_trip(&self, round_trip: Duration) {
+        self.fair_queue.set_round_trip(round_trip);
     }
 
     /// How much waits, by where.
     pub(crate) fn queues(&self) -> [(&'static str, u64); 3] {
-        let committed = self.log.standing().committed.map_or(0, |committed| committed.index);
+        let committed = self.log.log_status().committed.map_or(0, |committed| committed.index);
         let unapplied = committed.saturating_sub(*self.replica.applied().borrow());
-        [("turn", self.turns.waiting() as u64), ("disk", self.log.unwritten()), ("apply", unapplied)]
+        [("turn", self.fair_queue.waiting() as u64), ("disk", self.log.unwritten()), ("apply", unapplied)]
     }
 
-    /// How many messages of leaders have come so far.
-    pub(crate) fn heard_leaders(&self) -> u64 {
-        self.heard.count()
+    /// The number of messages received from leaders so far.
+    pub(crate) fn leader_message_count(&self) -> u64 {
+        self.leader_activity.count()
     }
 
-    /// Index up to which the log is committed, as a leader said last.
-    pub(crate) fn heard_committed(&self) -> u64 {
-        self.heard.committed()
+    /// The commit index in the last message from a leader.
+    pub(crate) fn leader_commit_index(&self) -> u64 {
+        self.leader_activity.committed()
     }
 
     /// Begins the cluster: the first entry names its nodes. Nothing happens if there is a log already.
@@ -335,19 +354,19 @@ impl Consensus {
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<(), RequestError> {
         if let Ok(term) = self.leading() {
             // The library tells the others only, and this node's vote may be needed too.
-            self.admission.announce(to.0, term);
+            self.validator.announce(to.0, term);
         }
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| stopping())
     }
 
-    /// For a while this node stands for no election.
-    pub(crate) fn stand_back(&self) {
-        self.heard.stand_back();
+    /// Keeps this node from starting elections for a while.
+    pub(crate) fn suspend_candidacy(&self) {
+        self.leader_activity.suspend_candidacy();
     }
 
     /// Index of the first entry here that is not committed, if there is one.
     pub(crate) fn first_uncommitted(&self) -> Option<u64> {
-        let next = self.log.standing().committed.map_or(0, |committed| committed.index + 1);
+        let next = self.log.log_status().committed.map_or(0, |committed| committed.index + 1);
         Some(next).filter(|next| Some(*next) <= self.raft.metrics().borrow_watched().last_log_index)
     }
 
@@ -389,25 +408,27 @@ impl Consensus {
         Ok(answers.inspect(move |_| metrics.committed(start)).map(|answer| answer.map(|committed| committed.reply)))
     }
 
-    /// The same once it is the caller's turn, for which it waits no longer than it wants to; the answers come together. The turn lasts
-    /// until they have come, or are dropped: somebody has to wait for them.
-    pub(crate) async fn submit_in_turn(
+    /// Like `submit`, but first waits in the admission queue for at most `queue_timeout`; the replies arrive together.
+    /// The admission permit is held until they arrive or the future is dropped, so the caller must poll it.
+    pub(crate) async fn submit_queued(
         &self,
         caller: &Arc<str>,
-        patience: Duration,
+        queue_timeout: Duration,
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<impl Future<Output = Vec<Result<Committed, RequestError>>> + Send + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
         let entries = self.entries(commands)?;
         let bytes = entries.iter().map(|entry| entry.0.len()).sum();
-        let turn = timeout(patience, self.turns.next(caller, entries.len().div_ceil(AS_ONE), bytes)).await;
-        let turn = turn.map_err(|_| RequestError::Overloaded {
+        let permit =
+            timeout(queue_timeout, self.fair_queue.next(caller, entries.len().div_ceil(COMMANDS_PER_WEIGHT), bytes))
+                .await;
+        let permit = permit.map_err(|_| RequestError::Overloaded {
             what: "the request timed out in the admission queue; retry later".to_owned(),
         })?;
         let answers = self.groups.submit(entries).await?;
         Ok(async move {
             let answers = answers.await;
-            drop(turn);
+            drop(permit);
             for _ in &answers {
                 metrics.committed(start);
             }
@@ -417,7 +438,7 @@ impl Consensus {
 
     fn entries(&self, commands: Vec<(Option<RequestId>, Command)>) -> Result<Vec<EntryBytes>, RequestError> {
         self.takes_work()?;
-        self.has_what_they_need(&commands)?;
+        self.check_feature_level(&commands)?;
         let time = self.replica.now();
         let entry = |(request, command)| {
             let entry = Entry { time, proposer: self.id, request, command };
@@ -432,7 +453,7 @@ impl Consensus {
     }
 
     /// What is not in the feature level in force does not get into the log: there may be nodes that cannot read it.
-    fn has_what_they_need(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
+    fn check_feature_level(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
         let mut needs = commands.iter().filter_map(|(_, command)| command.needs()).map(Feature::since);
         let Some(first) = needs.next() else { return Ok(()) };
         let (needed, in_force) = (needs.fold(first, Level::max), self.replica.state().level());
@@ -448,7 +469,7 @@ impl Consensus {
 
     /// Returns once the applied state here holds everything that was committed when this was called.
     pub(crate) async fn read_barrier(&self) -> Result<(), RequestError> {
-        if Mutant::StaleReads.is_in() && self.leading().is_ok() {
+        if Mutant::StaleReads.is_injected() && self.leading().is_ok() {
             return Ok(());
         }
         self.reads.barrier().await
@@ -467,7 +488,7 @@ impl Consensus {
             Leadership::Leading { term } if !self.reads.has_quorum(&self.raft, term) => {
                 Err("no quorum: it was the leader, and a majority of the nodes does not answer".to_owned())
             }
-            Leadership::Following(leader) if !self.heard.is_in_contact() => {
+            Leadership::Following(leader) if !self.leader_activity.is_in_contact() => {
                 Err(format!("no quorum: its last leader, node {}, is unreachable or has no majority", leader.id))
             }
             Leadership::Leading { .. } | Leadership::Following(_) => Ok(()),
@@ -519,11 +540,11 @@ pub(super) fn stopping() -> RequestError {
     RequestError::OutcomeUnknown { message: "this node is stopping".to_owned() }
 }
 
-async fn follow_leadership(raft: Raft, tell: watch::Sender<Leadership>) {
+async fn follow_leadership(raft: Raft, leadership_tx: watch::Sender<Leadership>) {
     let mut metrics = raft.server_metrics();
     loop {
         let now = leadership(&metrics.borrow_watched());
-        tell.send_if_modified(|known| {
+        leadership_tx.send_if_modified(|known| {
             let changed = *known != now;
             if changed {
                 tracing::info!(leadership = ?now, "leadership changed");
@@ -532,7 +553,7 @@ async fn follow_leadership(raft: Raft, tell: watch::Sender<Leadership>) {
             changed
         });
         if metrics.changed().await.is_err() {
-            tell.send_replace(Leadership::Unknown);
+            leadership_tx.send_replace(Leadership::Unknown);
             return;
         }
     }
@@ -552,12 +573,7 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
 
 /// openraft's core stops on a storage error but leaves the process as it is; a write that hangs it does not see at all, nor
 /// what others than itself cannot read.
-async fn watch_for_failure(
-    raft: Raft,
-    writer: Writer,
-    timings: Timings,
-    tell_hang: watch::Sender<bool>,
-) -> FailureCause {
+async fn watch_for_failure(raft: Raft, writer: Writer, timings: Timings, hang_tx: watch::Sender<bool>) -> FailureCause {
     let mut metrics = raft.metrics();
     let stopped = async {
         loop {
@@ -573,6 +589,6 @@ async fn watch_for_failure(
         biased;
         reason = writer.damage.met() => FailureCause::Disk(reason),
         cause = stopped => cause,
-        reason = disk_watchdog::watch(writer.clone(), timings, tell_hang) => FailureCause::Disk(reason),
+        reason = disk_watchdog::watch(writer.clone(), timings, hang_tx) => FailureCause::Disk(reason),
     }
 }

@@ -14,9 +14,9 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::types::Raft;
 use crate::net::connector::Connector;
-use crate::net::listener::NODE_HEADERS;
+use crate::net::listener::NODE_HEADER_LIST_SIZE;
 
-const KEEP_ALIVE: Duration = Duration::from_millis(500);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a connection is for.
@@ -31,8 +31,8 @@ pub(super) enum Purpose {
 #[derive(Clone)]
 pub(crate) struct Directory {
     connector: Arc<dyn Connector>,
-    /// How long a connection may take: packets to a machine that is away go unanswered.
-    patience: Duration,
+    /// Packets to a machine that is down go unanswered, so connecting needs a timeout.
+    connect_timeout: Duration,
     state: Arc<Mutex<State>>,
 }
 
@@ -44,8 +44,8 @@ struct State {
 }
 
 impl Directory {
-    pub(super) fn new(connector: Arc<dyn Connector>, patience: Duration) -> Self {
-        Directory { connector, patience, state: Arc::default() }
+    pub(super) fn new(connector: Arc<dyn Connector>, connect_timeout: Duration) -> Self {
+        Directory { connector, connect_timeout, state: Arc::default() }
     }
 
     /// A node as the library knows it now.
@@ -69,10 +69,10 @@ impl Directory {
     fn connect(&self, endpoint: &str) -> Result<Channel, String> {
         let endpoint = Endpoint::from_shared(format!("http://{endpoint}"))
             .map_err(|error| format!("`{endpoint}` is not a valid endpoint: {error}"))?
-            .connect_timeout(self.patience)
-            .http2_max_header_list_size(NODE_HEADERS)
+            .connect_timeout(self.connect_timeout)
+            .http2_max_header_list_size(NODE_HEADER_LIST_SIZE)
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEP_ALIVE)
+            .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .keep_alive_while_idle(true);
         Ok(self.connector.connect(endpoint))

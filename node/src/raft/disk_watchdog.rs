@@ -15,17 +15,17 @@ use crate::storage::writer::Writer;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Says when the disk begins to hang and when it goes on. Returns, with the reason, when there is no point in waiting.
-pub(crate) async fn watch(writer: Writer, timings: Timings, tell: watch::Sender<bool>) -> String {
+pub(crate) async fn watch(writer: Writer, timings: Timings, hang_tx: watch::Sender<bool>) -> String {
     let (mut longest, mut stalled) = (Duration::ZERO, Duration::ZERO);
     loop {
         // No write can reach a limit sooner.
-        sleep(timings.disk_patience.min(timings.disk_timeout).saturating_sub(stalled).max(POLL_INTERVAL)).await;
+        sleep(timings.disk_stall_timeout.min(timings.disk_timeout).saturating_sub(stalled).max(POLL_INTERVAL)).await;
         stalled = writer.stalled_for();
         if stalled > timings.disk_timeout {
             return format!("the disk has not finished a write for {} s", stalled.as_secs());
         }
-        let hangs = stalled > timings.disk_patience;
-        let changed = tell.send_if_modified(|known| std::mem::replace(known, hangs) != hangs);
+        let hangs = stalled > timings.disk_stall_timeout;
+        let changed = hang_tx.send_if_modified(|known| std::mem::replace(known, hangs) != hangs);
         match (changed, hangs) {
             (true, true) => tracing::warn!(
                 for_ms = stalled.as_millis(),

@@ -30,18 +30,19 @@ use crate::runtime::simulation::is_simulated;
 
 /// Looks in the shortest election timeout.
 const CHECKS_PER_TIMEOUT: u32 = 12;
-/// Looks that a leader sleeps at a time. It has to notice within an election timeout that it may no longer stand.
-const LEADER_LOOKS: u32 = 8;
-/// Looks for which a node stands back: others have time for several elections.
-const STANDING_BACK: u32 = 16 * CHECKS_PER_TIMEOUT;
+/// Checks that one sleep of a leader spans. It has to notice within an election timeout that it may no longer be a
+/// candidate.
+const LEADER_SLEEP_CHECKS: u32 = 8;
+/// Checks for which a node suspends its candidacy: enough for the others to hold several elections.
+const SUSPENSION_CHECKS: u32 = 16 * CHECKS_PER_TIMEOUT;
 
 /// Under overload, election timeouts per unit of slowdown. Under heavy overload the product exceeds the second for which a leader avoids a follower that
 /// answered late.
 const OVERLOAD_TIMEOUTS: u32 = 3;
 
-/// Messages of leaders so far.
+/// Tracks the messages received from leaders.
 #[derive(Clone, Default)]
-pub(super) struct Heard {
+pub(super) struct LeaderActivity {
     count: Arc<AtomicU64>,
     /// When the last one came.
     last: Arc<Mutex<Option<Instant>>>,
@@ -49,13 +50,13 @@ pub(super) struct Heard {
     committed: Arc<AtomicU64>,
     /// How many there had been when a stream of them broke last.
     broken_at: Arc<AtomicU64>,
-    /// Looks that are left of [`Heard::stand_back`].
-    stands_back: Arc<AtomicU32>,
+    /// Looks that are left of [`LeaderActivity::suspend_candidacy`].
+    suspended: Arc<AtomicU32>,
     /// The latest verdict of [`Contact`].
     in_contact: Arc<AtomicBool>,
 }
 
-impl Heard {
+impl LeaderActivity {
     /// The leader was heard.
     pub(super) fn note(&self, committed: u64) {
         self.committed.store(committed, Ordering::Relaxed);
@@ -83,13 +84,13 @@ impl Heard {
     }
 
     /// For a while this node stands for no election, so that another one wins it.
-    pub(super) fn stand_back(&self) {
-        self.stands_back.store(STANDING_BACK, Ordering::Relaxed);
+    pub(super) fn suspend_candidacy(&self) {
+        self.suspended.store(SUSPENSION_CHECKS, Ordering::Relaxed);
     }
 
-    /// Whether it does at this look.
-    fn is_standing_back(&self) -> bool {
-        self.stands_back.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |looks| looks.checked_sub(1)).is_ok()
+    /// Whether candidacy is suspended at this check.
+    fn is_suspended(&self) -> bool {
+        self.suspended.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |checks| checks.checked_sub(1)).is_ok()
     }
 
     /// Whether this node hears a leader that has a quorum.
@@ -103,43 +104,43 @@ impl Heard {
     }
 }
 
-/// Looks since the leader was heard.
+/// Counts the checks since the last message from the leader.
 #[derive(Debug, Default)]
-struct Silence {
+struct LeaderSilence {
     heard: u64,
-    looks: u32,
+    checks: u32,
 }
 
-impl Silence {
+impl LeaderSilence {
     /// Whether the leader, of whom so many messages have come, has been silent for long enough.
     fn look(&mut self, heard: u64) -> bool {
         if heard == self.heard {
-            self.looks = self.looks.saturating_add(1);
+            self.checks = self.checks.saturating_add(1);
         } else {
-            *self = Silence { heard, looks: 0 };
+            *self = LeaderSilence { heard, checks: 0 };
         }
         // Until it hears one, a node knows of no leader to wait for.
-        heard == 0 || self.looks >= CHECKS_PER_TIMEOUT
+        heard == 0 || self.checks >= CHECKS_PER_TIMEOUT
     }
 
     /// Counts all but the last of the looks that one sleep stood for. The last message is `age` looks old.
     fn skip(&mut self, heard: u64, slept: u32, age: u32) {
         let skipped = slept - 1;
         if heard == self.heard {
-            self.looks = self.looks.saturating_add(skipped);
-        } else if let Some(looks) = age.min(skipped).checked_sub(1) {
-            *self = Silence { heard, looks };
+            self.checks = self.checks.saturating_add(skipped);
+        } else if let Some(checks) = age.min(skipped).checked_sub(1) {
+            *self = LeaderSilence { heard, checks };
         }
     }
 
     /// The looks that can pass before the silence is about to matter.
     fn slack(&self) -> u32 {
-        (CHECKS_PER_TIMEOUT - 1).saturating_sub(self.looks).max(1)
+        (CHECKS_PER_TIMEOUT - 1).saturating_sub(self.checks).max(1)
     }
 
     /// Whether this host's overload explains the silence. An election would add load, and its winner would be just as late.
     fn is_explained_by(&self, load: Load) -> bool {
-        self.heard > 0 && load.is_overload() && self.looks < CHECKS_PER_TIMEOUT * OVERLOAD_TIMEOUTS * load.slowdown()
+        self.heard > 0 && load.is_overload() && self.checks < CHECKS_PER_TIMEOUT * OVERLOAD_TIMEOUTS * load.slowdown()
     }
 }
 
@@ -172,42 +173,42 @@ impl Contact {
 }
 
 /// Lets the library call elections when this node may. Ends with the consensus.
-pub(super) async fn listen(
+pub(super) async fn run_election_timer(
     raft: Raft,
-    heard: Heard,
+    heard: LeaderActivity,
     (leadership, hangs): (watch::Receiver<Leadership>, watch::Receiver<bool>),
     timings: Timings,
 ) {
     let look = timings.election_min / CHECKS_PER_TIMEOUT;
-    let mut silence = Silence::default();
+    let mut silence = LeaderSilence::default();
     let timeout_polls = timings.election_max.as_micros() / look.as_micros().max(1);
     let mut contact = Contact::new(u16::try_from(timeout_polls).unwrap_or(u16::MAX).into());
     loop {
-        let stands_back = heard.is_standing_back();
+        let suspended = heard.is_suspended();
         let load = crate::runtime::load();
-        let may = silence.look(heard.count()) && !silence.is_explained_by(load) && !*hangs.borrow() && !stands_back;
+        let may = silence.look(heard.count()) && !silence.is_explained_by(load) && !*hangs.borrow() && !suspended;
         raft.runtime_config().elect(may);
         // The library's tick only starts elections, and would wake an idle node five times per election timeout.
         let leads = matches!(*leadership.borrow(), Leadership::Leading { .. });
         raft.runtime_config().tick(may && !leads);
-        heard.in_contact.store(contact.poll(silence.looks, heard.committed()), Ordering::Relaxed);
+        heard.in_contact.store(contact.poll(silence.checks, heard.committed()), Ordering::Relaxed);
         // By chance, so that not all stand at once.
-        let is_free = may && look * silence.looks >= timings.election_max && NodeRuntime::thread_rng().random();
+        let is_free = may && look * silence.checks >= timings.election_max && NodeRuntime::thread_rng().random();
         if is_free && heard.take_break() && raft.trigger().elect(true).await.is_err() {
             return;
         }
-        let looks = match *leadership.borrow() {
-            _ if stands_back || is_simulated() => 1,
-            Leadership::Leading { .. } => LEADER_LOOKS,
+        let checks = match *leadership.borrow() {
+            _ if suspended || is_simulated() => 1,
+            Leadership::Leading { .. } => LEADER_SLEEP_CHECKS,
             Leadership::Following(_) if heard.is_in_contact() => silence.slack(),
             Leadership::Following(_) | Leadership::Unknown => 1,
         };
         let begun = Instant::now();
-        sleep(look * looks).await;
+        sleep(look * checks).await;
         // A sleep that ends late counts as one look.
-        if begun.elapsed() < look * (looks + 2) {
+        if begun.elapsed() < look * (checks + 2) {
             let age = heard.age().as_micros() / look.as_micros().max(1);
-            silence.skip(heard.count(), looks, age.try_into().unwrap_or(u32::MAX));
+            silence.skip(heard.count(), checks, age.try_into().unwrap_or(u32::MAX));
         }
     }
 }
@@ -231,7 +232,7 @@ mod tests {
 
     #[test]
     fn silence_is_counted_in_looks() {
-        let mut silence = Silence::default();
+        let mut silence = LeaderSilence::default();
         assert!(silence.look(0), "there is no leader yet");
         assert!(!silence.look(1));
         assert!((1..CHECKS_PER_TIMEOUT).all(|_| !silence.look(1)));
@@ -246,7 +247,7 @@ mod tests {
         for last_message in 0..40 {
             // A message comes with each of the looks up to `last_message`.
             let heard = |now: u32| u64::from(now.min(last_message)) + 1;
-            let (mut silence, mut now, mut sleeps) = (Silence::default(), 0, 0);
+            let (mut silence, mut now, mut sleeps) = (LeaderSilence::default(), 0, 0);
             while !silence.look(heard(now)) {
                 let slept = silence.slack();
                 (now, sleeps) = (now + slept, sleeps + 1);
@@ -259,7 +260,7 @@ mod tests {
 
     #[test]
     fn overload_delays_an_election_for_a_bounded_time() {
-        let after = |looks| Silence { heard: 1, looks };
+        let after = |checks| LeaderSilence { heard: 1, checks };
         assert!(!after(CHECKS_PER_TIMEOUT).is_explained_by(Load(2)));
         assert!(after(20 * CHECKS_PER_TIMEOUT).is_explained_by(Load(30)));
         assert!(!after(30 * CHECKS_PER_TIMEOUT).is_explained_by(Load(1_000)));

@@ -19,26 +19,26 @@ use super::consensus::stopping;
 use super::submission::{Committed, Submission};
 use super::types::{EntryBytes, Raft};
 
-/// Requests in a group at most; more wait for room.
-pub(super) const MEMBERS: usize = 4_096;
+/// Maximum number of requests in a group; further ones wait.
+pub(super) const MAX_GROUP_SIZE: usize = 4_096;
 /// For so long at most a group waits for the one before: where the others are far away, many are under way at a time.
 const LINGER: Duration = Duration::from_millis(2);
 /// How often at most others get their turn on this thread before a group is closed.
 const MAX_YIELDS: usize = 4;
 
 type Answer = Result<Committed, RequestError>;
-type Tell = oneshot::Sender<Vec<Answer>>;
-type Member = (Vec<EntryBytes>, Tell);
+type ReplySender = oneshot::Sender<Vec<Answer>>;
+type GroupRequest = (Vec<EntryBytes>, ReplySender);
 
 /// Clones share it.
 #[derive(Clone)]
-pub(super) struct Groups(mpsc::Sender<Member>);
+pub(super) struct GroupCommitter(mpsc::Sender<GroupRequest>);
 
-impl Groups {
+impl GroupCommitter {
     /// With what has to run for anybody to be answered.
     pub(super) fn new(raft: Raft) -> (Self, impl Future<Output = ()>) {
-        let (join, joined) = mpsc::channel(MEMBERS);
-        (Groups(join), commit(raft, joined))
+        let (join, joined) = mpsc::channel(MAX_GROUP_SIZE);
+        (GroupCommitter(join), commit(raft, joined))
     }
 
     /// Gives one answer for each entry, in their order, once the last is applied.
@@ -47,12 +47,12 @@ impl Groups {
         entries: Vec<EntryBytes>,
     ) -> Result<impl Future<Output = Vec<Answer>> + Send + use<>, RequestError> {
         let count = entries.len();
-        let (tell, told) = oneshot::channel();
+        let (reply_tx, reply_rx) = oneshot::channel();
         if count > 0 {
-            self.0.send((entries, tell)).await.map_err(|_| stopping())?;
+            self.0.send((entries, reply_tx)).await.map_err(|_| stopping())?;
         }
         Ok(async move {
-            let mut answers = told.await.unwrap_or_default();
+            let mut answers = reply_rx.await.unwrap_or_default();
             answers.resize_with(count, || Err(stopping()));
             answers
         })
@@ -69,30 +69,30 @@ pub(super) async fn gather<T>(asked: &mut mpsc::Receiver<T>) -> Option<Vec<T>> {
             break;
         }
     }
-    group.extend(std::iter::from_fn(|| asked.try_recv().ok()).take(MEMBERS - 1));
+    group.extend(std::iter::from_fn(|| asked.try_recv().ok()).take(MAX_GROUP_SIZE - 1));
     Some(group)
 }
 
-async fn commit(raft: Raft, mut joined: mpsc::Receiver<Member>) {
-    let mut under_way = JoinSet::new();
+async fn commit(raft: Raft, mut joined: mpsc::Receiver<GroupRequest>) {
+    let mut in_flight = JoinSet::new();
     while let Some(group) = gather(&mut joined).await {
-        let part = |(entries, tell): Member| ((entries.len(), tell), entries);
+        let part = |(entries, reply_tx): GroupRequest| ((entries.len(), reply_tx), entries);
         let (members, entries): (Vec<_>, Vec<_>) = group.into_iter().map(part).unzip();
         let Ok(submission) = Submission::begin(raft.clone(), entries.into_iter().flatten().collect()).await else {
             return;
         };
-        while under_way.try_join_next().is_some() {}
-        under_way.spawn(answer(submission, members));
+        while in_flight.try_join_next().is_some() {}
+        in_flight.spawn(answer(submission, members));
         // Either way it is time for the next.
-        drop(timeout(LINGER, under_way.join_next()).await);
+        drop(timeout(LINGER, in_flight.join_next()).await);
     }
 }
 
-async fn answer(submission: Submission, members: Vec<(usize, Tell)>) {
+async fn answer(submission: Submission, members: Vec<(usize, ReplySender)>) {
     let mut answers = submission.answers();
-    for (count, tell) in members {
+    for (count, reply_tx) in members {
         let own = answers.by_ref().take(count).collect().await;
         // It may have gone.
-        drop(tell.send(own));
+        drop(reply_tx.send(own));
     }
 }

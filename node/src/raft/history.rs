@@ -22,7 +22,7 @@ const RECORDS: Format = Format::wire("history records", 1);
 /// Buffered changes are written once they have this size, and a page of an export ends at about this size.
 const BATCH_BYTES: usize = 1 << 20;
 /// Above every key.
-const END: &[u8] = &[u8::MAX];
+const END_KEY: &[u8] = &[u8::MAX];
 
 #[derive(Clone)]
 pub(crate) struct HistoryStore {
@@ -85,7 +85,7 @@ impl HistoryStore {
 
     /// The page of all records that begins at this key; `None` after the last one. Blocks.
     pub(crate) fn export(&self, from: &[u8]) -> io::Result<Option<Page>> {
-        let records = self.scan(from, END, usize::MAX)?;
+        let records = self.scan(from, END_KEY, usize::MAX)?;
         let Some((last, _)) = records.last() else { return Ok(None) };
         let pairs: Vec<(&[u8], &[u8])> = records.iter().map(|(key, value)| (&key[..], &value[..])).collect();
         Ok(Some(Page { records: RECORDS.encode(&pairs).into(), next: [&last[..], &[0]].concat() }))

@@ -10,22 +10,22 @@ use rekindle_statemachine::ids::NodeId;
 use super::consensus::Consensus;
 use super::types::LogEntry;
 
-/// A leadership: that of a node in a term. Of two, the greater one is the later one.
+/// A leader and its term. Of two, the greater one is the later one.
 ///
-/// A term can have several: a node that has promised itself to one candidate may yet do so to one with a greater number.
+/// A term can have several: a node that has voted for one candidate may still vote for one with a greater id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reign {
+pub struct LeaderTerm {
     /// The term.
     pub term: u64,
     /// Who leads.
     pub node: NodeId,
 }
 
-/// How the consensus stands at a node.
+/// The Raft state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NodeNow {
+pub struct RaftStatus {
     /// The latest leadership that it has voted for, or heard of.
-    pub reign: Reign,
+    pub leader_term: LeaderTerm,
     /// Whether it is its own, and has begun.
     pub leads: bool,
     /// Index of the last entry of its log.
@@ -38,11 +38,11 @@ pub struct NodeNow {
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logged {
+pub struct LoggedEntry {
     /// Its place.
     pub index: u64,
     /// Whose entry it is.
-    pub reign: Reign,
+    pub leader_term: LeaderTerm,
     /// What is in it.
     pub content: Content,
 }
@@ -60,7 +60,7 @@ pub enum Content {
 
 impl Consensus {
     /// How it stands.
-    pub(crate) fn now(&self) -> NodeNow {
+    pub(crate) fn now(&self) -> RaftStatus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let of = metrics.vote.leader_id;
@@ -69,9 +69,9 @@ impl Consensus {
             [voters] if *members.log_id() <= metrics.last_applied => Some(voters.len()),
             _ => None,
         };
-        NodeNow {
+        RaftStatus {
             voters,
-            reign: Reign { term: of.term, node: NodeId(of.node_id) },
+            leader_term: LeaderTerm { term: of.term, node: NodeId(of.node_id) },
             leads: metrics.state == ServerState::Leader,
             last_log: metrics.last_log_index,
             applied: metrics.last_applied.map(|last| last.index),
@@ -79,17 +79,21 @@ impl Consensus {
     }
 
     /// The log from an index on, as far as it is there.
-    pub(crate) fn logged(&self, from: u64) -> io::Result<Vec<Logged>> {
+    pub(crate) fn logged(&self, from: u64) -> io::Result<Vec<LoggedEntry>> {
         Ok(self.log.read(from, u64::MAX, usize::MAX)?.into_iter().map(logged).collect())
     }
 }
 
-fn logged(entry: LogEntry) -> Logged {
+fn logged(entry: LogEntry) -> LoggedEntry {
     let of = entry.log_id.leader_id;
     let content = match entry.payload {
         EntryPayload::Blank => Content::Nothing,
         EntryPayload::Normal(bytes) => Content::Command(bytes.0),
         EntryPayload::Membership(members) => Content::Nodes(members.nodes().map(|(id, _)| NodeId(*id)).collect()),
     };
-    Logged { index: entry.log_id.index, reign: Reign { term: of.term, node: NodeId(of.node_id) }, content }
+    LoggedEntry {
+        index: entry.log_id.index,
+        leader_term: LeaderTerm { term: of.term, node: NodeId(of.node_id) },
+        content,
+    }
 }

@@ -7,11 +7,11 @@ use rekindle_statemachine::codec::{self, DecodeError};
 use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::features::Level;
 
-/// The highest level that the node speaks.
+/// The highest feature level that the node supports.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spoken(pub(super) Level);
+pub(super) struct SupportedLevel(pub(super) Level);
 
-impl Spoken {
+impl SupportedLevel {
     pub(super) fn entry(self, bytes: &[u8]) -> Result<Entry, DecodeError> {
         let entry = codec::decode_entry(bytes)?;
         if let Command::RaiseLevel { to } = entry.command {

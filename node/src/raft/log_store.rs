@@ -26,14 +26,14 @@ use tokio::sync::watch;
 use super::TERM_LIMIT;
 use super::types::{LogEntry, LogId, TypeConfig, Vote};
 use crate::runtime::mutants::Mutant;
-use crate::runtime::threads::aside;
+use crate::runtime::threads::run_blocking;
 use crate::storage::free_space::Space;
 use crate::storage::writer::Writer;
 use crate::storage::{Disk, Durability, Op, Table};
 
-const VOTE: &[u8] = b"vote";
-const PURGED: &[u8] = b"purged";
-const COMMITTED: &[u8] = b"committed";
+const VOTE_KEY: &[u8] = b"vote";
+const PURGED_KEY: &[u8] = b"purged";
+const COMMITTED_KEY: &[u8] = b"committed";
 /// Of an entry of the log: its place, and the bytes of the command in the state machine's own format.
 pub(super) const ENTRY: Format = Format::disk("log entry", 1);
 /// Of the marks beside the log: vote, purged, committed.
@@ -45,7 +45,7 @@ const CACHED_ENTRY_BYTES: usize = 128;
 /// One answer to a reader, and so one message to a follower, stops at the first entry past this.
 const READ_BYTES: usize = 1 << 20;
 /// The commit mark is written at most so often: each write would hold up the entries that come next.
-const MARK_AFTER: Duration = Duration::from_millis(10);
+const COMMIT_MARK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The log. Clones share it; each is also a reader.
 #[derive(Clone)]
@@ -55,8 +55,8 @@ pub(crate) struct LogStore {
     tail: Arc<Mutex<Tail>>,
 }
 
-/// What a log says of itself.
-pub(super) struct Standing {
+/// The vote and the purge and commit positions of the log.
+pub(super) struct LogStatus {
     /// What was promised last.
     pub(super) vote: Option<Vote>,
     pub(super) purged: Option<LogId>,
@@ -90,7 +90,7 @@ struct Cached {
 impl LogStore {
     /// The log as the disk has it.
     pub(crate) fn open(disk: Arc<dyn Disk>, writer: Writer) -> io::Result<Self> {
-        let purged: Option<LogId> = mark(disk.as_ref(), PURGED)?;
+        let purged: Option<LogId> = mark(disk.as_ref(), PURGED_KEY)?;
         let last = match disk.last(Table::Log)? {
             Some((key, value)) => Some(decode_entry(&key, &value)?.log_id),
             None => purged,
@@ -100,7 +100,7 @@ impl LogStore {
         if first.is_some_and(|first| first != expected) {
             return Err(corrupt(format!("the log has no entry {expected}")));
         }
-        let vote: Option<Vote> = mark(disk.as_ref(), VOTE)?;
+        let vote: Option<Vote> = mark(disk.as_ref(), VOTE_KEY)?;
         if let Some(vote) = vote.filter(|vote| vote.leader_id.term > TERM_LIMIT) {
             let term = vote.leader_id.term;
             return Err(corrupt(format!(
@@ -113,7 +113,7 @@ impl LogStore {
             first,
             vote,
             purged,
-            committed: mark(disk.as_ref(), COMMITTED)?,
+            committed: mark(disk.as_ref(), COMMITTED_KEY)?,
             last,
             written: last.map(|last| last.index),
             ..Tail::default()
@@ -127,9 +127,9 @@ impl LogStore {
     }
 
     /// What the log says of itself, without a look at the disk.
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn log_status(&self) -> LogStatus {
         let tail = self.tail();
-        Standing { vote: tail.vote, purged: tail.purged, committed: tail.committed.max(tail.purged) }
+        LogStatus { vote: tail.vote, purged: tail.purged, committed: tail.committed.max(tail.purged) }
     }
 
     /// The id of an entry, if it is there.
@@ -151,13 +151,13 @@ impl LogStore {
     }
 
     async fn write_commit_mark(self) {
-        tokio::time::sleep(MARK_AFTER).await;
+        tokio::time::sleep(COMMIT_MARK_INTERVAL).await;
         let committed = {
             let mut tail = self.tail();
             tail.mark_is_due = false;
             tail.committed
         };
-        let ops = committed.iter().map(|committed| put_mark(COMMITTED, committed)).collect();
+        let ops = committed.iter().map(|committed| put_mark(COMMITTED_KEY, committed)).collect();
         // A writer that has stopped is noticed by the next append.
         drop(self.writer.submit(ops, Durability::Buffered, || ()).await);
     }
@@ -208,7 +208,7 @@ impl LogStore {
                 ControlFlow::Break(())
             }
         };
-        aside(|| self.disk.scan(Table::Log, &key(from), &key(to), &mut visit))?;
+        run_blocking(|| self.disk.scan(Table::Log, &key(from), &key(to), &mut visit))?;
         match failure {
             Some(error) => Err(error),
             None if next < to && !read.cut => Err(corrupt(format!("the log has no entry {next}"))),
@@ -266,7 +266,7 @@ impl Tail {
         self.cache.push_back(Cached { entry, bytes });
     }
 
-    fn forget_written(&mut self) {
+    fn evict_written(&mut self) {
         while self.cached_bytes + self.cache.len() * CACHED_ENTRY_BYTES > CACHE_BYTES {
             let Some(first) = self.cache.front() else { return };
             if self.written.is_none_or(|written| written < first.entry.log_id.index) {
@@ -322,8 +322,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        if !Mutant::VoteForgotten.is_in() {
-            self.writer.commit(vec![put_mark(VOTE, vote)]).await?;
+        if !Mutant::VoteForgotten.is_injected() {
+            self.writer.commit(vec![put_mark(VOTE_KEY, vote)]).await?;
         }
         self.tail().vote = Some(*vote);
         Ok(())
@@ -363,7 +363,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             {
                 let mut tail = tail.lock().unwrap_or_else(PoisonError::into_inner);
                 tail.written = tail.written.max(last);
-                tail.forget_written();
+                tail.evict_written();
             }
             callback.io_completed(Ok(()));
         };
@@ -404,7 +404,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 tail.pop_front();
             }
         }
-        self.writer.commit(vec![put_mark(PURGED, &log_id), delete(0, log_id.index + 1)]).await
+        self.writer.commit(vec![put_mark(PURGED_KEY, &log_id), delete(0, log_id.index + 1)]).await
     }
 }
 
@@ -432,12 +432,12 @@ fn delete(from: u64, to: u64) -> Op {
 
 /// What makes an empty log one that ended with this entry, and remembers a vote.
 pub(super) fn begin(last: &LogId, vote: &Vote) -> Vec<Op> {
-    vec![put_mark(PURGED, last), put_mark(VOTE, vote)]
+    vec![put_mark(PURGED_KEY, last), put_mark(VOTE_KEY, vote)]
 }
 
 /// The last entry that a stopped node knew to be committed.
 pub(super) fn committed(disk: &dyn Disk) -> io::Result<Option<LogId>> {
-    mark(disk, COMMITTED)
+    mark(disk, COMMITTED_KEY)
 }
 
 /// Visits the entries of a stopped node from an index on, until the first error.

@@ -29,8 +29,8 @@ pub(crate) enum Change {
     Finish,
 }
 
-/// A change is under way already.
-pub(crate) fn under_way() -> RequestError {
+/// The error for a membership change while another one is in progress.
+pub(crate) fn change_in_progress() -> RequestError {
     RequestError::Overloaded { what: "another membership change is in progress; retry when it has finished".to_owned() }
 }
 
@@ -38,13 +38,13 @@ impl Consensus {
     /// Returns when the change is committed and applied here.
     pub(crate) async fn change(&self, change: Change) -> Result<(), RequestError> {
         let changed =
-            timeout(QUORUM_TIMEOUT, self.raft.change_membership(self.in_terms_of_the_library(change), false)).await;
+            timeout(QUORUM_TIMEOUT, self.raft.change_membership(self.to_openraft_change(change), false)).await;
         match changed {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => Err(not_leader(forward)),
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_),
-            )))) => Err(under_way()),
+            )))) => Err(change_in_progress()),
             // Another change came between the look at the members and this one.
             Ok(Err(RaftError::APIError(error @ ClientWriteError::ChangeMembershipError(_)))) => {
                 let message = format!("the membership changed concurrently: {error}");
@@ -56,7 +56,7 @@ impl Consensus {
         }
     }
 
-    fn in_terms_of_the_library(&self, change: Change) -> ChangeMembers<u64, BasicNode> {
+    fn to_openraft_change(&self, change: Change) -> ChangeMembers<u64, BasicNode> {
         let node = |(id, endpoint): (NodeId, String)| BTreeMap::from([(id.0, BasicNode::new(endpoint))]);
         match change {
             Change::Exchange { out, into } => {

@@ -57,8 +57,8 @@ const SNAPSHOT_HEADER: Format = Format::wire("snapshot's header", 2);
 /// What the consensus' library writes is left out of the log below this level: it warns of each call that fails. What
 /// there is to say of a node that does not answer, this crate itself says, once. A directive of a log filter.
 pub const LIBRARY_LOG: &str = "openraft=error";
-/// Metadata of every call between nodes: for whom it is.
-const ADDRESSEE: &str = "rekindle-node";
+/// Metadata key of every call between nodes: the node that the call is for.
+const TARGET_NODE_HEADER: &str = "rekindle-node";
 /// Of one message between nodes: an append with its entries, or a chunk of a snapshot.
 const MESSAGE_LIMIT: usize = 32 << 20;
 
@@ -70,6 +70,6 @@ const TERM_LIMIT: u64 = 1 << 62;
 const INDEX_LIMIT: u64 = 1 << 62;
 
 /// Names a node in calls between nodes.
-fn addressee(cluster: &str, id: u64) -> Result<MetadataValue<Ascii>, InvalidMetadataValue> {
+fn target_name(cluster: &str, id: u64) -> Result<MetadataValue<Ascii>, InvalidMetadataValue> {
     MetadataValue::try_from(format!("{cluster}/{id}"))
 }

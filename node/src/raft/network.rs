@@ -42,12 +42,12 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::directory::{Directory, Purpose};
 use super::history::HistoryStore;
 use super::log_store::LogStore;
-use super::quorum_acks::{Sent, Witnesses};
-use super::reachability::{Call, Reach, Reaches, backoff};
+use super::quorum_acks::{QuorumAcks, Sent};
+use super::reachability::{Call, PeerReachability, Reachability, backoff};
 use super::types::{LogId, TypeConfig, Vote};
-use super::unknown_peers::Hearsay;
+use super::unknown_peers::PeerReports;
 use super::validation::Answer;
-use super::{ADDRESSEE, MESSAGE, MESSAGE_LIMIT, addressee};
+use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER, target_name};
 use crate::config::{NodeConfig, Timings};
 
 /// How long the news of a commit waits for entries that it can travel with.
@@ -62,10 +62,10 @@ pub(crate) struct Network {
     credential: Credential,
     timings: Timings,
     directory: Directory,
-    reaches: Reaches,
+    reachability: Reachability,
     log: LogStore,
     history: HistoryStore,
-    hearsay: Hearsay,
+    peer_reports: PeerReports,
 }
 
 /// One node, for one purpose.
@@ -74,29 +74,29 @@ pub(crate) struct Peer {
     target: u64,
     purpose: Purpose,
     timings: Timings,
-    reach: Arc<Reach>,
-    witnesses: Arc<Witnesses>,
+    peer_state: Arc<PeerReachability>,
+    quorum_acks: Arc<QuorumAcks>,
     /// What answers are judged by.
     log: LogStore,
     history: HistoryStore,
-    hearsay: Hearsay,
+    peer_reports: PeerReports,
     directory: Directory,
-    addressed: Result<Addressed, String>,
+    stamp: Result<TargetStamp, String>,
     /// The stream on which the last heartbeat was answered: a new one for each would cost more than the heartbeat, and each read waits
     /// for one.
-    pulse: Mutex<Option<(mpsc::Sender<RaftMessage>, Streaming<RaftMessage>)>>,
+    heartbeat_stream: Mutex<Option<(mpsc::Sender<RaftMessage>, Streaming<RaftMessage>)>>,
 }
 
-/// Writes the addressee and the cluster's secret on every call.
+/// Adds the target node's name and the cluster secret to every call.
 #[derive(Clone)]
-pub(crate) struct Addressed {
+pub(crate) struct TargetStamp {
     to: MetadataValue<Ascii>,
     credential: Credential,
 }
 
-impl Interceptor for Addressed {
+impl Interceptor for TargetStamp {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request.metadata_mut().insert(ADDRESSEE, self.to.clone());
+        request.metadata_mut().insert(TARGET_NODE_HEADER, self.to.clone());
         self.credential.call(request)
     }
 }
@@ -106,8 +106,8 @@ impl Network {
         config: &NodeConfig,
         directory: Directory,
         (log, history): (LogStore, HistoryStore),
-        hearsay: Hearsay,
-        reaches: Reaches,
+        peer_reports: PeerReports,
+        reachability: Reachability,
     ) -> Self {
         Network {
             id: config.id.0,
@@ -117,15 +117,15 @@ impl Network {
             directory,
             log,
             history,
-            hearsay,
-            reaches,
+            peer_reports,
+            reachability,
         }
     }
 
     fn peer(&mut self, target: u64, node: &BasicNode, purpose: Purpose) -> Peer {
         self.directory.enter(target, &node.addr);
-        let addressed = addressee(&self.cluster, target)
-            .map(|to| Addressed { to, credential: self.credential.clone() })
+        let stamp = target_name(&self.cluster, target)
+            .map(|to| TargetStamp { to, credential: self.credential.clone() })
             .map_err(|error| error.to_string());
         Peer {
             id: self.id,
@@ -134,12 +134,12 @@ impl Network {
             timings: self.timings,
             log: self.log.clone(),
             history: self.history.clone(),
-            hearsay: self.hearsay.clone(),
-            reach: self.reaches.of(target),
-            witnesses: Arc::clone(&self.reaches.witnesses),
+            peer_reports: self.peer_reports.clone(),
+            peer_state: self.reachability.of(target),
+            quorum_acks: Arc::clone(&self.reachability.quorum_acks),
             directory: self.directory.clone(),
-            addressed,
-            pulse: Mutex::default(),
+            stamp,
+            heartbeat_stream: Mutex::default(),
         }
     }
 }
@@ -162,15 +162,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 impl Peer {
     /// Of the endpoint where the node is now.
-    fn client(&self) -> Result<RaftClient<InterceptedService<Channel, Addressed>>, Error> {
+    fn client(&self) -> Result<RaftClient<InterceptedService<Channel, TargetStamp>>, Error> {
         let unreachable = |reason: String| RPCError::Unreachable(Unreachable::from_string(reason));
-        let addressed = self.addressed.clone().map_err(unreachable)?;
+        let stamp = self.stamp.clone().map_err(unreachable)?;
         let channel = self.directory.channel(self.target, self.purpose).map_err(unreachable)?;
-        let client = RaftClient::with_interceptor(channel, addressed);
+        let client = RaftClient::with_interceptor(channel, stamp);
         Ok(client.max_decoding_message_size(MESSAGE_LIMIT).max_encoding_message_size(MESSAGE_LIMIT))
     }
 
-    fn away(&self) -> Error {
+    fn backing_off(&self) -> Error {
         let reason = format!("node {} recently did not answer; backing off before the next attempt", self.target);
         RPCError::Unreachable(Unreachable::from_string(reason))
     }
@@ -180,7 +180,7 @@ impl Peer {
         &self,
         turn: Call<'_>,
         what: RPCTypes,
-        patience: Duration,
+        time_limit: Duration,
         answer: Result<Result<T, Status>, Elapsed>,
     ) -> Result<T, Error> {
         match answer {
@@ -199,8 +199,8 @@ impl Peer {
                 Err(error)
             }
             Err(_) => {
-                turn.failed(&format!("no answer within {} ms", patience.as_millis()));
-                Err(self.late(what, patience))
+                turn.failed(&format!("no answer within {} ms", time_limit.as_millis()));
+                Err(self.timed_out(what, time_limit))
             }
         }
     }
@@ -211,7 +211,7 @@ impl Peer {
         what: RPCTypes,
         question: &Q,
         option: &RPCOption,
-        call: impl FnOnce(RaftClient<InterceptedService<Channel, Addressed>>, RaftMessage) -> F,
+        call: impl FnOnce(RaftClient<InterceptedService<Channel, TargetStamp>>, RaftMessage) -> F,
     ) -> Result<R, Error>
     where
         Q: Serialize,
@@ -219,7 +219,7 @@ impl Peer {
         F: Future<Output = Result<Response<RaftMessage>, Status>>,
     {
         let client = self.client()?;
-        let turn = self.reach.election_call();
+        let turn = self.peer_state.election_call();
         let answer = timeout(option.hard_ttl(), call(client, message(question))).await;
         self.read(self.outcome(turn, what, option.hard_ttl(), answer)?.get_ref())
     }
@@ -229,12 +229,12 @@ impl Peer {
         let mut answer: T =
             MESSAGE.decode(&message.payload).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let Some(vote) = answer.vote() else { return Ok(answer) };
-        let standing = self.log.standing();
-        if let Err(refusal) = self.hearsay.reaches(vote, &standing) {
+        let log_status = self.log.log_status();
+        if let Err(refusal) = self.peer_reports.check_term(vote, &log_status) {
             tracing::warn!(node = self.target, %refusal, "rejected an invalid response from a node");
             return Err(RPCError::Unreachable(Unreachable::new(&refusal)));
         }
-        if vote.leader_id.node_id == self.id && standing.vote.is_none_or(|own| *vote > own) {
+        if vote.leader_id.node_id == self.id && log_status.vote.is_none_or(|own| *vote > own) {
             // Somebody has spoken to that node in the name of this one, which would take itself for the leader of a term in which
             // nobody elected it. The term counts all the same: otherwise that node would hear nobody any more.
             tracing::warn!(
@@ -255,39 +255,39 @@ impl Peer {
     ) -> Result<StreamAppendResult<TypeConfig>, Error> {
         let answer = self.read(message)?;
         if let (Some(sent), Ok(_) | Err(StreamAppendError::Conflict(_))) = (sent, &answer) {
-            self.witnesses.accepted(self.target, sent);
+            self.quorum_acks.accepted(self.target, sent);
         }
         Ok(answer)
     }
 
-    fn late(&self, action: RPCTypes, timeout: Duration) -> Error {
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Error {
         RPCError::Timeout(Timeout { action, id: self.id, target: self.target, timeout })
     }
 
     /// One heartbeat. One that would have to wait for its turn is late, and another one comes soon.
     async fn beat(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<StreamAppendResult<TypeConfig>, Error> {
-        let turn = self.reach.call(self.timings.replication_timeout).ok_or_else(|| self.away())?;
-        let (mut client, patience) = (self.client()?, self.timings.election_min);
-        let pulse = || self.pulse.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = self.peer_state.call(self.timings.replication_timeout).ok_or_else(|| self.backing_off())?;
+        let (mut client, time_limit) = (self.client()?, self.timings.election_min);
+        let heartbeat_stream = || self.heartbeat_stream.lock().unwrap_or_else(PoisonError::into_inner);
         // It is put back with its answer only: one that comes late is never taken for that to the next heartbeat.
-        let open = pulse().take();
-        let sent = self.witnesses.sending(request.vote.leader_id.term);
+        let open = heartbeat_stream().take();
+        let sent = self.quorum_acks.sending(request.vote.leader_id.term);
         let exchange = async {
             let ended = || Status::aborted("the stream of heartbeats has ended");
-            let (say, mut answers) = if let Some((say, answers)) = open {
-                say.try_send(message(&request)).map_err(|_| ended())?;
-                (say, answers)
+            let (request_tx, mut answers) = if let Some((request_tx, answers)) = open {
+                request_tx.try_send(message(&request)).map_err(|_| ended())?;
+                (request_tx, answers)
             } else {
-                let (say, said) = mpsc::channel(1);
-                let requests = stream::iter([message(&request)]).chain(ReceiverStream::new(said));
-                (say, client.append_entries(requests).await?.into_inner())
+                let (request_tx, request_rx) = mpsc::channel(1);
+                let requests = stream::iter([message(&request)]).chain(ReceiverStream::new(request_rx));
+                (request_tx, client.append_entries(requests).await?.into_inner())
             };
-            Ok((answers.message().await?.ok_or_else(ended)?, (say, answers)))
+            Ok((answers.message().await?.ok_or_else(ended)?, (request_tx, answers)))
         };
         let (answer, open) =
-            self.outcome(turn, RPCTypes::AppendEntries, patience, timeout(patience, exchange).await)?;
+            self.outcome(turn, RPCTypes::AppendEntries, time_limit, timeout(time_limit, exchange).await)?;
         let answer = self.read_appended(&answer, Some(sent))?;
-        *pulse() = answer.is_ok().then_some(open);
+        *heartbeat_stream() = answer.is_ok().then_some(open);
         Ok(answer)
     }
 
@@ -297,20 +297,24 @@ impl Peer {
     {
         // As long as the requests that are under way, which the connection bounds.
         let (sending, unanswered) = mpsc::unbounded_channel();
-        let witnesses = Arc::clone(&self.witnesses);
+        let quorum_acks = Arc::clone(&self.quorum_acks);
         let log = self.log.clone();
-        let input = until_purged(input, move || log.standing().purged).boxed();
+        let input = until_purged(input, move || log.log_status().purged).boxed();
         let requests = with_commits_on_entries(input).map(move |request| {
             // Nobody may wait for answers any more.
-            let _ = sending.send(witnesses.sending(request.vote.leader_id.term));
+            let _ = sending.send(quorum_acks.sending(request.vote.leader_id.term));
             message(&request)
         });
-        let patience = option.hard_ttl().max(self.timings.election_min * crate::runtime::load().slowdown());
-        let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
+        let time_limit = option.hard_ttl().max(self.timings.election_min * crate::runtime::load().slowdown());
+        let turn = self
+            .peer_state
+            .call_after_backoff(self.timings.replication_timeout)
+            .await
+            .ok_or_else(|| self.backing_off())?;
         // Only now: meanwhile the node may have moved, or be none of the cluster any more.
         let mut client = self.client()?;
-        let answers = timeout(patience, client.append_entries(requests)).await;
-        let answers = self.outcome(turn, RPCTypes::AppendEntries, patience, answers)?;
+        let answers = timeout(time_limit, client.append_entries(requests)).await;
+        let answers = self.outcome(turn, RPCTypes::AppendEntries, time_limit, answers)?;
         Ok(Answers { peer: self, unanswered, stream: answers.into_inner() })
     }
 }
@@ -357,16 +361,16 @@ struct Answers<'a> {
 impl Answers<'_> {
     /// The next answer; late only while a request waits for one.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, Error>> {
-        let patience = self.peer.timings.replication_timeout * crate::runtime::load().slowdown();
+        let time_limit = self.peer.timings.replication_timeout * crate::runtime::load().slowdown();
         loop {
-            match timeout(patience, self.stream.message()).await {
+            match timeout(time_limit, self.stream.message()).await {
                 Ok(Ok(Some(answer))) => {
                     return Some(self.peer.read_appended(&answer, self.unanswered.try_recv().ok()));
                 }
                 Ok(Ok(None)) => return None,
                 Ok(Err(status)) => return Some(Err(failed(&status))),
                 Err(_) if self.unanswered.is_empty() => {}
-                Err(_) => return Some(Err(self.peer.late(RPCTypes::AppendEntries, patience))),
+                Err(_) => return Some(Err(self.peer.timed_out(RPCTypes::AppendEntries, time_limit))),
             }
         }
     }

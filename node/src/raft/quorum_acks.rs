@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 #[derive(Default)]
-pub(super) struct Witnesses {
+pub(super) struct QuorumAcks {
     /// Reads that have begun.
     reads: AtomicU64,
     /// The newest request that each node has accepted.
@@ -25,28 +25,28 @@ pub(super) struct Sent {
     at: Instant,
 }
 
-/// From when on requests count.
+/// Which requests count towards a quorum, by when they were sent.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Since {
+pub(super) enum AckWindow {
     /// The read of this number began.
     Read(u64),
     /// So long ago.
     Last(Duration),
 }
 
-impl Since {
+impl AckWindow {
     fn covers(self, sent: &Sent) -> bool {
         match self {
-            Since::Read(read) => sent.reads >= read,
-            Since::Last(time) => sent.at.elapsed() < time,
+            AckWindow::Read(read) => sent.reads >= read,
+            AckWindow::Last(time) => sent.at.elapsed() < time,
         }
     }
 }
 
-impl Witnesses {
+impl QuorumAcks {
     /// A read begins.
-    pub(super) fn begin(&self) -> Since {
-        Since::Read(self.reads.fetch_add(1, Ordering::SeqCst) + 1)
+    pub(super) fn begin(&self) -> AckWindow {
+        AckWindow::Read(self.reads.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
     /// Of a request that the leader of `term` is about to send.
@@ -62,7 +62,7 @@ impl Witnesses {
     }
 
     /// Whether most of `voters` have followed `leader` in `term` since then.
-    pub(super) fn confirm(&self, since: Since, (leader, term): (u64, u64), voters: &BTreeSet<u64>) -> bool {
+    pub(super) fn confirm(&self, since: AckWindow, (leader, term): (u64, u64), voters: &BTreeSet<u64>) -> bool {
         let accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
         let follows = |node: &&u64| {
             **node == leader || accepted.get(node).is_some_and(|sent| sent.term == term && since.covers(sent))
@@ -77,25 +77,25 @@ mod tests {
 
     #[test]
     fn a_lease_runs_from_the_request_and_not_from_its_answer() {
-        let (witnesses, voters) = (Witnesses::default(), BTreeSet::from([1, 2, 3]));
+        let (quorum_acks, voters) = (QuorumAcks::default(), BTreeSet::from([1, 2, 3]));
         let lease = Duration::from_secs(1);
         let at = Instant::now().checked_sub(lease).expect("the machine runs for a second");
-        witnesses.accepted(2, Sent { at, ..witnesses.sending(7) });
-        assert!(!witnesses.confirm(Since::Last(lease), (1, 7), &voters));
-        assert!(witnesses.confirm(Since::Last(Duration::MAX), (1, 7), &voters));
+        quorum_acks.accepted(2, Sent { at, ..quorum_acks.sending(7) });
+        assert!(!quorum_acks.confirm(AckWindow::Last(lease), (1, 7), &voters));
+        assert!(quorum_acks.confirm(AckWindow::Last(Duration::MAX), (1, 7), &voters));
     }
 
     #[test]
     fn a_late_answer_to_an_earlier_request_confirms_no_read_nor_does_one_of_a_learner_or_of_another_term() {
-        let (witnesses, voters) = (Witnesses::default(), BTreeSet::from([1, 2, 3]));
-        let early = witnesses.sending(7);
-        let read = witnesses.begin();
-        witnesses.accepted(2, early);
-        witnesses.accepted(3, witnesses.sending(9));
-        witnesses.accepted(4, witnesses.sending(7));
-        assert!(!witnesses.confirm(read, (1, 7), &voters));
-        witnesses.accepted(2, witnesses.sending(7));
-        witnesses.accepted(2, early);
-        assert!(witnesses.confirm(read, (1, 7), &voters));
+        let (quorum_acks, voters) = (QuorumAcks::default(), BTreeSet::from([1, 2, 3]));
+        let early = quorum_acks.sending(7);
+        let read = quorum_acks.begin();
+        quorum_acks.accepted(2, early);
+        quorum_acks.accepted(3, quorum_acks.sending(9));
+        quorum_acks.accepted(4, quorum_acks.sending(7));
+        assert!(!quorum_acks.confirm(read, (1, 7), &voters));
+        quorum_acks.accepted(2, quorum_acks.sending(7));
+        quorum_acks.accepted(2, early);
+        assert!(quorum_acks.confirm(read, (1, 7), &voters));
     }
 }

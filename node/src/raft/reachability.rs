@@ -19,31 +19,31 @@ use rekindle_net::backoff::Backoff;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::election_timer::Heard;
-use super::quorum_acks::Witnesses;
+use super::election_timer::LeaderActivity;
+use super::quorum_acks::QuorumAcks;
 use super::runtime::NodeRuntime;
 
-const FIRST_WAIT: Duration = Duration::from_millis(20);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 /// Half of it, the shortest that jitter makes of it, is half a second.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
-/// A node that is away for less is not worth a line: one that is just started, or restarted.
-const NEWS_AFTER: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// A shorter outage is not logged: the node may just be starting or restarting.
+const LOG_OUTAGE_AFTER: Duration = Duration::from_secs(1);
 
 /// Waits between tries of a node that does not answer.
 pub(super) const fn backoff() -> Backoff {
-    Backoff::new(FIRST_WAIT, LONGEST_WAIT)
+    Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF)
 }
 
-/// Every other node, as far as it was called or heard from.
+/// The reachability of every other node that this one has called or been called by.
 #[derive(Clone, Default)]
-pub(crate) struct Reaches {
-    nodes: Arc<Mutex<BTreeMap<u64, Arc<Reach>>>>,
-    pub(super) leader: Heard,
-    pub(super) witnesses: Arc<Witnesses>,
+pub(crate) struct Reachability {
+    nodes: Arc<Mutex<BTreeMap<u64, Arc<PeerReachability>>>>,
+    pub(super) leader: LeaderActivity,
+    pub(super) quorum_acks: Arc<QuorumAcks>,
 }
 
-/// One node.
-pub(super) struct Reach {
+/// The reachability of one node.
+pub(super) struct PeerReachability {
     state: Mutex<State>,
     /// A node that was away answers.
     back: Notify,
@@ -51,7 +51,7 @@ pub(super) struct Reach {
 
 /// A call of a node that may be called now.
 pub(super) struct Call<'a> {
-    reach: &'a Reach,
+    peer_state: &'a PeerReachability,
     outcome: Outcome,
 }
 
@@ -59,48 +59,48 @@ pub(super) struct Call<'a> {
 enum Outcome {
     /// Given up, so far.
     Open,
-    Said,
+    Recorded,
 }
 
-impl Reaches {
-    pub(super) fn of(&self, id: u64) -> Arc<Reach> {
-        let mut reaches = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        let reach = reaches.entry(id).or_insert_with(|| Arc::new(Reach::new(id)));
-        Arc::clone(reach)
+impl Reachability {
+    pub(super) fn of(&self, id: u64) -> Arc<PeerReachability> {
+        let mut reachability = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let peer_state = reachability.entry(id).or_insert_with(|| Arc::new(PeerReachability::new(id)));
+        Arc::clone(peer_state)
     }
 
     /// A node has called this one: if it was away, it is worth a try at once.
     pub(super) fn heard_from(&self, id: u64) {
         let known = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
-        if let Some(reach) = known {
-            reach.state().heard(Instant::now());
-            reach.back.notify_waiters();
+        if let Some(peer_state) = known {
+            peer_state.state().heard(Instant::now());
+            peer_state.back.notify_waiters();
         }
     }
 }
 
-impl Reach {
+impl PeerReachability {
     fn new(id: u64) -> Self {
-        Reach { state: Mutex::new(State::new(id)), back: Notify::new() }
+        PeerReachability { state: Mutex::new(State::new(id)), back: Notify::new() }
     }
 
     /// A call now, or `None` if the node was tried in vain a moment ago.
     pub(super) fn call(&self, silence: Duration) -> Option<Call<'_>> {
         let admitted = self.state().admit(Instant::now(), silence, draw()).is_ok();
-        admitted.then_some(Call { reach: self, outcome: Outcome::Open })
+        admitted.then_some(Call { peer_state: self, outcome: Outcome::Open })
     }
 
     /// A call of an election, which is never kept waiting.
     pub(super) fn election_call(&self) -> Call<'_> {
-        Call { reach: self, outcome: Outcome::Open }
+        Call { peer_state: self, outcome: Outcome::Open }
     }
 
     /// A call now or after one wait, if the node answers by then or it is time for another try.
-    pub(super) async fn call_in_turn(&self, silence: Duration) -> Option<Call<'_>> {
+    pub(super) async fn call_after_backoff(&self, silence: Duration) -> Option<Call<'_>> {
         // Before the look at the state: what happens in between is not missed.
         let back = self.back.notified();
         let admitted = self.state().admit(Instant::now(), silence, draw());
-        let Err(next) = admitted else { return Some(Call { reach: self, outcome: Outcome::Open }) };
+        let Err(next) = admitted else { return Some(Call { peer_state: self, outcome: Outcome::Open }) };
         // Whether it is back or not, the state says below.
         let _ = timeout_at(next, back).await;
         self.call(silence)
@@ -114,34 +114,34 @@ impl Reach {
 impl Call<'_> {
     /// The node answered, whatever it said.
     pub(super) fn answered(mut self) {
-        self.outcome = Outcome::Said;
-        let news = self.reach.state().answered(Instant::now());
-        if let Some(News::Back { node, away }) = news {
-            tracing::warn!(node, away_ms = away.as_millis(), "a node answers again");
+        self.outcome = Outcome::Recorded;
+        let transition = self.peer_state.state().answered(Instant::now());
+        if let Some(Transition::Back { node, outage }) = transition {
+            tracing::warn!(node, away_ms = outage.as_millis(), "a node answers again");
         }
-        self.reach.back.notify_waiters();
+        self.peer_state.back.notify_waiters();
     }
 
     /// It cannot be reached.
     pub(super) fn failed(mut self, reason: &str) {
-        self.outcome = Outcome::Said;
-        self.reach.failed(reason);
+        self.outcome = Outcome::Recorded;
+        self.peer_state.failed(reason);
     }
 }
 
 impl Drop for Call<'_> {
     /// Who gives a call up has waited for an answer that did not come.
     fn drop(&mut self) {
-        if self.outcome == Outcome::Open && self.reach.state().away.is_some() {
-            self.reach.failed("it does not answer");
+        if self.outcome == Outcome::Open && self.peer_state.state().outage.is_some() {
+            self.peer_state.failed("it does not answer");
         }
     }
 }
 
-impl Reach {
+impl PeerReachability {
     fn failed(&self, reason: &str) {
-        let news = self.state().failed(Instant::now(), draw());
-        if let Some(News::Gone { node }) = news {
+        let transition = self.state().failed(Instant::now(), draw());
+        if let Some(Transition::Gone { node }) = transition {
             tracing::warn!(node, reason, "a node cannot be reached; retrying about once a second");
         }
     }
@@ -152,81 +152,81 @@ fn draw() -> f64 {
     NodeRuntime::thread_rng().random()
 }
 
-/// What people are told.
+/// A change of reachability that is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum News {
+enum Transition {
     Gone { node: u64 },
-    Back { node: u64, away: Duration },
+    Back { node: u64, outage: Duration },
 }
 
 struct State {
     node: u64,
     /// The first call since the last answer.
     asked: Option<Instant>,
-    away: Option<Away>,
+    outage: Option<Outage>,
 }
 
-/// A node that did not answer.
-struct Away {
+/// A period in which a node does not respond.
+struct Outage {
     since: Instant,
     /// When it may be tried again.
     next: Instant,
     backoff: Backoff,
-    told: bool,
+    logged: bool,
 }
 
-impl Away {
+impl Outage {
     fn new(since: Instant) -> Self {
-        Away { since, next: since, backoff: backoff(), told: false }
+        Outage { since, next: since, backoff: backoff(), logged: false }
     }
 }
 
 impl State {
     fn new(node: u64) -> Self {
-        State { node, asked: None, away: None }
+        State { node, asked: None, outage: None }
     }
 
     /// Whether the node may be called now; else, when. Who is let through takes the turn of everybody else.
     fn admit(&mut self, now: Instant, silence: Duration, drawn: f64) -> Result<(), Instant> {
         let asked = *self.asked.get_or_insert(now);
-        if self.away.is_none() {
+        if self.outage.is_none() {
             if now.duration_since(asked) <= silence {
                 return Ok(());
             }
             // Calls that were given up one after the other, as heartbeats are.
-            self.away = Some(Away::new(asked));
+            self.outage = Some(Outage::new(asked));
         }
-        match &mut self.away {
-            Some(away) if now < away.next => Err(away.next),
-            Some(away) => {
-                away.next = now + away.backoff.next_drawn(drawn);
+        match &mut self.outage {
+            Some(outage) if now < outage.next => Err(outage.next),
+            Some(outage) => {
+                outage.next = now + outage.backoff.next_with_jitter(drawn);
                 Ok(())
             }
             None => Ok(()),
         }
     }
 
-    fn answered(&mut self, now: Instant) -> Option<News> {
+    fn answered(&mut self, now: Instant) -> Option<Transition> {
         self.asked = None;
-        let away = self.away.take()?;
-        away.told.then(|| News::Back { node: self.node, away: now.duration_since(away.since) })
+        let outage = self.outage.take()?;
+        outage.logged.then(|| Transition::Back { node: self.node, outage: now.duration_since(outage.since) })
     }
 
-    fn failed(&mut self, now: Instant, drawn: f64) -> Option<News> {
-        let away = self.away.get_or_insert_with(|| {
-            let mut away = Away::new(now);
-            away.next = now + away.backoff.next_drawn(drawn);
-            away
+    fn failed(&mut self, now: Instant, drawn: f64) -> Option<Transition> {
+        let outage = self.outage.get_or_insert_with(|| {
+            let mut outage = Outage::new(now);
+            outage.next = now + outage.backoff.next_with_jitter(drawn);
+            outage
         });
-        let news = !away.told && now.duration_since(away.since) >= NEWS_AFTER;
-        away.told |= news;
-        news.then_some(News::Gone { node: self.node })
+        let transition = !outage.logged && now.duration_since(outage.since) >= LOG_OUTAGE_AFTER;
+        outage.logged |= transition;
+        transition.then_some(Transition::Gone { node: self.node })
     }
 
     fn heard(&mut self, now: Instant) {
-        if let Some(away) = &mut self.away {
-            away.next = now;
-            away.backoff.reset();
+        if let Some(outage) = &mut self.outage {
+            outage.next = now;
+            outage.backoff.reset();
         }
     }
 }
@@ -239,19 +239,19 @@ mod tests {
     const HEARTBEAT: Duration = Duration::from_millis(40);
 
     /// What happens to a node that is called at every heartbeat for a while: tries in each second, and news.
-    fn calls(state: &mut State, from: Instant, seconds: u32, refused: bool, drawn: f64) -> (Vec<u32>, Vec<News>) {
+    fn calls(state: &mut State, from: Instant, seconds: u32, refused: bool, drawn: f64) -> (Vec<u32>, Vec<Transition>) {
         let mut tries = vec![0; seconds as usize];
-        let mut news = Vec::new();
+        let mut transition = Vec::new();
         for beat in 0..seconds * 25 {
             let now = from + HEARTBEAT * beat;
             if state.admit(now, SILENCE, drawn).is_ok() {
                 tries[(beat / 25) as usize] += 1;
-                if refused || state.away.is_some() {
-                    news.extend(state.failed(now, drawn));
+                if refused || state.outage.is_some() {
+                    transition.extend(state.failed(now, drawn));
                 }
             }
         }
-        (tries, news)
+        (tries, transition)
     }
 
     #[test]
@@ -259,12 +259,12 @@ mod tests {
         for drawn in [0.0, 0.3, 1.0] {
             let start = Instant::now();
             let mut state = State::new(2);
-            let (tries, news) = calls(&mut state, start, 60, true, drawn);
+            let (tries, transition) = calls(&mut state, start, 60, true, drawn);
             assert!(tries[1..].iter().all(|tries| *tries <= 2), "{tries:?}");
             assert!(tries.iter().sum::<u32>() >= 55, "it is tried all the same: {tries:?}");
-            assert_eq!(news, [News::Gone { node: 2 }]);
+            assert_eq!(transition, [Transition::Gone { node: 2 }]);
             let minute = Duration::from_mins(1);
-            assert_eq!(state.answered(start + minute), Some(News::Back { node: 2, away: minute }));
+            assert_eq!(state.answered(start + minute), Some(Transition::Back { node: 2, outage: minute }));
             assert_eq!(state.admit(start + minute, SILENCE, drawn), Ok(()));
             assert_eq!(state.admit(start + minute, SILENCE, drawn), Ok(()), "nobody waits once it answers");
         }
@@ -273,10 +273,10 @@ mod tests {
     #[test]
     fn a_node_that_is_silent_is_away_after_a_while() {
         let mut state = State::new(2);
-        let (tries, news) = calls(&mut state, Instant::now(), 60, false, 0.5);
+        let (tries, transition) = calls(&mut state, Instant::now(), 60, false, 0.5);
         assert_eq!(tries[0], 25, "calls that are only slow are made as ever");
         assert!(tries[2..].iter().all(|tries| *tries <= 2), "{tries:?}");
-        assert_eq!(news, [News::Gone { node: 2 }]);
+        assert_eq!(transition, [Transition::Gone { node: 2 }]);
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
         let now = start + Duration::from_secs(10);
         state.heard(now);
         assert_eq!(state.admit(now, SILENCE, 1.0), Ok(()));
-        assert_eq!(state.admit(now, SILENCE, 1.0), Err(now + FIRST_WAIT), "and from then on as at the beginning");
+        assert_eq!(state.admit(now, SILENCE, 1.0), Err(now + INITIAL_BACKOFF), "and from then on as at the beginning");
     }
 
     #[test]
@@ -295,6 +295,6 @@ mod tests {
         let start = Instant::now();
         let mut state = State::new(2);
         assert_eq!(state.failed(start, 1.0), None);
-        assert_eq!(state.answered(start + NEWS_AFTER / 2), None);
+        assert_eq!(state.answered(start + LOG_OUTAGE_AFTER / 2), None);
     }
 }

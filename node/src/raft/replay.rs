@@ -10,7 +10,7 @@ use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 
 use super::consensus::endpoints;
-use super::level_check::Spoken;
+use super::level_check::SupportedLevel;
 use super::log_store::{self, corrupt};
 use super::snapshots;
 use super::types::Membership;
@@ -31,9 +31,9 @@ pub(crate) struct Replayed {
 
 /// Applies the whole log. An entry that this node did not know to be committed may have been acknowledged to a client all the same.
 pub(crate) fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
-    let spoken = Spoken(Level::HIGHEST);
+    let supported = SupportedLevel(Level::HIGHEST);
     let (mut state, mut membership, in_snapshot) = match snapshots::load(disk)? {
-        Some((meta, data)) => (spoken.state(&data).map_err(corrupt)?, meta.last_membership, meta.last_log_id),
+        Some((meta, data)) => (supported.state(&data).map_err(corrupt)?, meta.last_membership, meta.last_log_id),
         None => (StateMachine::default(), Membership::default(), None),
     };
     state.note_nodes(endpoints(&membership).into_keys());
@@ -45,7 +45,7 @@ pub(crate) fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(bytes) => {
-                for effect in state.apply(next, &spoken.entry(&bytes.0).map_err(corrupt)?).app_effects {
+                for effect in state.apply(next, &supported.entry(&bytes.0).map_err(corrupt)?).app_effects {
                     if let AppEffect::History(write) = effect {
                         history.push(write);
                     }

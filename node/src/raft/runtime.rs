@@ -13,7 +13,7 @@ use openraft_rt_tokio::{TokioInstant, TokioMpsc, TokioMutex, TokioOneshot, Tokio
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use crate::runtime::simulation::SOURCE;
+use crate::runtime::simulation::SEEDED_RNG;
 
 pub(crate) struct NodeRuntime(TokioRuntime);
 
@@ -65,7 +65,7 @@ impl AsyncRuntime for NodeRuntime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        let seeded = SOURCE.with_borrow_mut(|source| source.as_mut().map(SmallRng::fork));
+        let seeded = SEEDED_RNG.with_borrow_mut(|source| source.as_mut().map(SmallRng::fork));
         seeded.unwrap_or_else(|| SmallRng::seed_from_u64(rand::random()))
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
-use rekindle_net::log_throttle::Complaints;
+use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::Guard;
 use rekindle_proto::v1::raft_server::{self, RaftServer};
 use rekindle_proto::v1::{HistoryStored, RaftMessage, SnapshotChunk, SnapshotFound};
@@ -19,15 +19,15 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::election_timer::Heard;
+use super::election_timer::LeaderActivity;
 use super::history::HistoryStore;
-use super::reachability::Reaches;
-use super::snapshot_receiver::{Header, Reception};
+use super::reachability::Reachability;
+use super::snapshot_receiver::{Header, SnapshotReceiver};
 use super::snapshots::Data;
 use super::types::{Raft, Snapshot, TypeConfig};
-use super::validation::Admission;
-use super::{ADDRESSEE, MESSAGE, MESSAGE_LIMIT};
-use crate::runtime::threads::beside;
+use super::validation::MessageValidator;
+use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER};
+use crate::runtime::threads::offload;
 use crate::storage::free_space::Space;
 
 /// Longer messages than this are decoded beside the tasks that serve the consensus.
@@ -37,28 +37,28 @@ const LARGE_MESSAGE_BYTES: usize = 64 << 10;
 pub(crate) struct RaftService {
     raft: Raft,
     space: watch::Receiver<Space>,
-    reaches: Reaches,
-    admission: Arc<Admission>,
-    reception: Reception,
+    reachability: Reachability,
+    validator: Arc<MessageValidator>,
+    receiver: SnapshotReceiver,
     history: HistoryStore,
-    complaints: Complaints,
+    log_throttle: LogThrottle,
     /// Ends the streams when the node stops.
     stop: CancellationToken,
 }
 
-/// Lets only calls of this cluster for this node pass: endpoints may be mixed up, and to answer for another node would
+/// Accepts only calls from this cluster for this node: endpoints may be mixed up, and answering for another node would
 /// be fatal.
 #[derive(Clone)]
-pub(crate) struct Addressee {
+pub(crate) struct TargetCheck {
     pub(super) own: MetadataValue<Ascii>,
     pub(super) guard: Guard,
-    pub(super) complaints: Complaints,
+    pub(super) log_throttle: LogThrottle,
 }
 
-impl Interceptor for Addressee {
+impl Interceptor for TargetCheck {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         self.guard.check(&request)?;
-        let named = request.metadata().get(ADDRESSEE);
+        let named = request.metadata().get(TARGET_NODE_HEADER);
         if named == Some(&self.own) {
             return Ok(request);
         }
@@ -67,26 +67,34 @@ impl Interceptor for Addressee {
         let refusal = Status::failed_precondition(format!(
             "this is {own}, the call is for {named}: check the peers of both nodes"
         ));
-        hear(&self.complaints, "call", Err(refusal))
+        log_rejection(&self.log_throttle, "call", Err(refusal))
     }
 }
 
 impl RaftService {
     pub(super) fn server(
         raft: Raft,
-        admission: Arc<Admission>,
-        (reception, history): (Reception, HistoryStore),
+        validator: Arc<MessageValidator>,
+        (receiver, history): (SnapshotReceiver, HistoryStore),
         space: watch::Receiver<Space>,
-        reaches: Reaches,
-        addressee: Addressee,
+        reachability: Reachability,
+        target_check: TargetCheck,
         stop: CancellationToken,
-    ) -> InterceptedService<RaftServer<Self>, Addressee> {
-        let complaints = Complaints::default();
-        let server =
-            RaftServer::new(RaftService { raft, space, reaches, admission, reception, history, complaints, stop })
-                .max_decoding_message_size(MESSAGE_LIMIT)
-                .max_encoding_message_size(MESSAGE_LIMIT);
-        InterceptedService::new(server, addressee)
+    ) -> InterceptedService<RaftServer<Self>, TargetCheck> {
+        let log_throttle = LogThrottle::default();
+        let server = RaftServer::new(RaftService {
+            raft,
+            space,
+            reachability,
+            validator,
+            receiver,
+            history,
+            log_throttle,
+            stop,
+        })
+        .max_decoding_message_size(MESSAGE_LIMIT)
+        .max_encoding_message_size(MESSAGE_LIMIT);
+        InterceptedService::new(server, target_check)
     }
 }
 
@@ -95,14 +103,14 @@ impl raft_server::Raft for RaftService {
     type AppendEntriesStream = BoxStream<'static, Result<RaftMessage, Status>>;
 
     async fn vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let question = hear(&self.complaints, "vote", self.question(request.get_ref()).await)?;
-        self.reaches.heard_from(question.vote.leader_id.node_id);
+        let question = log_rejection(&self.log_throttle, "vote", self.question(request.get_ref()).await)?;
+        self.reachability.heard_from(question.vote.leader_id.node_id);
         answer(self.raft.vote(question).await)
     }
 
     async fn pre_vote(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let question = hear(&self.complaints, "vote", self.question(request.get_ref()).await)?;
-        self.reaches.heard_from(question.vote.leader_id.node_id);
+        let question = log_rejection(&self.log_throttle, "vote", self.question(request.get_ref()).await)?;
+        self.reachability.heard_from(question.vote.leader_id.node_id);
         answer(self.raft.pre_vote(question).await)
     }
 
@@ -113,12 +121,12 @@ impl raft_server::Raft for RaftService {
         let refusal = Arc::new(OnceLock::new());
         let input = Appends {
             stream: request.into_inner(),
-            heard: self.reaches.leader.clone(),
-            admission: Arc::clone(&self.admission),
-            complaints: self.complaints.clone(),
+            leader_activity: self.reachability.leader.clone(),
+            validator: Arc::clone(&self.validator),
+            log_throttle: self.log_throttle.clone(),
             refusal: Arc::clone(&refusal),
         };
-        let input = while_there_is_room(input.requests(), self.space.clone(), Arc::clone(&refusal));
+        let input = while_disk_has_space(input.requests(), self.space.clone(), Arc::clone(&refusal));
         let answers = self.raft.stream_append(input);
         let answers = answers.map(|answer| match answer {
             Ok(answer) => Ok(message(&answer)),
@@ -133,30 +141,31 @@ impl raft_server::Raft for RaftService {
         &self,
         request: Request<Streaming<SnapshotChunk>>,
     ) -> Result<Response<RaftMessage>, Status> {
-        self.has_room_for_a_snapshot()?;
-        hear(&self.complaints, "snapshot", self.install(request.into_inner()).await)
+        self.check_space_for_snapshot()?;
+        log_rejection(&self.log_throttle, "snapshot", self.install(request.into_inner()).await)
     }
 
     async fn find_snapshot(&self, request: Request<SnapshotChunk>) -> Result<Response<SnapshotFound>, Status> {
-        self.has_room_for_a_snapshot()?;
-        let header = hear(&self.complaints, "snapshot", Header::read(request.get_ref()))?;
-        Ok(Response::new(SnapshotFound { bytes: self.reception.found(&header) }))
+        self.check_space_for_snapshot()?;
+        let header = log_rejection(&self.log_throttle, "snapshot", Header::read(request.get_ref()))?;
+        Ok(Response::new(SnapshotFound { bytes: self.receiver.found(&header) }))
     }
 
     async fn store_history(&self, request: Request<SnapshotChunk>) -> Result<Response<HistoryStored>, Status> {
-        self.has_room_for_a_snapshot()?;
+        self.check_space_for_snapshot()?;
         let chunk = request.into_inner();
-        let header = hear(&self.complaints, "snapshot", Header::read(&chunk))?;
-        self.admission.snapshot(&header.vote, &header.meta)?;
+        let header = log_rejection(&self.log_throttle, "snapshot", Header::read(&chunk))?;
+        self.validator.snapshot(&header.vote, &header.meta)?;
         // The snapshot that follows tells a deposed leader of the newer vote.
-        if self.admission.newer_vote(&header.vote).is_none() {
+        if self.validator.newer_vote(&header.vote).is_none() {
             self.history.import(&chunk.data).await.map_err(|error| Status::unavailable(error.to_string()))?;
         }
         Ok(Response::new(HistoryStored {}))
     }
 
     async fn transfer_leader(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
-        let question = hear(&self.complaints, "transfer of the leadership", self.transfer(request.get_ref()))?;
+        let question =
+            log_rejection(&self.log_throttle, "transfer of the leadership", self.transfer(request.get_ref()))?;
         answer(self.raft.handle_transfer_leader(question).await)
     }
 }
@@ -164,33 +173,33 @@ impl raft_server::Raft for RaftService {
 impl RaftService {
     async fn question(&self, message: &RaftMessage) -> Result<VoteRequest<TypeConfig>, Status> {
         let question = read(message)?;
-        self.admission.vote(&question)?;
-        self.admission.transferred(&question).await?;
+        self.validator.vote(&question)?;
+        self.validator.transferred(&question).await?;
         Ok(question)
     }
 
     fn transfer(&self, message: &RaftMessage) -> Result<TransferLeaderRequest<TypeConfig>, Status> {
         let request = read(message)?;
-        self.admission.transfer(&request)?;
+        self.validator.transfer(&request)?;
         Ok(request)
     }
 
-    fn has_room_for_a_snapshot(&self) -> Result<(), Status> {
+    fn check_space_for_snapshot(&self) -> Result<(), Status> {
         if *self.space.borrow() != Space::Enough {
             // The beginning of one may be what fills it.
-            self.reception.forget();
+            self.receiver.discard_partial();
             return Err(Status::unavailable("this node has too little free disk space for a snapshot"));
         }
         Ok(())
     }
 
     async fn install(&self, mut chunks: Streaming<SnapshotChunk>) -> Result<Response<RaftMessage>, Status> {
-        let (header, first) = self.reception.header(&mut chunks).await?;
-        self.admission.snapshot(&header.vote, &header.meta)?;
-        if let Some(newer) = self.admission.newer_vote(&header.vote) {
+        let (header, first) = self.receiver.header(&mut chunks).await?;
+        self.validator.snapshot(&header.vote, &header.meta)?;
+        if let Some(newer) = self.validator.newer_vote(&header.vote) {
             return Ok(Response::new(message(&SnapshotResponse::<TypeConfig>::new(newer))));
         }
-        let arrived = self.reception.receive(&header, first, chunks).await?;
+        let arrived = self.receiver.receive(&header, first, chunks).await?;
         let snapshot = Snapshot { meta: header.meta, snapshot: Data::Held(arrived.data.clone()) };
         answer(self.raft.install_full_snapshot(header.vote, snapshot).await)
     }
@@ -199,9 +208,9 @@ impl RaftService {
 /// A stream of appends.
 struct Appends {
     stream: Streaming<RaftMessage>,
-    heard: Heard,
-    admission: Arc<Admission>,
-    complaints: Complaints,
+    leader_activity: LeaderActivity,
+    validator: Arc<MessageValidator>,
+    log_throttle: LogThrottle,
     /// Why it ended before the leader ended it.
     refusal: Arc<OnceLock<Status>>,
 }
@@ -210,13 +219,14 @@ impl Appends {
     /// Requests up to the first that is refused or does not arrive: the stream ends there, and the leader opens another.
     fn requests(self) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
         stream::unfold(self, |mut appends| async {
-            let message = appends.stream.message().await.inspect_err(|_| appends.heard.note_break()).ok()??;
-            let judged = judge(Arc::clone(&appends.admission), message).await;
-            match hear(&appends.complaints, "stream of entries", judged) {
+            let message =
+                appends.stream.message().await.inspect_err(|_| appends.leader_activity.note_break()).ok()??;
+            let validated = decode_and_validate(Arc::clone(&appends.validator), message).await;
+            match log_rejection(&appends.log_throttle, "stream of entries", validated) {
                 Ok(request) => {
                     // One that was deposed meanwhile is answered, but not waited for.
-                    if appends.admission.newer_vote(&request.vote).is_none() {
-                        appends.heard.note(request.leader_commit.map_or(0, |committed| committed.index));
+                    if appends.validator.newer_vote(&request.vote).is_none() {
+                        appends.leader_activity.note(request.leader_commit.map_or(0, |committed| committed.index));
                     }
                     Some((request, appends))
                 }
@@ -230,33 +240,36 @@ impl Appends {
     }
 }
 
-async fn judge(admission: Arc<Admission>, message: RaftMessage) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
+async fn decode_and_validate(
+    validator: Arc<MessageValidator>,
+    message: RaftMessage,
+) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
     let long = message.payload.len() > LARGE_MESSAGE_BYTES;
-    let judge = move || {
+    let decode_and_validate = move || {
         let request = read(&message)?;
-        admission.append(&request)?;
+        validator.append(&request)?;
         Ok(request)
     };
     if !long {
-        return judge();
+        return decode_and_validate();
     }
-    beside(judge).await.map_err(|error| Status::internal(error.to_string()))?
+    offload(decode_and_validate).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
-/// Says what is refused.
-fn hear<T>(complaints: &Complaints, call: &'static str, judged: Result<T, Status>) -> Result<T, Status> {
-    if let Err(status) = &judged
+/// Logs a rejected call, with throttling, and returns the result unchanged.
+fn log_rejection<T>(log_throttle: &LogThrottle, call: &'static str, validated: Result<T, Status>) -> Result<T, Status> {
+    if let Err(status) = &validated
         && matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument)
-        && complaints.is_due(call)
+        && log_throttle.is_due(call)
     {
         tracing::warn!(reason = status.message(), "rejected a {call} from another node");
     }
-    judged
+    validated
 }
 
-/// Entries for which there is no room end their stream: the leader opens another one after a while. Heartbeats have no entries,
-/// and pass.
-fn while_there_is_room(
+/// Ends the stream at entries for which the disk has no space; the leader opens another one after a while. Heartbeats
+/// have no entries, and pass.
+fn while_disk_has_space(
     requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static,
     space: watch::Receiver<Space>,
     refusal: Arc<OnceLock<Status>>,

@@ -25,11 +25,11 @@ const ENTRIES_PER_MESSAGE: u64 = 300;
 /// Entries in one write of the log; the writer joins what several of them leave.
 const ENTRIES_PER_WRITE: u64 = 4096;
 /// Requests from this node's services that wait for the core: beyond that, who asks waits. Bounds memory, not load.
-const REQUESTS: u64 = 65_536;
+const API_QUEUE_CAPACITY: u64 = 65_536;
 /// What the core's own tasks have to tell it: beyond that, they wait.
-const NOTICES: u64 = 65_536;
+const NOTIFICATION_QUEUE_CAPACITY: u64 = 65_536;
 /// Batches of committed entries that wait to be applied: beyond that, the core waits for the state machine.
-const APPLIES: u64 = 1024;
+const APPLY_QUEUE_CAPACITY: u64 = 1024;
 /// After so many entries the state store is asked again whether a snapshot is due: few entries may take long to apply.
 const SNAPSHOT_CHECK_INTERVAL: u64 = 100;
 
@@ -56,7 +56,7 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         // Only for the library's log: calls name their cluster in their metadata.
         cluster_name: config.cluster.clone(),
 
-        // `election_timer::listen` switches these two on while this node may start an election.
+        // `election_timer::run_election_timer` switches these two on while this node may start an election.
         enable_tick: true,
         enable_elect: true,
         // `heartbeat::beat` sends the heartbeats, so the interval only bounds the wait for an answer.
@@ -75,7 +75,7 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         quorum_loss_probe_interval: Some(QUIET_TIMEOUTS.saturating_mul(election_max)),
         // A restarted leader must not go on in its old term. What it appended and had not yet written is lost here but
         // may be committed by the others: it would give the same places of the same term to other entries.
-        enable_leader_restore: Some(Mutant::LeaderRestored.is_in()),
+        enable_leader_restore: Some(Mutant::LeaderRestored.is_injected()),
         // A follower whose log went back has lost its disk. Its acknowledgements counted, so a majority may be none any
         // more: to take it up again silently would hide that.
         allow_log_reversion: Some(false),
@@ -95,11 +95,11 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         backoff: "20ms 40ms ..1s".to_owned(),
 
         // Requests. A request is never held back to wait for others: under load they meet in the queue anyway.
-        api_channel_size: Some(REQUESTS),
+        api_channel_size: Some(API_QUEUE_CAPACITY),
         api_batch_capacity: ENTRIES_PER_WRITE,
         api_batch_linger_ms: 0,
-        notification_channel_size: Some(NOTICES),
-        state_machine_channel_size: Some(APPLIES),
+        notification_channel_size: Some(NOTIFICATION_QUEUE_CAPACITY),
+        state_machine_channel_size: Some(APPLY_QUEUE_CAPACITY),
         // Statistics of the library that are not compiled in.
         log_stage_capacity: None,
 

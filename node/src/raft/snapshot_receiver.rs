@@ -24,14 +24,14 @@ use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use super::SNAPSHOT_HEADER;
-use super::level_check::Spoken;
+use super::level_check::SupportedLevel;
 use super::types::{LogId, SnapshotMeta, Vote};
-use crate::runtime::threads::{beside, freed_last};
+use crate::runtime::threads::{free_in_background, offload};
 
-/// A greater snapshot than the state machine's limits allow.
-const LIMIT: u64 = 4 << 30;
+/// More than the state machine's limits allow.
+const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 /// How long the next chunk may take.
-const NEXT_CHUNK: Duration = Duration::from_secs(5);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What is said of a snapshot before its data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,25 +71,25 @@ impl Received {
     }
 }
 
-/// Bytes a second at which a snapshot comes at least.
-const SLOWEST: u64 = 1 << 20;
+/// The slowest transfer rate that is accepted.
+const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
 
-/// The beginning of a snapshot to which nothing was added for so long is given up.
-const ABANDONED: Duration = Duration::from_mins(5);
+/// A partial snapshot that has not grown for this long is discarded.
+const PARTIAL_IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// How long a snapshot of this size may take, where one of no size may take `least`.
-pub(super) fn patience(least: Duration, bytes: u64) -> Duration {
-    least + Duration::from_secs(bytes / SLOWEST)
+pub(super) fn transfer_timeout(least: Duration, bytes: u64) -> Duration {
+    least + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND)
 }
 
-/// Where snapshots come in.
-pub(super) struct Reception {
+/// Receives snapshots from other nodes.
+pub(super) struct SnapshotReceiver {
     folder: PathBuf,
-    patience: Duration,
+    transfer_timeout: Duration,
     turn: Arc<Semaphore>,
     partial: Arc<Mutex<Option<Partial>>>,
     received: Received,
-    spoken: Spoken,
+    supported: SupportedLevel,
 }
 
 /// The beginning of a snapshot.
@@ -101,22 +101,34 @@ struct Partial {
 }
 
 /// A snapshot that may be installed. The next one is received when this is gone.
-pub(super) struct Arrived {
+pub(super) struct VerifiedSnapshot {
     pub(super) data: Bytes,
     received: Received,
     _turn: OwnedSemaphorePermit,
 }
 
-impl Drop for Arrived {
+impl Drop for VerifiedSnapshot {
     fn drop(&mut self) {
         self.received.put(None);
     }
 }
 
-impl Reception {
-    /// Data are gathered in a file below `folder`, all of them within `patience`.
-    pub(super) fn new(folder: PathBuf, patience: Duration, received: Received, spoken: Spoken) -> Self {
-        Reception { folder, patience, turn: Arc::new(Semaphore::new(1)), partial: Arc::default(), received, spoken }
+impl SnapshotReceiver {
+    /// Data are gathered in a file below `folder`, all of them within `transfer_timeout`.
+    pub(super) fn new(
+        folder: PathBuf,
+        transfer_timeout: Duration,
+        received: Received,
+        supported: SupportedLevel,
+    ) -> Self {
+        SnapshotReceiver {
+            folder,
+            transfer_timeout,
+            turn: Arc::new(Semaphore::new(1)),
+            partial: Arc::default(),
+            received,
+            supported,
+        }
     }
 
     /// What is said of the snapshot, and the data that came with it.
@@ -126,10 +138,10 @@ impl Reception {
     ) -> Result<(Header, SnapshotChunk), Status> {
         let first = next(chunks).await?.ok_or_else(|| Status::invalid_argument("a snapshot without a first chunk"))?;
         let header = Header::read(&first)?;
-        if header.bytes > LIMIT {
+        if header.bytes > MAX_SNAPSHOT_BYTES {
             let bytes = header.bytes;
             return Err(Status::failed_precondition(format!(
-                "refused: a snapshot of {bytes} bytes, {LIMIT} are allowed"
+                "refused: a snapshot of {bytes} bytes, {MAX_SNAPSHOT_BYTES} are allowed"
             )));
         }
         Ok((header, first))
@@ -140,8 +152,8 @@ impl Reception {
         self.partial().as_ref().filter(|partial| partial.checksum == header.checksum).map_or(0, |partial| partial.bytes)
     }
 
-    /// Gives up what has arrived of a snapshot.
-    pub(super) fn forget(&self) {
+    /// Discards a partially received snapshot.
+    pub(super) fn discard_partial(&self) {
         *self.partial() = None;
     }
 
@@ -155,16 +167,18 @@ impl Reception {
         header: &Header,
         first: SnapshotChunk,
         chunks: Streaming<SnapshotChunk>,
-    ) -> Result<Arrived, Status> {
+    ) -> Result<VerifiedSnapshot, Status> {
         let turn = Arc::clone(&self.turn)
             .try_acquire_owned()
             .map_err(|_| Status::resource_exhausted("another snapshot is being received; retry later"))?;
-        let gathered = timeout(patience(self.patience, header.bytes), self.gather(header, first, chunks)).await;
+        let gathered =
+            timeout(transfer_timeout(self.transfer_timeout, header.bytes), self.gather(header, first, chunks)).await;
         let file = gathered.map_err(|_| Status::deadline_exceeded("the snapshot did not arrive in time"))??;
-        let (announced, spoken) = (header.clone(), self.spoken);
-        let (data, state) = beside(move || check(&announced, &file, spoken)).await.map_err(|error| lost(&error))??;
+        let (announced, supported) = (header.clone(), self.supported);
+        let (data, state) =
+            offload(move || check(&announced, &file, supported)).await.map_err(|error| task_failed(&error))??;
         self.received.put(header.meta.last_log_id.map(|last| (last, state)));
-        Ok(Arrived { data, received: self.received.clone(), _turn: turn })
+        Ok(VerifiedSnapshot { data, received: self.received.clone(), _turn: turn })
     }
 
     async fn gather(
@@ -179,10 +193,11 @@ impl Reception {
             let (file, at) = (Arc::clone(&partial.file), partial.bytes);
             partial.bytes += data.len() as u64;
             let written = if partial.bytes > header.bytes {
-                Err(another())
+                Err(header_mismatch())
             } else {
-                let written = beside(move || file.write_all_at(&data, at)).await.map_err(|error| lost(&error))?;
-                written.map_err(|error| unkept(&error))
+                let written =
+                    offload(move || file.write_all_at(&data, at)).await.map_err(|error| task_failed(&error))?;
+                written.map_err(|error| storage_error(&error))
             };
             // Nothing stays of one that is refused, or for which there is no room.
             *self.partial() = written.is_ok().then(|| partial.clone());
@@ -190,7 +205,7 @@ impl Reception {
             chunk = next(&mut chunks).await?.map(|chunk| chunk.data);
         }
         if partial.bytes < header.bytes {
-            return Err(another());
+            return Err(header_mismatch());
         }
         *self.partial() = None;
         Ok(partial.file)
@@ -206,8 +221,8 @@ impl Reception {
             return Ok(Partial { bytes: offset, ..before });
         }
         let folder = self.folder.clone();
-        let file = beside(move || tempfile::tempfile_in(folder)).await.map_err(|error| lost(&error))?;
-        let file = Arc::new(file.map_err(|error| unkept(&error))?);
+        let file = offload(move || tempfile::tempfile_in(folder)).await.map_err(|error| task_failed(&error))?;
+        let file = Arc::new(file.map_err(|error| storage_error(&error))?);
         tokio::spawn(expire(Arc::downgrade(&self.partial), Arc::downgrade(&file)));
         Ok(Partial { checksum: header.checksum, file, bytes: 0 })
     }
@@ -217,7 +232,7 @@ impl Reception {
 async fn expire(partial: Weak<Mutex<Option<Partial>>>, file: Weak<File>) {
     let mut seen = 0;
     loop {
-        tokio::time::sleep(ABANDONED).await;
+        tokio::time::sleep(PARTIAL_IDLE_TIMEOUT).await;
         let (Some(partial), Some(file)) = (partial.upgrade(), file.upgrade()) else { return };
         let is_abandoned = |partial: &mut Partial| {
             Arc::ptr_eq(&partial.file, &file) && std::mem::replace(&mut seen, partial.bytes) == partial.bytes
@@ -227,33 +242,33 @@ async fn expire(partial: Weak<Mutex<Option<Partial>>>, file: Weak<File>) {
 }
 
 async fn next(chunks: &mut Streaming<SnapshotChunk>) -> Result<Option<SnapshotChunk>, Status> {
-    let next = timeout(NEXT_CHUNK, chunks.message()).await;
+    let next = timeout(CHUNK_TIMEOUT, chunks.message()).await;
     next.map_err(|_| Status::deadline_exceeded("the next chunk of the snapshot did not come in time"))?
 }
 
 /// Reads a whole file back and decodes it.
-fn check(header: &Header, mut file: &File, spoken: Spoken) -> Result<(Bytes, StateMachine), Status> {
+fn check(header: &Header, mut file: &File, supported: SupportedLevel) -> Result<(Bytes, StateMachine), Status> {
     let mut data = Vec::new();
-    file.read_to_end(&mut data).map_err(|error| unkept(&error))?;
+    file.read_to_end(&mut data).map_err(|error| storage_error(&error))?;
     if blake3::hash(&data) != header.checksum {
-        return Err(another());
+        return Err(header_mismatch());
     }
-    let state = spoken.state(&data).map_err(|reason| {
+    let state = supported.state(&data).map_err(|reason| {
         Status::failed_precondition(format!(
             "refused: the snapshot cannot be read ({reason}): run the same release on every node"
         ))
     })?;
-    Ok((freed_last(data), state))
+    Ok((free_in_background(data), state))
 }
 
-fn lost(error: &JoinError) -> Status {
+fn task_failed(error: &JoinError) -> Status {
     Status::internal(error.to_string())
 }
 
-fn another() -> Status {
+fn header_mismatch() -> Status {
     Status::failed_precondition("refused: the snapshot's data does not match its header")
 }
 
-fn unkept(error: &io::Error) -> Status {
+fn storage_error(error: &io::Error) -> Status {
     Status::resource_exhausted(format!("cannot store the incoming snapshot: {error}"))
 }

@@ -16,16 +16,16 @@ use tokio::sync::Mutex;
 
 use super::log_store::corrupt;
 use super::types::{LogId, Snapshot, SnapshotMeta};
-use crate::runtime::threads::{freed_last, last};
-use crate::storage::writer::{Writer, or_end};
+use crate::runtime::threads::{free_in_background, run_low_priority};
+use crate::storage::writer::{Writer, or_exit};
 use crate::storage::{Disk, Op, Table};
 
-const CURRENT: &[u8] = b"snapshot";
-const CHUNK: usize = 256 << 10;
+const CURRENT_KEY: &[u8] = b"snapshot";
+const CHUNK_BYTES: usize = 256 << 10;
 /// A snapshot of more bytes is not written in line with the log, which would wait for it.
-const IN_LINE: usize = 1 << 20;
+const MAX_INLINE_BYTES: usize = 1 << 20;
 /// Chunks that are in memory at a time, and make a file. While one is deleted, some file systems hold up the log.
-const CHUNKS_AT_ONCE: usize = 64;
+const CHUNKS_PER_FILE: usize = 64;
 
 /// Of [`Description`].
 pub(super) const DESCRIPTION: Format = Format::disk("snapshot's description", 1);
@@ -95,7 +95,7 @@ impl Snapshots {
         if current.is_some_and(|current| current.meta.last_log_id >= meta.last_log_id) {
             return self.reclaim(0..old).await;
         }
-        let (bytes, mut ops) = self.beside_the_log(move |disk| or_end(write(disk, generation, show))).await?;
+        let (bytes, mut ops) = self.write_in_background(move |disk| or_exit(write(disk, generation, show))).await?;
         ops.extend([describe(generation, bytes, meta), clear(0..generation)]);
         self.writer.commit(ops).await?;
         self.reclaim(0..generation).await
@@ -103,16 +103,16 @@ impl Snapshots {
 
     async fn reclaim(&self, generations: Range<u64>) -> io::Result<()> {
         let (from, to) = (key(generations.start, 0), key(generations.end, 0));
-        self.beside_the_log(move |disk| or_end(disk.reclaim(Table::Snapshot, &from, &to))).await
+        self.write_in_background(move |disk| or_exit(disk.reclaim(Table::Snapshot, &from, &to))).await
     }
 
-    async fn beside_the_log<T: Send + 'static>(
+    async fn write_in_background<T: Send + 'static>(
         &self,
         write: impl FnOnce(&dyn Disk) -> T + Send + 'static,
     ) -> io::Result<T> {
         // A node that stops waits for whoever holds its writer: the database is not free before.
         let held = (Arc::clone(&self.disk), self.writer.clone());
-        last(move || {
+        run_low_priority(move || {
             let written = write(held.0.as_ref());
             drop(held);
             written
@@ -150,7 +150,7 @@ impl Snapshots {
 }
 
 fn description(disk: &dyn Disk) -> io::Result<Option<Description>> {
-    disk.get(Table::Meta, CURRENT)?.map(|bytes| DESCRIPTION.decode(&bytes).map_err(corrupt)).transpose()
+    disk.get(Table::Meta, CURRENT_KEY)?.map(|bytes| DESCRIPTION.decode(&bytes).map_err(corrupt)).transpose()
 }
 
 fn read(disk: &dyn Disk, generation: u64, bytes: u64) -> io::Result<Bytes> {
@@ -163,7 +163,7 @@ fn read(disk: &dyn Disk, generation: u64, bytes: u64) -> io::Result<Bytes> {
     if data.len() != length {
         return Err(corrupt(format!("the snapshot has {} bytes, {length} were stored", data.len())));
     }
-    Ok(freed_last(data))
+    Ok(free_in_background(data))
 }
 
 /// The current snapshot of a stopped node.
@@ -187,14 +187,14 @@ pub(super) fn write(
     let mut keys = (0..).map(|number| key(generation, number));
     let mut cut = |held: &mut BytesMut| -> Vec<(Bytes, Bytes)> {
         let data = held.split().freeze();
-        data.chunks(CHUNK).zip(&mut keys).map(|(chunk, key)| (key, data.slice_ref(chunk))).collect()
+        data.chunks(CHUNK_BYTES).zip(&mut keys).map(|(chunk, key)| (key, data.slice_ref(chunk))).collect()
     };
     show(&mut |shown| {
-        for piece in shown.chunks(CHUNK) {
+        for piece in shown.chunks(CHUNK_BYTES) {
             if outcome.is_err() {
                 return;
             }
-            if held.len() + piece.len() > CHUNKS_AT_ONCE * CHUNK {
+            if held.len() + piece.len() > CHUNKS_PER_FILE * CHUNK_BYTES {
                 outcome = disk.ingest(Table::Snapshot, &cut(&mut held));
             }
             held.extend_from_slice(piece);
@@ -203,7 +203,7 @@ pub(super) fn write(
     });
     outcome?;
     let mut rest = cut(&mut held);
-    if length > IN_LINE {
+    if length > MAX_INLINE_BYTES {
         disk.ingest(Table::Snapshot, &std::mem::take(&mut rest))?;
     }
     Ok((length as u64, rest.into_iter().map(|(key, value)| Op::Put { table: Table::Snapshot, key, value }).collect()))
@@ -213,7 +213,7 @@ pub(super) fn write(
 pub(super) fn describe(generation: u64, bytes: u64, meta: &SnapshotMeta) -> Op {
     let description = Description { generation, bytes, meta: meta.clone() };
     let value = DESCRIPTION.encode(&description).into();
-    Op::Put { table: Table::Meta, key: Bytes::from_static(CURRENT), value }
+    Op::Put { table: Table::Meta, key: Bytes::from_static(CURRENT_KEY), value }
 }
 
 fn key(generation: u64, chunk: u64) -> Bytes {
@@ -281,7 +281,7 @@ mod tests {
         for index in 1..=3 {
             store(&snapshots, index, LARGE).await;
             assert!(holds(&snapshots, index, LARGE));
-            assert!(bytes_of(folder.path(), "log") < IN_LINE);
+            assert!(bytes_of(folder.path(), "log") < MAX_INLINE_BYTES);
         }
         // As after a crash in the middle of the next one.
         write(snapshots.disk.as_ref(), 4, |take| take(&data(0, LARGE))).expect("written");
@@ -295,12 +295,14 @@ mod tests {
     async fn what_a_crash_leaves_of_one_is_no_part_of_the_next() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut before = None;
-        for (index, length) in (1..).zip([10, 2 * IN_LINE, 3 * IN_LINE, IN_LINE, 2 * IN_LINE]) {
+        for (index, length) in
+            (1..).zip([10, 2 * MAX_INLINE_BYTES, 3 * MAX_INLINE_BYTES, MAX_INLINE_BYTES, 2 * MAX_INLINE_BYTES])
+        {
             let (snapshots, thread) = open(folder.path());
             assert!(before.replace(length).is_none_or(|before| holds(&snapshots, index - 1, before)));
             store(&snapshots, index, length).await;
             assert!(holds(&snapshots, index, length));
-            write(snapshots.disk.as_ref(), index + 1, |take| take(&data(0, 4 * IN_LINE))).expect("written");
+            write(snapshots.disk.as_ref(), index + 1, |take| take(&data(0, 4 * MAX_INLINE_BYTES))).expect("written");
             drop(snapshots);
             thread.join();
         }

@@ -22,12 +22,12 @@ use tokio::time::Instant;
 use super::compaction::Compactor;
 use super::consensus::endpoints;
 use super::history::HistoryStore;
-use super::level_check::Spoken;
+use super::level_check::SupportedLevel;
 use super::log_store::corrupt;
 use super::snapshot_receiver::Received;
 use super::snapshots::{Data, Snapshots};
 use super::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
-use crate::runtime::threads::{TimeSlice, apart, aside};
+use crate::runtime::threads::{TimeSlice, run_blocking, run_blocking_if_large};
 use crate::state::replica::Replica;
 
 /// The applied state as openraft sees it.
@@ -38,12 +38,12 @@ pub(crate) struct StateStore {
     received: Received,
     last_applied: Option<LogId>,
     membership: Membership,
-    spoken: Spoken,
+    supported: SupportedLevel,
     compactor: Compactor,
 }
 
-/// A snapshot that is taken and neither written out nor stored yet: entries are applied meanwhile.
-pub(crate) struct Taken {
+/// A snapshot that has been taken but not yet serialized or stored; entries are applied meanwhile.
+pub(crate) struct PendingSnapshot {
     snapshots: Snapshots,
     meta: SnapshotMeta,
     /// Until it is written out.
@@ -56,11 +56,11 @@ impl StateStore {
         snapshots: Snapshots,
         history: HistoryStore,
         received: Received,
-        spoken: Spoken,
+        supported: SupportedLevel,
         compactor: Compactor,
     ) -> Self {
         let membership = Membership::default();
-        StateStore { replica, snapshots, history, received, last_applied: None, membership, spoken, compactor }
+        StateStore { replica, snapshots, history, received, last_applied: None, membership, supported, compactor }
     }
 
     fn unreadable(&self, error: DecodeError) -> io::Error {
@@ -80,8 +80,8 @@ impl StateStore {
             }
             EntryPayload::Normal(bytes) => {
                 // Only a release that writes another format leads here, and to skip the entry would be to diverge.
-                let read = || self.spoken.entry(&bytes.0).map_err(|error| self.unreadable(error));
-                apart(bytes.0.len(), || read().map(|entry| self.replica.apply(index, &entry)))
+                let read = || self.supported.entry(&bytes.0).map_err(|error| self.unreadable(error));
+                run_blocking_if_large(bytes.0.len(), || read().map(|entry| self.replica.apply(index, &entry)))
             }
             EntryPayload::Membership(membership) => {
                 self.membership = Membership::new(Some(entry.log_id), membership);
@@ -94,7 +94,7 @@ impl StateStore {
 
 impl RaftStateMachine<TypeConfig> for StateStore {
     type SnapshotData = Data;
-    type SnapshotBuilder = Taken;
+    type SnapshotBuilder = PendingSnapshot;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         Ok((self.last_applied, self.membership.clone()))
@@ -120,28 +120,30 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Taken> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<PendingSnapshot> {
         // The node ends if the size cannot be read.
         let is_wanted = force || self.compactor.is_due(|| self.snapshots.size().ok());
         if is_wanted { Some(self.get_snapshot_builder().await) } else { None }
     }
 
-    async fn get_snapshot_builder(&mut self) -> Taken {
+    async fn get_snapshot_builder(&mut self) -> PendingSnapshot {
         // It fails only if the writer has stopped, and then the snapshot is not stored either.
         drop(self.history.flush().await);
         let index = self.last_applied.map_or(0, |last| last.index);
         self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX), Instant::now());
         let view = self.replica.state().view();
         let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
-        Taken { snapshots: self.snapshots.clone(), meta, view: Some(view) }
+        PendingSnapshot { snapshots: self.snapshots.clone(), meta, view: Some(view) }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Data) -> io::Result<()> {
-        let data = aside(|| data.read())?.ok_or_else(|| io::Error::other("the snapshot to install was replaced"))?;
+        let data =
+            run_blocking(|| data.read())?.ok_or_else(|| io::Error::other("the snapshot to install was replaced"))?;
         // One that came over the network has been decoded already; one from the disk has not.
         let state = match self.received.take(meta.last_log_id.as_ref()) {
             Some(state) => state,
-            None => apart(data.len(), || self.spoken.state(&data)).map_err(|error| self.unreadable(error))?,
+            None => run_blocking_if_large(data.len(), || self.supported.state(&data))
+                .map_err(|error| self.unreadable(error))?,
         };
         self.history.flush().await?;
         self.snapshots.store(meta, move |take| take(&data)).await?;
@@ -159,13 +161,13 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Taken {
+impl RaftSnapshotBuilder<TypeConfig> for PendingSnapshot {
     type SnapshotData = Data;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let view = self.view.take().ok_or_else(|| io::Error::other("a snapshot is built once"))?;
         // With the view goes what was changed since: that, too, is as large as the load was.
-        self.snapshots.store(&self.meta, move |take| view.snapshot_in_pieces(take)).await?;
+        self.snapshots.store(&self.meta, move |take| view.snapshot_in_chunks(take)).await?;
         Ok(self.snapshots.stored(self.meta.clone()))
     }
 }

@@ -62,11 +62,11 @@ impl Submission {
             }
             let answer = match timeout(QUORUM_TIMEOUT, self.results.next()).await {
                 Ok(Some(Ok(Err(ClientWriteError::ForwardToLeader(forward))))) => {
-                    if forward.reason == ForwardReason::LeaseExpired && self.hand_over_again().await {
+                    if forward.reason == ForwardReason::LeaseExpired && self.resubmit().await {
                         continue;
                     }
                     if forward.reason == ForwardReason::LeadershipTransfer {
-                        self.wait_for_the_successor().await;
+                        self.wait_for_new_leader().await;
                     }
                     Err(not_leader(forward))
                 }
@@ -85,7 +85,7 @@ impl Submission {
     }
 
     /// Who is sent there before it leads finds no leader, and then waits for longer than the hand-over takes.
-    async fn wait_for_the_successor(&mut self) {
+    async fn wait_for_new_leader(&mut self) {
         let (mut metrics, patience) = (self.raft.server_metrics(), self.raft.config().election_timeout_min);
         let follows = metrics.wait_until(|now| now.current_leader.is_some_and(|leader| leader != now.id));
         // Whether it leads by then or not, it is the best guess.
@@ -93,7 +93,7 @@ impl Submission {
     }
 
     /// Waits for a majority. Entries of one submission are refused together, so the rest of them was, too.
-    async fn hand_over_again(&mut self) -> bool {
+    async fn resubmit(&mut self) -> bool {
         let deadline = self.begun + QUORUM_TIMEOUT;
         let wait = deadline.saturating_duration_since(Instant::now());
         let option = LinearizerOption::new(None, true).with_wait_timeout(wait);

@@ -21,20 +21,20 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::level_check::Spoken;
-use super::log_store::{LogStore, Standing};
+use super::level_check::SupportedLevel;
+use super::log_store::{LogStatus, LogStore};
 use super::types::{LogEntry, LogId, Members, Raft, SnapshotMeta, TypeConfig, Vote};
-use super::unknown_peers::Hearsay;
+use super::unknown_peers::PeerReports;
 use super::{ENTRY_LIMIT, INDEX_LIMIT};
 
-/// How long a candidate may be ahead of the word of the leader that hands over to it.
-const ANNOUNCEMENT: Duration = Duration::from_millis(50);
+/// How long a candidate's vote request waits for the leader's announcement of the transfer to that candidate.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Why a message is refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("node {0} is not a member of this cluster: check the peers of both nodes")]
-    Stranger(u64),
+    NotMember(u64),
     #[error("it claims to come from this node itself: check that no other node has the same id")]
     Own,
     #[error("term {term} is implausibly high: the last term known to this node is {known}")]
@@ -73,45 +73,54 @@ impl From<Refusal> for Status {
     }
 }
 
-/// Judges messages by what this node knows.
-pub(super) struct Admission {
+/// Validates messages from other nodes against this node's state.
+pub(super) struct MessageValidator {
     own: u64,
     /// As configured: members before the first entry is there.
     peers: BTreeSet<u64>,
     /// Members that this node's log does not name yet.
-    hearsay: Hearsay,
+    peer_reports: PeerReports,
     log: LogStore,
     raft: Raft,
-    spoken: Spoken,
+    supported: SupportedLevel,
     /// How long an announced transfer of the leadership stands.
-    transfer_lasts: Duration,
-    announced: watch::Sender<Option<Announced>>,
+    transfer_timeout: Duration,
+    announced: watch::Sender<Option<AnnouncedTransfer>>,
 }
 
-/// A transfer of the leadership that its leader has told this node of.
-struct Announced {
+/// A leadership transfer that the leader has announced to this node.
+struct AnnouncedTransfer {
     to: u64,
     term: u64,
     until: Instant,
 }
 
-impl Admission {
+impl MessageValidator {
     pub(super) fn new(
         own: u64,
         peers: BTreeSet<u64>,
-        hearsay: Hearsay,
+        peer_reports: PeerReports,
         log: LogStore,
         raft: Raft,
-        spoken: Spoken,
-        transfer_lasts: Duration,
+        supported: SupportedLevel,
+        transfer_timeout: Duration,
     ) -> Self {
-        Admission { own, peers, hearsay, log, raft, spoken, transfer_lasts, announced: watch::Sender::new(None) }
+        MessageValidator {
+            own,
+            peers,
+            peer_reports,
+            log,
+            raft,
+            supported,
+            transfer_timeout,
+            announced: watch::Sender::new(None),
+        }
     }
 
     /// A candidate's question, or one before it is a candidate.
     pub(super) fn vote(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
-        let standing = self.log.standing();
-        self.sender(&request.vote, false, &standing)?;
+        let log_status = self.log.log_status();
+        self.sender(&request.vote, false, &log_status)?;
         if let Some(last) = &request.last_log_id {
             check_log_id(last, &request.vote)?;
             // A candidate begins a term of its own, so no entry of that term is there yet.
@@ -124,18 +133,18 @@ impl Admission {
 
     /// Entries, or a heartbeat.
     pub(super) fn append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
-        let mut standing = self.log.standing();
-        self.sender(&request.vote, true, &standing)?;
+        let mut log_status = self.log.log_status();
+        self.sender(&request.vote, true, &log_status)?;
         if self.newer_vote(&request.vote).is_some() {
             // A deposed leader may well have other entries. Nothing is taken from it, and the answer tells it why.
-            standing.committed = None;
+            log_status.committed = None;
         }
         for known in [&request.prev_log_id, &request.leader_commit].into_iter().flatten() {
             check_log_id(known, &request.vote)?;
         }
         let mut before = request.prev_log_id;
         if let Some(previous) = &before {
-            self.agrees(previous, &standing)?;
+            self.agrees(previous, &log_status)?;
         }
         for entry in &request.entries {
             let found = entry.log_id.index;
@@ -147,8 +156,8 @@ impl Admission {
                 return Err(Refusal::Backwards(found));
             }
             check_log_id(&entry.log_id, &request.vote)?;
-            self.agrees(&entry.log_id, &standing)?;
-            check_payload(entry, self.spoken)?;
+            self.agrees(&entry.log_id, &log_status)?;
+            check_payload(entry, self.supported)?;
             before = Some(entry.log_id);
         }
         Ok(())
@@ -156,31 +165,31 @@ impl Admission {
 
     /// A snapshot, by what is said before its data.
     pub(super) fn snapshot(&self, vote: &Vote, meta: &SnapshotMeta) -> Result<(), Refusal> {
-        let standing = self.log.standing();
-        self.sender(vote, true, &standing)?;
+        let log_status = self.log.log_status();
+        self.sender(vote, true, &log_status)?;
         let last = meta.last_log_id.as_ref().ok_or(Refusal::EmptySnapshot)?;
         check_log_id(last, vote)?;
         check_members(meta.last_membership.membership())?;
         if meta.last_membership.log_id().is_none_or(|of| of > *last) {
             return Err(Refusal::EmptySnapshot);
         }
-        match standing.committed {
+        match log_status.committed {
             Some(committed) if *last > committed && last.index <= committed.index => {
                 Err(Refusal::Contradiction(last.index))
             }
-            _ => self.agrees(last, &standing),
+            _ => self.agrees(last, &log_status),
         }
     }
 
     /// A leader hands its leadership over.
     pub(super) fn transfer(&self, request: &TransferLeaderRequest<TypeConfig>) -> Result<(), Refusal> {
-        let standing = self.log.standing();
+        let log_status = self.log.log_status();
         let (from, to) = (request.from_leader(), *request.to_node_id());
-        self.sender(from, true, &standing)?;
+        self.sender(from, true, &log_status)?;
         if let Some(last) = request.last_log_id() {
             check_log_id(last, from)?;
         }
-        if standing.vote.as_ref() != Some(from) || !self.is_member(to) {
+        if log_status.vote.as_ref() != Some(from) || !self.is_member(to) {
             return Err(Refusal::NotTheLeader);
         }
         self.announce(to, from.leader_id.term);
@@ -189,42 +198,48 @@ impl Admission {
 
     /// The leader of this term, which may be this node, wants another one to lead.
     pub(super) fn announce(&self, to: u64, term: u64) {
-        self.announced.send_replace(Some(Announced { to, term, until: Instant::now() + self.transfer_lasts }));
+        self.announced.send_replace(Some(AnnouncedTransfer {
+            to,
+            term,
+            until: Instant::now() + self.transfer_timeout,
+        }));
     }
 
     /// Whether this vote is older than what this node has promised: whoever sends it is to hear of the newer one first.
     pub(super) fn newer_vote(&self, vote: &Vote) -> Option<Vote> {
-        self.log.standing().vote.filter(|own| vote < own)
+        self.log.log_status().vote.filter(|own| vote < own)
     }
 
     /// Who sent it: another member, in the role that the message is of, in a term within reach.
-    fn sender(&self, vote: &Vote, leads: bool, standing: &Standing) -> Result<(), Refusal> {
+    fn sender(&self, vote: &Vote, leads: bool, log_status: &LogStatus) -> Result<(), Refusal> {
         let node = vote.leader_id.node_id;
         if node == self.own {
             return Err(Refusal::Own);
         }
         if !self.is_member(node) {
-            return Err(Refusal::Stranger(node));
+            return Err(Refusal::NotMember(node));
         }
         if vote.committed != leads {
             return Err(Refusal::WrongVote);
         }
-        self.hearsay.reaches(vote, standing)
+        self.peer_reports.check_term(vote, log_status)
     }
 
     fn is_member(&self, node: u64) -> bool {
         let logged = self.raft.metrics().borrow_watched().membership_config.clone();
-        self.hearsay.is_member(node, &logged, &self.peers)
+        self.peer_reports.is_member(node, &logged, &self.peers)
     }
 
     /// What is committed here stays as it is.
-    fn agrees(&self, id: &LogId, standing: &Standing) -> Result<(), Refusal> {
-        let Some(committed) = standing.committed.filter(|committed| id.index <= committed.index) else { return Ok(()) };
+    fn agrees(&self, id: &LogId, log_status: &LogStatus) -> Result<(), Refusal> {
+        let Some(committed) = log_status.committed.filter(|committed| id.index <= committed.index) else {
+            return Ok(());
+        };
         let other = Err(Refusal::Contradiction(id.index));
         if *id > committed {
             return other;
         }
-        let known = match standing.purged {
+        let known = match log_status.purged {
             // Only the last of the purged ones is known.
             Some(purged) if id.index < purged.index => return Ok(()),
             Some(purged) if id.index == purged.index => Some(purged),
@@ -240,13 +255,13 @@ impl Admission {
             return Ok(());
         }
         let (candidate, term) = (request.vote.leader_id.node_id, request.vote.leader_id.term);
-        let stands = |announced: &Option<Announced>| {
+        let stands = |announced: &Option<AnnouncedTransfer>| {
             announced.as_ref().is_some_and(|announced| {
                 announced.to == candidate && announced.term + 1 == term && Instant::now() <= announced.until
             })
         };
         let mut announced = self.announced.subscribe();
-        match timeout(ANNOUNCEMENT, announced.wait_for(stands)).await {
+        match timeout(ANNOUNCEMENT_TIMEOUT, announced.wait_for(stands)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(Refusal::Unannounced(candidate)),
         }
@@ -294,7 +309,7 @@ fn check_log_id(id: &LogId, vote: &Vote) -> Result<(), Refusal> {
     if id.leader_id > vote.leader_id { Err(Refusal::Future) } else { Ok(()) }
 }
 
-fn check_payload(entry: &LogEntry, spoken: Spoken) -> Result<(), Refusal> {
+fn check_payload(entry: &LogEntry, supported: SupportedLevel) -> Result<(), Refusal> {
     let index = entry.log_id.index;
     match &entry.payload {
         EntryPayload::Blank => Ok(()),
@@ -302,7 +317,7 @@ fn check_payload(entry: &LogEntry, spoken: Spoken) -> Result<(), Refusal> {
             Err(Refusal::Long { index, bytes: bytes.0.len() })
         }
         EntryPayload::Normal(bytes) => {
-            spoken.entry(&bytes.0).map(drop).map_err(|reason| Refusal::Unreadable { index, reason })
+            supported.entry(&bytes.0).map(drop).map_err(|reason| Refusal::Unreadable { index, reason })
         }
         EntryPayload::Membership(members) => check_members(members),
     }

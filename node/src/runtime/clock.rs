@@ -47,18 +47,18 @@ impl Clock for SystemClock {
 ///
 /// Every node keeps it, so that time goes on while nobody leads, and so that it is at hand when this node begins to lead.
 pub(crate) struct ClusterTime {
-    known: Mutex<Option<Known>>,
+    anchor: Mutex<Option<Anchor>>,
 }
 
 /// An entry's time, and when it was applied here. The entry that makes the clock go furthest is kept: one that came late
 /// would set it back.
 #[derive(Clone, Copy)]
-struct Known {
+struct Anchor {
     time: EntryTime,
     at: Duration,
 }
 
-impl Known {
+impl Anchor {
     fn after(self, elapsed: Duration) -> EntryTime {
         EntryTime(self.time.0.saturating_add(millis(elapsed.saturating_sub(self.at))))
     }
@@ -67,23 +67,23 @@ impl Known {
 impl ClusterTime {
     /// Of a node that has applied nothing yet.
     pub(crate) fn new() -> Self {
-        ClusterTime { known: Mutex::new(None) }
+        ClusterTime { anchor: Mutex::new(None) }
     }
 
     /// An entry was applied; the state is as of `time`.
     pub(crate) fn applied(&self, time: EntryTime, clock: &dyn Clock) {
         let at = clock.elapsed();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.is_none_or(|known| known.after(at) < time) {
-            *known = Some(Known { time, at });
+        let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
+        if anchor.is_none_or(|anchor| anchor.after(at) < time) {
+            *anchor = Some(Anchor { time, at });
         }
     }
 
     /// The time of an entry that is proposed now.
     pub(crate) fn now(&self, clock: &dyn Clock) -> EntryTime {
         let at = clock.elapsed();
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.get_or_insert_with(|| Known { time: clock.now(), at }).after(at)
+        let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
+        anchor.get_or_insert_with(|| Anchor { time: clock.now(), at }).after(at)
     }
 }
 
@@ -100,15 +100,15 @@ mod tests {
 
     /// Says what it is told.
     #[derive(Default)]
-    struct Told(Mutex<(u64, u64)>);
+    struct FakeClock(Mutex<(u64, u64)>);
 
-    impl Told {
+    impl FakeClock {
         fn set(&self, wall: u64, elapsed: u64) {
             *self.0.lock().expect("no panic") = (wall, elapsed);
         }
     }
 
-    impl Clock for Told {
+    impl Clock for FakeClock {
         fn now(&self) -> EntryTime {
             EntryTime(self.0.lock().expect("no panic").0)
         }
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn time_advances_by_what_has_passed_whatever_the_wall_clock_says() {
-        let (clock, time) = (Told::default(), ClusterTime::new());
+        let (clock, time) = (FakeClock::default(), ClusterTime::new());
         clock.set(NOW, 0);
         assert_eq!(time.now(&clock), EntryTime(NOW), "the first entry says where time begins");
         for (passed, wall) in [(10, NOW + YEARS), (20, NOW - YEARS), (30, 0), (40, u64::MAX), (50, NOW)] {
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_goes_on_where_the_last_one_was() {
-        let (clock, time) = (Told::default(), ClusterTime::new());
+        let (clock, time) = (FakeClock::default(), ClusterTime::new());
         for (at, applied) in [(7, NOW), (107, NOW + 100)] {
             clock.set(NOW - YEARS, at);
             time.applied(EntryTime(applied), &clock);
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn what_was_applied_late_does_not_set_time_back() {
-        let (clock, time) = (Told::default(), ClusterTime::new());
+        let (clock, time) = (FakeClock::default(), ClusterTime::new());
         clock.set(0, 1_000);
         time.applied(EntryTime(NOW), &clock);
         // A second after it was proposed.
@@ -158,7 +158,7 @@ mod tests {
     /// What an earlier release left, whose leader's clock was years ahead.
     #[test]
     fn a_log_from_the_future_does_not_stop_time() {
-        let (clock, time) = (Told::default(), ClusterTime::new());
+        let (clock, time) = (FakeClock::default(), ClusterTime::new());
         clock.set(NOW, 0);
         time.applied(EntryTime(NOW + YEARS), &clock);
         clock.set(NOW, 5);

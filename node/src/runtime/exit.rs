@@ -16,17 +16,17 @@ use std::{process, thread};
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-/// As much as one write to a pipe takes without being cut, and as much as the page of last words holds.
-pub(crate) const PAGE: usize = 4096;
-/// How long last words, and what runs at an orderly exit, may take.
-const EXIT: Duration = Duration::from_secs(2);
+/// The most that one write to a pipe takes atomically, and the size of the page that holds the exit reason.
+pub(crate) const PAGE_BYTES: usize = 4096;
+/// How long writing the exit reason and running the exit handlers may take.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where the last words are kept, besides standard error.
-static PAGE_OF_WORDS: OnceLock<File> = OnceLock::new();
+/// Where the exit reason is written, besides standard error.
+static EXIT_REASON_FILE: OnceLock<File> = OnceLock::new();
 
-/// The kinds of end that a node has a status for.
+/// The reasons for which a node exits, each with its own exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum ExitKind {
     /// It may not take part with its folder or its peers. To start it again changes nothing.
     NoPart,
     /// The disk is full. It can be started again when there is room.
@@ -41,22 +41,22 @@ pub enum Ending {
     Removed,
 }
 
-impl Ending {
+impl ExitKind {
     /// The exit status of the process.
     pub fn exit_status(self) -> u8 {
         match self {
-            Ending::NoPart => 10,
-            Ending::DiskFull => 11,
-            Ending::DiskFailed => 12,
-            Ending::Stopped => 13,
-            Ending::Panicked => 14,
-            Ending::Removed => 15,
+            ExitKind::NoPart => 10,
+            ExitKind::DiskFull => 11,
+            ExitKind::DiskFailed => 12,
+            ExitKind::Stopped => 13,
+            ExitKind::Panicked => 14,
+            ExitKind::Removed => 15,
         }
     }
 
     /// How a disk ended it.
     pub(crate) fn of_write(error: &io::Error) -> Self {
-        if is_full(error) { Ending::DiskFull } else { Ending::DiskFailed }
+        if is_full(error) { ExitKind::DiskFull } else { ExitKind::DiskFailed }
     }
 }
 
@@ -68,30 +68,30 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     kind || TEXTS.iter().any(|text| error.to_string().contains(text))
 }
 
-/// From now on last words are also written to the first page of this file, which must be allocated. The first node of a
-/// process counts.
-pub(crate) fn keep_words_in(file: File) {
+/// From now on the exit reason is also written to the first page of this file, which must be allocated. Only the first
+/// node of a process sets it.
+pub(crate) fn set_exit_reason_file(file: File) {
     // Only tests have a second node in their process.
-    let _ = PAGE_OF_WORDS.set(file);
+    let _ = EXIT_REASON_FILE.set(file);
 }
 
 /// Ends the process, saying why.
-pub fn end(ending: Ending, why: &str) -> ! {
+pub fn end(ending: ExitKind, why: &str) -> ! {
     let mut line = format!("rekindle: {}", why.trim_end());
-    if line.len() >= PAGE {
-        let cut = (0..PAGE).rev().find(|at| line.is_char_boundary(*at)).unwrap_or(0);
+    if line.len() >= PAGE_BYTES {
+        let cut = (0..PAGE_BYTES).rev().find(|at| line.is_char_boundary(*at)).unwrap_or(0);
         line.truncate(cut);
     }
     line.push('\n');
     // First: whatever follows may wait for the very disk that failed, or for who reads standard error.
     // Without a thread for it the exit is just not bounded.
     let _ = thread::Builder::new().name("exit".to_owned()).spawn(|| {
-        thread::sleep(EXIT);
+        thread::sleep(EXIT_TIMEOUT);
         process::abort()
     });
-    say(line.as_bytes());
-    if let Some(file) = PAGE_OF_WORDS.get() {
-        let mut page = vec![0; PAGE];
+    write_stderr(line.as_bytes());
+    if let Some(file) = EXIT_REASON_FILE.get() {
+        let mut page = vec![0; PAGE_BYTES];
         page[..line.len()].copy_from_slice(line.as_bytes());
         // There is nobody left to tell.
         let _ = file.write_all_at(&page, 0);
@@ -100,7 +100,7 @@ pub fn end(ending: Ending, why: &str) -> ! {
 }
 
 /// One write, if standard error takes it at once.
-fn say(line: &[u8]) {
+fn write_stderr(line: &[u8]) {
     let stderr = io::stderr();
     let mut ready = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
     if matches!(poll(&mut ready, PollTimeout::ZERO), Ok(1..)) {
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn a_full_disk_is_told_from_a_broken_one() {
         for full in ["IO error: No space left on device: While appending to file: 000004.log", "Disk quota exceeded"] {
-            assert_eq!(Ending::of_write(&io::Error::other(full)), Ending::DiskFull);
+            assert_eq!(ExitKind::of_write(&io::Error::other(full)), ExitKind::DiskFull);
         }
-        assert_eq!(Ending::of_write(&io::Error::from(io::ErrorKind::StorageFull)), Ending::DiskFull);
-        assert_eq!(Ending::of_write(&io::Error::other("IO error: Input/output error")), Ending::DiskFailed);
+        assert_eq!(ExitKind::of_write(&io::Error::from(io::ErrorKind::StorageFull)), ExitKind::DiskFull);
+        assert_eq!(ExitKind::of_write(&io::Error::other("IO error: Input/output error")), ExitKind::DiskFailed);
     }
 }

@@ -23,18 +23,18 @@ impl Mutant {
 
     /// Whether this fault is in.
     #[cfg(not(feature = "mutants"))]
-    pub(crate) const fn is_in(self) -> bool {
+    pub(crate) const fn is_injected(self) -> bool {
         false
     }
 
     /// Whether this thread has this fault in.
     #[cfg(feature = "mutants")]
-    pub(crate) fn is_in(self) -> bool {
+    pub(crate) fn is_injected(self) -> bool {
         CHOSEN.get() == Some(self)
     }
 
     /// Puts this fault in on this thread, for good. `false` if this build can have none.
-    pub fn put_in(self) -> bool {
+    pub fn inject(self) -> bool {
         #[cfg(feature = "mutants")]
         CHOSEN.set(Some(self));
         cfg!(feature = "mutants")

@@ -11,41 +11,41 @@ use tokio::sync::oneshot;
 
 use crate::runtime::simulation::is_simulated;
 
-/// Of a thread that others wait for, against the process as a whole.
-const FIRST: i32 = -10;
-/// Of a thread that takes what others leave: a tenth of a core if they want all of it.
-const LAST: i32 = 10;
+/// Nice offset from the process, for a thread that others wait for.
+const HIGH_PRIORITY_NICE: i32 = -10;
+/// Nice offset for a background thread: it gets a tenth of a core if other threads want all of it.
+const LOW_PRIORITY_NICE: i32 = 10;
 
-/// Gives this thread another place than the process has, not than its parent.
-fn step(by: i32) -> io::Result<()> {
+/// Sets this thread's nice value relative to the process, not to its parent thread.
+fn set_nice_offset(by: i32) -> io::Result<()> {
     let usual = getpriority_process(Some(getpid()))?;
     Ok(setpriority_process(None, (usual + by).clamp(-20, 19))?)
 }
 
-/// Puts this thread before others; where a process may not have that, it stays where it is.
-pub(crate) fn come_first() {
-    if let Err(error) = step(FIRST) {
+/// Raises this thread's priority, if the process is permitted to.
+pub(crate) fn raise_priority() {
+    if let Err(error) = set_nice_offset(HIGH_PRIORITY_NICE) {
         tracing::debug!(%error, "cannot raise the priority of the Raft threads");
     }
 }
 
-/// Does something on a thread that comes last. `None` if it panicked, or if there are no more threads.
-pub(crate) async fn last<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    let (tell, told) = oneshot::channel();
+/// Runs `work` on a low-priority thread. `None` if it panicked, or if no thread can be started.
+pub(crate) async fn run_low_priority<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let (result_tx, result_rx) = oneshot::channel();
     // Whoever asked may have gone.
-    let work = move || drop(tell.send(work()));
-    begin_last(work).ok()?;
-    told.await.ok()
+    let work = move || drop(result_tx.send(work()));
+    spawn_low_priority(work).ok()?;
+    result_rx.await.ok()
 }
 
-/// The same without waiting for it.
-pub(crate) fn begin_last(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+/// Runs `work` on a low-priority thread without waiting for it.
+pub(crate) fn spawn_low_priority(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     if is_simulated() {
         work();
         return Ok(());
     }
     let work = move || {
-        if let Err(error) = step(LAST) {
+        if let Err(error) = set_nice_offset(LOW_PRIORITY_NICE) {
             tracing::debug!(%error, "cannot lower the priority of background work");
         }
         work();
@@ -60,8 +60,8 @@ mod tests {
     #[tokio::test]
     async fn long_work_gives_way_and_the_rest_does_not() {
         let own = getpriority_process(None).expect("a priority");
-        let theirs = last(|| getpriority_process(None)).await.expect("no panic").expect("a priority");
-        assert_eq!(theirs, (own + LAST).min(19));
+        let theirs = run_low_priority(|| getpriority_process(None)).await.expect("no panic").expect("a priority");
+        assert_eq!(theirs, (own + LOW_PRIORITY_NICE).min(19));
         assert_eq!(getpriority_process(None), Ok(own), "it is that thread's alone");
     }
 }

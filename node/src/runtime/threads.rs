@@ -14,23 +14,23 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::task::{JoinError, spawn_blocking};
 
 use super::simulation::is_simulated;
-use crate::runtime::priority::{self, come_first};
+use crate::runtime::priority::{self, raise_priority};
 
 /// One each for the core, the state machine and connections.
 const MAX_THREADS: usize = 3;
 /// How long a sequence of short steps keeps its thread.
 const TIME_SLICE: Duration = Duration::from_millis(2);
-/// What is under way when the node is dropped gets this long to come to its next await.
-const END: Duration = Duration::from_secs(1);
+/// When the node is dropped, running tasks get this long to reach their next await.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Entries of fewer bytes are applied in less time than it takes to hand a thread's other work over.
-const LONG_ENTRY: usize = 16 << 10;
+const LARGE_ENTRY_BYTES: usize = 16 << 10;
 /// Bytes that are given back to the system at a time: meanwhile no thread of this process gets memory from it.
-const FREED_AT_ONCE: usize = 8 << 20;
+const FREE_CHUNK_BYTES: usize = 8 << 20;
 
 /// Where the consensus runs. Dropping it ends everything there.
-pub(crate) struct Threads(Where);
+pub(crate) struct Threads(Executor);
 
-enum Where {
+enum Executor {
     Own(Option<Runtime>),
     /// In the runtime of whoever starts the node: a simulation has one thread for everything.
     Caller(Handle),
@@ -43,23 +43,23 @@ impl Threads {
         let runtime = Builder::new_multi_thread()
             .worker_threads(threads)
             .thread_name("raft")
-            .on_thread_start(come_first)
+            .on_thread_start(raise_priority)
             .enable_all()
             .build()?;
-        Ok(Threads(Where::Own(Some(runtime))))
+        Ok(Threads(Executor::Own(Some(runtime))))
     }
 
     /// Must be called in a runtime.
-    pub(crate) fn of_the_caller() -> Self {
-        Threads(Where::Caller(Handle::current()))
+    pub(crate) fn on_current_runtime() -> Self {
+        Threads(Executor::Caller(Handle::current()))
     }
 
     pub(crate) fn handle(&self) -> &Handle {
         match &self.0 {
-            Where::Own(Some(runtime)) => runtime.handle(),
-            Where::Caller(handle) => handle,
+            Executor::Own(Some(runtime)) => runtime.handle(),
+            Executor::Caller(handle) => handle,
             // Invariant: taken out by `drop` only.
-            Where::Own(None) => unreachable!("the threads have ended"),
+            Executor::Own(None) => unreachable!("the threads have ended"),
         }
     }
 
@@ -74,13 +74,13 @@ impl Threads {
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        if let Where::Own(runtime) = &mut self.0
+        if let Executor::Own(runtime) = &mut self.0
             && let Some(runtime) = runtime.take()
         {
             // A runtime must not be ended from inside of one, and the caller may be.
             let ended = thread::Builder::new()
                 .name("raft-end".to_owned())
-                .spawn(move || runtime.shutdown_timeout(END))
+                .spawn(move || runtime.shutdown_timeout(SHUTDOWN_TIMEOUT))
                 .map(thread::JoinHandle::join);
             if !matches!(ended, Ok(Ok(()))) {
                 tracing::warn!("the Raft threads did not stop in time");
@@ -99,55 +99,57 @@ impl TimeSlice {
 
     /// Runs the other tasks if the slice is used up. A simulation must not depend on the real clock.
     pub(crate) async fn yield_if_over(&mut self) {
-        if self.0.elapsed() >= TIME_SLICE && has_many() {
+        if self.0.elapsed() >= TIME_SLICE && is_multi_threaded() {
             tokio::task::yield_now().await;
             *self = TimeSlice::begin();
         }
     }
 }
 
-/// Does what takes long for `bytes` of input, while another thread takes over the rest of what runs on this one.
-pub(crate) fn apart<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
-    if bytes >= LONG_ENTRY { aside(work) } else { work() }
+/// Like [`run_blocking`], but only if `bytes` of input take long enough to be worth it.
+pub(crate) fn run_blocking_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -> T {
+    if bytes >= LARGE_ENTRY_BYTES { run_blocking(work) } else { work() }
 }
 
 /// Does what takes long on a thread that comes last. A simulation, which has one thread for everything, does it at once.
-pub(crate) async fn last<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    if !has_many() {
+pub(crate) async fn run_low_priority<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    if !is_multi_threaded() {
         return Ok(work());
     }
-    priority::last(work).await.ok_or_else(|| io::Error::other("the background thread is unavailable, or panicked"))
+    priority::run_low_priority(work)
+        .await
+        .ok_or_else(|| io::Error::other("the background thread is unavailable, or panicked"))
 }
 
-/// Does what takes long, or waits for the system, beside the tasks of this runtime.
-pub(crate) async fn beside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+/// Runs slow or blocking work on the runtime's blocking pool; a simulation runs it inline.
+pub(crate) async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     if is_simulated() { Ok(work()) } else { spawn_blocking(work).await }
 }
 
-/// Does something that takes long, or waits, while another thread takes over the rest of what runs on this one.
-pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
-    if has_many() { tokio::task::block_in_place(work) } else { work() }
+/// Runs slow or blocking work on this thread, while another thread takes over its other tasks.
+pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
+    if is_multi_threaded() { tokio::task::block_in_place(work) } else { work() }
 }
 
-/// The same bytes, which hold up nobody when they are dropped, however many they are.
-pub(crate) fn freed_last(bytes: Vec<u8>) -> Bytes {
-    if bytes.len() > FREED_AT_ONCE { Bytes::from_owner(FreedLast(bytes)) } else { bytes.into() }
+/// Wraps the bytes so that dropping them does not stall other threads, however large they are.
+pub(crate) fn free_in_background(bytes: Vec<u8>) -> Bytes {
+    if bytes.len() > FREE_CHUNK_BYTES { Bytes::from_owner(BackgroundFreed(bytes)) } else { bytes.into() }
 }
 
-struct FreedLast(Vec<u8>);
+struct BackgroundFreed(Vec<u8>);
 
-impl AsRef<[u8]> for FreedLast {
+impl AsRef<[u8]> for BackgroundFreed {
     fn as_ref(&self) -> &[u8] {
         &self.0
     }
 }
 
-impl Drop for FreedLast {
+impl Drop for BackgroundFreed {
     fn drop(&mut self) {
         let mut bytes = std::mem::take(&mut self.0);
         // Without a thread they are freed here.
-        drop(priority::begin_last(move || {
-            for length in (0..bytes.len()).step_by(FREED_AT_ONCE).rev() {
+        drop(priority::spawn_low_priority(move || {
+            for length in (0..bytes.len()).step_by(FREE_CHUNK_BYTES).rev() {
                 bytes.truncate(length);
                 bytes.shrink_to_fit();
             }
@@ -155,7 +157,7 @@ impl Drop for FreedLast {
     }
 }
 
-fn has_many() -> bool {
+fn is_multi_threaded() -> bool {
     Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use rekindle_net::log_throttle::Complaints;
+use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::secret::same;
 use rekindle_os::load::Load;
 use rekindle_proto::convert::disk;
@@ -28,7 +28,7 @@ use rekindle_statemachine::access::TokenDigest;
 use rekindle_statemachine::agents::Agent;
 use rekindle_statemachine::command::{Command, Duty, Rejection, Reply};
 use rekindle_statemachine::ids::{AgentId, AgentInstance, SessionId, StoreId};
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -40,15 +40,14 @@ use crate::membership::feature_level::Levels;
 use crate::membership::participation::{ClusterIdentity, Participation};
 use crate::membership::peer_info::level_from_wire;
 use crate::raft::consensus::Consensus;
-use crate::state::hub::{Hub, Inlet, Message, News, Outlet, Parcel, dismissal};
+use crate::state::hub::{AgentReceiver, AgentSender, Hub, Message, OrderUpdate, Outbound, dismissal};
 use crate::state::replica::Replica;
 
-/// How long a stream may be silent before it says who it is.
-const HELLO: Duration = Duration::from_secs(2);
+/// How long a new stream may take to send its `hello`.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// So that a digest of an agent's token is none of anything else.
 const TOKEN_CONTEXT: &str = "rekindle local supervisor's token";
-/// Bytes of an agent's token.
-const TOKEN_LIMIT: usize = 64;
+const MAX_TOKEN_BYTES: usize = 64;
 /// Sessions that an agent may ask about with one renewal.
 const MAX_SESSIONS_PER_RENEWAL: usize = 64;
 
@@ -60,7 +59,7 @@ pub(crate) struct AgentsService {
     pub(crate) hub: Arc<Hub>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) levels: Arc<Levels>,
-    pub(crate) complaints: Complaints,
+    pub(crate) log_throttle: LogThrottle,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
     pub(crate) participation: Arc<Participation>,
@@ -68,11 +67,11 @@ pub(crate) struct AgentsService {
 
 /// What an agent that attaches gets, in this order, beside its outlet.
 struct Opened {
-    outlet: Outlet,
+    sender: AgentSender,
     granted: v1::Granted,
     /// Made one by one as the agent takes them, as they stood when it attached.
-    standing: Outstanding,
-    later: Inlet,
+    outstanding: Outstanding,
+    later: AgentReceiver,
 }
 
 #[tonic::async_trait]
@@ -86,7 +85,7 @@ impl agents_server::Agents for AgentsService {
         let admitted = self.admit(request.into_inner()).await;
         if let Err(status) = &admitted
             && status.code() == Code::InvalidArgument
-            && self.complaints.is_due("agent")
+            && self.log_throttle.is_due("agent")
         {
             tracing::warn!(reason = status.message(), "rejected an agent");
         }
@@ -95,11 +94,12 @@ impl agents_server::Agents for AgentsService {
 }
 
 async fn hello(inbound: &mut Streaming<v1::AgentMessage>) -> Result<v1::Hello, Status> {
-    let first =
-        timeout(HELLO, inbound.message()).await.map_err(|_| RequestError::invalid("no hello came in time"))??;
+    let first = timeout(HELLO_TIMEOUT, inbound.message())
+        .await
+        .map_err(|_| RequestError::invalid("no hello came in time"))??;
     match first.and_then(|message| message.kind) {
-        Some(FromAgent::Hello(hello)) if hello.token.len() > TOKEN_LIMIT => {
-            Err(RequestError::invalid(format!("a token has at most {TOKEN_LIMIT} bytes")).into())
+        Some(FromAgent::Hello(hello)) if hello.token.len() > MAX_TOKEN_BYTES => {
+            Err(RequestError::invalid(format!("a token has at most {MAX_TOKEN_BYTES} bytes")).into())
         }
         Some(FromAgent::Hello(hello)) => Ok(hello),
         _ => Err(RequestError::invalid("the first message of an agent is `hello`").into()),
@@ -111,7 +111,7 @@ impl AgentsService {
     async fn admit(&self, mut inbound: Streaming<v1::AgentMessage>) -> Result<BoxStream<'static, Message>, Status> {
         let term = self.consensus.leading()?;
         let hello = hello(&mut inbound).await?;
-        self.is_ours(&hello.cluster)?;
+        self.check_cluster(&hello.cluster)?;
         let (agent, instance) = (AgentId(hello.agent), AgentInstance(hello.instance));
         self.consensus.read_barrier().await?;
         if let Some(newer) = self.successor(&agent, [instance, AgentInstance(hello.held_instance)]) {
@@ -128,7 +128,7 @@ impl AgentsService {
             exit::end_lease(&self.consensus, &self.leases, (agent, instance)).await?;
             return Ok(dismissed(None));
         }
-        self.levels.let_in(&agent, instance, level_from_wire(hello.highest_level))?;
+        self.levels.admit_agent(&agent, instance, level_from_wire(hello.highest_level))?;
         self.leases.learn(self.replica.state().lease_ttl_ms());
         self.may_hold(&agent, instance, token, StoreId(hello.store))?;
         if let Some(disk) = hello.on_disk
@@ -137,7 +137,7 @@ impl AgentsService {
             return Ok(dismissed_with(v1::Dismissed { disk_is_older: true, ..dismissal(None) }));
         }
         let capacity = Some(hello.capacity).filter(|capacity| *capacity > 0);
-        let traits = Traits { labels: hello.labels.into_iter().collect(), capacity };
+        let traits = AgentProfile { labels: hello.labels.into_iter().collect(), capacity };
         let register = Command::RegisterAgent {
             agent: agent.clone(),
             instance,
@@ -151,31 +151,31 @@ impl AgentsService {
         }
         self.leases.note_load(&(agent.clone(), instance), Load(hello.load));
         self.leases.note_blobs(&(agent.clone(), instance), hello.blobs);
-        let Opened { outlet, granted, standing, later } = self.open(&agent, instance)?;
+        let Opened { sender, granted, outstanding, later } = self.open(&agent, instance)?;
         let (replica, orders_of) = (Arc::clone(&self.replica), agent.clone());
-        let news = move |session: &SessionId| {
+        let order_update = move |session: &SessionId| {
             let (known, mut order) = {
                 let state = replica.state();
                 (state.session(session).is_some(), state.order(&orders_of, session))
             };
             // It is made here, while entries are applied.
             match order.next() {
-                Some(order) => News::Order(Box::new(order)),
-                None if known => News::Nothing,
-                None => News::Forgotten,
+                Some(order) => OrderUpdate::Order(Box::new(order)),
+                None if known => OrderUpdate::Nothing,
+                None => OrderUpdate::Forgotten,
             }
         };
-        let line = Arc::from(agent.0.as_str());
-        let attached = Attached { service: self.clone(), agent, instance, line, term, outlet };
+        let queue_key = Arc::from(agent.0.as_str());
+        let attached = Attached { service: self.clone(), agent, instance, queue_key, term, sender };
         self.tasks.spawn(attached.serve(inbound));
-        let standing = standing.map(|order| Parcel::Order(Box::new(order)));
-        let first = [Parcel::Other(FromNode::Granted(granted))].into_iter().chain(standing);
-        Ok(later.after(stream::iter(first), news))
+        let outstanding = outstanding.map(|order| Outbound::Order(Box::new(order)));
+        let first = [Outbound::Other(FromNode::Granted(granted))].into_iter().chain(outstanding);
+        Ok(later.after(stream::iter(first), order_update))
     }
 
     /// Refuses an agent of another cluster.
-    fn is_ours(&self, cluster: &[u8]) -> Result<(), RequestError> {
-        let (theirs, own) = (ClusterIdentity::from_wire(cluster), self.participation.part().identity());
+    fn check_cluster(&self, cluster: &[u8]) -> Result<(), RequestError> {
+        let (theirs, own) = (ClusterIdentity::from_wire(cluster), self.participation.affiliation().identity());
         let (Some(theirs), Some(own)) = (theirs, own) else { return Ok(()) };
         if theirs == own {
             return Ok(());
@@ -220,7 +220,7 @@ impl AgentsService {
         let (known, shown) = {
             let state = self.replica.state();
             let Some(known) = state.agent(agent).cloned() else { return Ok(()) };
-            (known, state.shown_by(agent).copied())
+            (known, state.agent_token(agent).copied())
         };
         let holder = (agent.clone(), known.instance);
         let own = match shown {
@@ -260,8 +260,8 @@ impl AgentsService {
             if !holds {
                 commands.push((None, register));
             }
-            if let Some(token) = token.filter(|token| !holds || state.shown_by(agent) != Some(token)) {
-                commands.push((None, Command::KnowAgent { agent: agent.clone(), instance, token }));
+            if let Some(token) = token.filter(|token| !holds || state.agent_token(agent) != Some(token)) {
+                commands.push((None, Command::RecordAgentToken { agent: agent.clone(), instance, token }));
             }
         }
         if !commands.is_empty() {
@@ -292,7 +292,7 @@ impl AgentsService {
     /// Those sessions that were started, as far as this node has applied the log, and are not known any more.
     fn forgotten(&self, mut sessions: Vec<v1::KeptSession>) -> Vec<v1::KeptSession> {
         sessions.truncate(MAX_SESSIONS_PER_RENEWAL);
-        self.replica.look(|state, applied| {
+        self.replica.with_state(|state, applied| {
             let stands = |kept: &v1::KeptSession| {
                 let id = SessionId(kept.session.clone());
                 let archived = || state.apps().history().get(&id).map(|finished| finished.generation);
@@ -314,23 +314,23 @@ impl AgentsService {
         if state.agent(agent).is_none_or(|known| known.instance != instance) {
             return Err(Rejection::UnknownAgent(agent.clone()).into());
         }
-        let standing = state.outstanding(agent);
-        let (outlet, later) = Outlet::new(instance);
+        let outstanding = state.outstanding(agent);
+        let (sender, later) = AgentSender::new(instance);
         let granted = v1::Granted {
             number: 0,
             ttl_ms: millis(self.leases.ttl()),
             node_id: self.consensus.id().0,
-            outstanding: u32::try_from(standing.len()).unwrap_or(u32::MAX),
+            outstanding: u32::try_from(outstanding.len()).unwrap_or(u32::MAX),
             settled: state.has_settled(agent),
             forgotten: Vec::new(),
-            cluster: self.participation.part().identity().map(ClusterIdentity::to_wire).unwrap_or_default(),
+            cluster: self.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default(),
             members: self.consensus.member_endpoints(),
         };
         if state.duty(agent) == Duty::Draining {
-            outlet.assign(Duty::Draining);
+            sender.assign(Duty::Draining);
         }
-        self.hub.attach(agent, &outlet);
-        Ok(Opened { outlet, granted, standing, later })
+        self.hub.attach(agent, &sender);
+        Ok(Opened { sender, granted, outstanding, later })
     }
 }
 

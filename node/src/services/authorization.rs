@@ -9,23 +9,23 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use rekindle_net::relaying::origin;
-use rekindle_net::secret::{Guard, Shown, same};
-use rekindle_proto::convert::closed::Closed;
+use rekindle_net::secret::{CallCredential, Guard, same};
+use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::access::{Access, Right, TokenDigest};
+use rekindle_statemachine::access::{Access, Permission, TokenDigest};
 use rekindle_statemachine::ids::TokenName;
 use rekindle_statemachine::printable;
 use tokio::time::Instant;
 use tonic::Request;
 use tonic::codegen::http::HeaderMap;
 
-use crate::admission::rate_limit::Rates;
+use crate::admission::rate_limit::RateLimiter;
 use crate::raft::consensus::Consensus;
 use crate::state::replica::Replica;
 
-/// What the lines about changes are told from others by.
-const AUDIT: &str = "rekindle_audit";
+/// The log target of audit lines.
+const AUDIT_TARGET: &str = "rekindle_audit";
 /// A log filter under which these lines are written.
 pub const AUDIT_LOG: &str = "rekindle_audit=info";
 /// Characters of what somebody else wrote.
@@ -33,18 +33,18 @@ const MAX_LOGGED_CHARS: usize = 100;
 const HINT: &str = "hint: pass a token with --token-file (`rekindle cluster token create` creates one), or the cluster secret with \
      --secret-file";
 
-/// Something that a client may ask for.
-pub(crate) trait Asked {
-    /// What it takes.
-    const RIGHT: Right;
+/// A client request, with what is needed to authorize and audit it.
+pub(crate) trait ClientRequest {
+    /// The permission that it requires.
+    const PERMISSION: Permission;
     /// What it changes, in words for the log.
     const CHANGE: Option<&'static str>;
 
-    fn about(&self) -> About<'_>;
+    fn resource(&self) -> Resource<'_>;
 }
 
-/// What a request is about.
-pub(crate) enum About<'a> {
+/// The resource that a request concerns.
+pub(crate) enum Resource<'a> {
     Session(&'a str),
     /// Something that all sessions share, so a token that is limited to some of them may not change it.
     Shared(&'a str),
@@ -52,27 +52,27 @@ pub(crate) enum About<'a> {
 }
 
 macro_rules! asked {
-    ($($right:ident $request:ident $change:expr, |$asked:ident| $about:expr;)*) => {
+    ($($right:ident $request:ident $change:expr, |$asked:ident| $resource:expr;)*) => {
         $(
-            impl Asked for v1::$request {
-                const RIGHT: Right = Right::$right;
+            impl ClientRequest for v1::$request {
+                const PERMISSION: Permission = Permission::$right;
                 const CHANGE: Option<&'static str> = $change;
 
-                fn about(&self) -> About<'_> {
+                fn resource(&self) -> Resource<'_> {
                     let $asked = self;
-                    $about
+                    $resource
                 }
             }
         )*
     };
 }
 
-fn named(name: &str) -> About<'_> {
-    About::Other(name.into())
+fn named(name: &str) -> Resource<'_> {
+    Resource::Other(name.into())
 }
 
-fn numbered(node: u64) -> About<'static> {
-    About::Other(node.to_string().into())
+fn numbered(node: u64) -> Resource<'static> {
+    Resource::Other(node.to_string().into())
 }
 
 asked! {
@@ -82,37 +82,37 @@ asked! {
     Read GetMetricsRequest None, |_asked| named("metrics");
     Read WatchSessionsRequest None, |_asked| named("sessions");
     Read GetAgentRequest None, |asked| named(&asked.agent);
-    Read GetSessionRequest None, |asked| About::Session(&asked.session);
-    Read GetSavedSessionRequest None, |asked| About::Session(&asked.session);
-    Read ListSayingsRequest None, |asked| About::Session(&asked.session);
-    Read ReadOutputsRequest None, |asked| About::Session(&asked.session);
-    Read QueryRoleRequest None, |asked| About::Session(&asked.session);
-    Read WatchSessionRequest None, |asked| About::Session(&asked.session);
-    Read ListLogsRequest None, |asked| About::Session(&asked.session);
-    Read ReadLogsRequest None, |asked| About::Session(&asked.session);
+    Read GetSessionRequest None, |asked| Resource::Session(&asked.session);
+    Read GetSavedSessionRequest None, |asked| Resource::Session(&asked.session);
+    Read ListSayingsRequest None, |asked| Resource::Session(&asked.session);
+    Read ReadOutputsRequest None, |asked| Resource::Session(&asked.session);
+    Read QueryRoleRequest None, |asked| Resource::Session(&asked.session);
+    Read WatchSessionRequest None, |asked| Resource::Session(&asked.session);
+    Read ListLogsRequest None, |asked| Resource::Session(&asked.session);
+    Read ReadLogsRequest None, |asked| Resource::Session(&asked.session);
     Operate RegisterProtocolRequest Some("register a protocol"), |asked| named(&asked.main);
-    Operate DeleteProtocolRequest Some("delete a protocol"), |asked| About::Shared(&asked.protocol_id);
-    Operate StartSessionRequest Some("start a session"), |asked| About::Session(&asked.session);
-    Operate CancelSessionRequest Some("cancel a session"), |asked| About::Session(&asked.session);
-    Operate DeleteSessionRequest Some("delete a session"), |asked| About::Session(&asked.session);
-    Operate ResumeSessionRequest Some("resume a session"), |asked| About::Session(&asked.session);
-    Operate RestartRoleRequest Some("restart a role"), |asked| About::Session(&asked.session);
-    Operate MoveRoleRequest Some("move a role"), |asked| About::Session(&asked.session);
-    Operate SaveSessionRequest Some("checkpoint a session"), |asked| About::Session(&asked.session);
-    Operate SayRequest Some("send a signal"), |asked| About::Session(&asked.session);
+    Operate DeleteProtocolRequest Some("delete a protocol"), |asked| Resource::Shared(&asked.protocol_id);
+    Operate StartSessionRequest Some("start a session"), |asked| Resource::Session(&asked.session);
+    Operate CancelSessionRequest Some("cancel a session"), |asked| Resource::Session(&asked.session);
+    Operate DeleteSessionRequest Some("delete a session"), |asked| Resource::Session(&asked.session);
+    Operate ResumeSessionRequest Some("resume a session"), |asked| Resource::Session(&asked.session);
+    Operate RestartRoleRequest Some("restart a role"), |asked| Resource::Session(&asked.session);
+    Operate MoveRoleRequest Some("move a role"), |asked| Resource::Session(&asked.session);
+    Operate SaveSessionRequest Some("checkpoint a session"), |asked| Resource::Session(&asked.session);
+    Operate SayRequest Some("send a signal"), |asked| Resource::Session(&asked.session);
     Read ListAppsRequest None, |_asked| named("apps");
     Read AppListRequest None, |_asked| named("sessions");
-    Read AppGetRequest None, |asked| About::Session(&asked.id);
-    Read AppWaitRequest None, |asked| About::Session(&asked.id);
-    Read AppOutputsRequest None, |asked| About::Session(&asked.id);
-    Read AppStreamRequest None, |asked| About::Session(&asked.id);
-    Read AppLogsRequest None, |asked| About::Session(&asked.id);
+    Read AppGetRequest None, |asked| Resource::Session(&asked.id);
+    Read AppWaitRequest None, |asked| Resource::Session(&asked.id);
+    Read AppOutputsRequest None, |asked| Resource::Session(&asked.id);
+    Read AppStreamRequest None, |asked| Resource::Session(&asked.id);
+    Read AppLogsRequest None, |asked| Resource::Session(&asked.id);
     Operate DeployRequest Some("deploy an app"), |_asked| named("app");
-    Operate DeleteAppRequest Some("delete an app"), |asked| About::Session(&asked.app);
-    Operate AppStartRequest Some("start a session"), |asked| About::Session(&asked.id);
-    Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| About::Session(&asked.id);
-    Operate AppSignalRequest Some("signal a session"), |asked| About::Session(&asked.id);
-    Operate AppControlRequest Some("control a session"), |asked| About::Session(&asked.id);
+    Operate DeleteAppRequest Some("delete an app"), |asked| Resource::Session(&asked.app);
+    Operate AppStartRequest Some("start a session"), |asked| Resource::Session(&asked.id);
+    Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| Resource::Session(&asked.id);
+    Operate AppSignalRequest Some("signal a session"), |asked| Resource::Session(&asked.id);
+    Operate AppControlRequest Some("control a session"), |asked| Resource::Session(&asked.id);
     Admin LoseAgentRequest Some("declare an agent lost"), |asked| named(&asked.agent);
     Admin CordonAgentRequest Some("cordon, uncordon or drain an agent"), |asked| named(&asked.agent);
     Admin CreateTokenRequest Some("create a token"), |asked| named(&asked.name);
@@ -134,48 +134,51 @@ pub(crate) struct Admission {
     pub(crate) guard: Guard,
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
-    pub(crate) rates: Rates,
+    pub(crate) rate_limiter: RateLimiter,
 }
 
 /// Somebody who asks.
 #[derive(Clone)]
 pub(crate) struct Caller {
     admission: Arc<Admission>,
-    who: Who,
+    who: Principal,
     /// Where it comes from: an address, and so a connection.
     from: Arc<str>,
 }
 
 #[derive(Clone, Debug)]
-enum Who {
-    /// There is nothing to show.
-    Anybody,
-    /// Who knows the secret of the cluster.
-    Own,
+enum Principal {
+    /// The cluster does not require authentication.
+    Anonymous,
+    /// Authenticated with the cluster secret.
+    SecretHolder,
     Bearer(TokenName, TokenDigest),
 }
 
 impl Admission {
     /// Lets a request in, if whoever makes it may do so.
-    pub(crate) async fn admit<T: Asked>(self: &Arc<Self>, request: Request<T>) -> Result<(Caller, T), RequestError> {
+    pub(crate) async fn admit<T: ClientRequest>(
+        self: &Arc<Self>,
+        request: Request<T>,
+    ) -> Result<(Caller, T), RequestError> {
         let caller = self.look(&request)?;
         let caller = caller.known().await?;
         caller.count()?;
-        if T::CHANGE.is_some() && matches!(caller.who, Who::Bearer(..)) {
+        if T::CHANGE.is_some() && matches!(caller.who, Principal::Bearer(..)) {
             // The token may have been revoked, which a new leader has in its log and has not applied.
             self.consensus.read_barrier().await?;
         }
         let asked = request.into_inner();
-        caller.may(&asked)?;
+        caller.check_permission(&asked)?;
         Ok((caller, asked))
     }
 
     /// Whether a call with these headers shows something that this node knows at this moment.
-    pub(crate) fn knows(&self, headers: &HeaderMap) -> bool {
-        match self.guard.look_at(headers) {
-            Shown::NoNeed | Shown::Secret => true,
-            Shown::Token(token) => self.access_of(&token.name, &token.digest()).is_some(),
-            Shown::Nothing(_) => false,
+    pub(crate) fn is_authenticated(&self, headers: &HeaderMap) -> bool {
+        match self.guard.inspect_headers(headers) {
+            CallCredential::NotRequired | CallCredential::Secret => true,
+            CallCredential::Token(token) => self.access_of(&token.name, &token.digest()).is_some(),
+            CallCredential::Invalid(_) => false,
         }
     }
 
@@ -187,7 +190,7 @@ impl Admission {
 
     /// Refuses who shows nothing, before a message is waited for.
     pub(crate) fn screen(self: &Arc<Self>, request: Request<()>) -> Result<Request<()>, RequestError> {
-        if matches!(self.guard.look(&request), Shown::Nothing(_)) {
+        if matches!(self.guard.inspect(&request), CallCredential::Invalid(_)) {
             self.look(&request)?;
         }
         Ok(request)
@@ -196,22 +199,22 @@ impl Admission {
     /// Who makes a request, by what it shows.
     pub(crate) fn look<T>(self: &Arc<Self>, request: &Request<T>) -> Result<Caller, RequestError> {
         let from: Arc<str> = origin(request).into();
-        let who = match self.guard.look(request) {
-            Shown::NoNeed => Who::Anybody,
-            Shown::Secret => Who::Own,
-            Shown::Token(token) => Who::Bearer(token.name.clone(), token.digest()),
-            Shown::Nothing(shown) => {
-                self.guard.complain(&from, shown);
-                return Err(stranger(shown));
+        let who = match self.guard.inspect(request) {
+            CallCredential::NotRequired => Principal::Anonymous,
+            CallCredential::Secret => Principal::SecretHolder,
+            CallCredential::Token(token) => Principal::Bearer(token.name.clone(), token.digest()),
+            CallCredential::Invalid(shown) => {
+                self.guard.log_rejection(&from, shown);
+                return Err(unauthenticated(shown));
             }
         };
         Ok(Caller { admission: Arc::clone(self), who, from })
     }
 }
 
-const UNKNOWN: &str = "a token that is not known, or was revoked";
+const UNKNOWN_TOKEN: &str = "a token that is not known, or was revoked";
 
-fn stranger(shown: &str) -> RequestError {
+fn unauthenticated(shown: &str) -> RequestError {
     let message = format!("this cluster requires authentication, and the call carries {shown}\n{HINT}");
     RequestError::Unauthenticated { message }
 }
@@ -225,7 +228,7 @@ impl Caller {
         // A token may have been made a moment ago, which this node has not heard of yet.
         self.admission.consensus.read_barrier().await?;
         if let Err(error) = self.access() {
-            self.admission.guard.complain(&self.from, UNKNOWN);
+            self.admission.guard.log_rejection(&self.from, UNKNOWN_TOKEN);
             return Err(error);
         }
         Ok(self)
@@ -234,51 +237,57 @@ impl Caller {
     /// What whoever asks may do at this moment.
     pub(crate) fn access(&self) -> Result<Access, RequestError> {
         match &self.who {
-            Who::Anybody | Who::Own => Ok(Access { right: Right::Admin, sessions: String::new() }),
-            Who::Bearer(name, digest) => self.admission.access_of(name, digest).ok_or_else(|| stranger(UNKNOWN)),
+            Principal::Anonymous | Principal::SecretHolder => {
+                Ok(Access { permission: Permission::Admin, sessions: String::new() })
+            }
+            Principal::Bearer(name, digest) => {
+                self.admission.access_of(name, digest).ok_or_else(|| unauthenticated(UNKNOWN_TOKEN))
+            }
         }
     }
 
-    /// In which line its commands wait for their turn. A token has one, however many connections its bearers open.
-    pub(crate) fn line(&self) -> Arc<str> {
+    /// The key under which its commands wait in the admission queue. A token has one key, however many connections use
+    /// it.
+    pub(crate) fn queue_key(&self) -> Arc<str> {
         match &self.who {
-            Who::Anybody | Who::Own => Arc::clone(&self.from),
-            Who::Bearer(..) => self.to_string().into(),
+            Principal::Anonymous | Principal::SecretHolder => Arc::clone(&self.from),
+            Principal::Bearer(..) => self.to_string().into(),
         }
     }
 
-    /// Whether nobody is asked to show anything.
-    pub(crate) fn is_anybody(&self) -> bool {
-        matches!(self.who, Who::Anybody)
+    /// Whether the cluster requires no authentication.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        matches!(self.who, Principal::Anonymous)
     }
 
-    /// Refuses what whoever asks may not do. A change that is allowed is written down by the node that makes it.
-    pub(crate) fn asks<T: Asked>(&self, asked: &T) -> Result<(), RequestError> {
+    /// Rejects a request that the caller may not make. An allowed change is written to the audit log by the node that
+    /// makes it.
+    pub(crate) fn authorize<T: ClientRequest>(&self, asked: &T) -> Result<(), RequestError> {
         self.access()?;
         self.count()?;
-        self.may(asked)
+        self.check_permission(asked)
     }
 
     /// Refuses who asks too often.
     fn count(&self) -> Result<(), RequestError> {
-        let Who::Bearer(name, _) = &self.who else { return Ok(()) };
-        self.admission.rates.admit(name, Instant::now())
+        let Principal::Bearer(name, _) = &self.who else { return Ok(()) };
+        self.admission.rate_limiter.admit(name, Instant::now())
     }
 
-    fn may<T: Asked>(&self, asked: &T) -> Result<(), RequestError> {
+    fn check_permission<T: ClientRequest>(&self, asked: &T) -> Result<(), RequestError> {
         let access = self.access()?;
-        if access.right < T::RIGHT {
-            let (has, takes) = (access.right.word(), T::RIGHT.word());
+        if access.permission < T::PERMISSION {
+            let (has, takes) = (access.permission.word(), T::PERMISSION.word());
             let what = T::CHANGE.map_or_else(String::new, |change| format!(" to {change}"));
             let message = format!("{self} has the permission `{has}`, but{what} it needs `{takes}`\n{HINT}");
             return Err(RequestError::Forbidden { message });
         }
-        let about = match asked.about() {
-            About::Session(session) => {
+        let resource = match asked.resource() {
+            Resource::Session(session) => {
                 self.within(&access, session)?;
                 Cow::Borrowed(session)
             }
-            About::Shared(_) if !access.sessions.is_empty() => {
+            Resource::Shared(_) if !access.sessions.is_empty() => {
                 let (prefix, change) = (&access.sessions, T::CHANGE.unwrap_or("do this"));
                 let message = format!(
                     "{self} is limited to sessions whose names begin with `{prefix}`, and may not {change}: other sessions may need it\n\
@@ -286,20 +295,20 @@ impl Caller {
                 );
                 return Err(RequestError::Forbidden { message });
             }
-            About::Shared(what) => Cow::Borrowed(what),
-            About::Other(what) => what,
+            Resource::Shared(what) => Cow::Borrowed(what),
+            Resource::Other(what) => what,
         };
         if let Some(change) = T::CHANGE
             && self.admission.consensus.leading().is_ok()
         {
-            let (who, from, what) = (self.to_string(), &*self.from, printable::excerpt(&about, MAX_LOGGED_CHARS));
-            tracing::info!(target: AUDIT, who, from, what, "{change}");
+            let (who, from, what) = (self.to_string(), &*self.from, printable::excerpt(&resource, MAX_LOGGED_CHARS));
+            tracing::info!(target: AUDIT_TARGET, who, from, what, "{change}");
         }
         Ok(())
     }
 
-    /// Whether whoever asked may see a session at this moment.
-    pub(crate) fn sees(&self, session: &str) -> Result<(), RequestError> {
+    /// Checks that the caller may access a session at this moment.
+    pub(crate) fn check_session_access(&self, session: &str) -> Result<(), RequestError> {
         self.within(&self.access()?, session)
     }
 
@@ -317,9 +326,9 @@ impl Caller {
 impl std::fmt::Display for Caller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match &self.who {
-            Who::Anybody => f.write_str("anybody"),
-            Who::Own => f.write_str("the cluster secret"),
-            Who::Bearer(name, _) => write!(f, "token `{name}`"),
+            Principal::Anonymous => f.write_str("anybody"),
+            Principal::SecretHolder => f.write_str("the cluster secret"),
+            Principal::Bearer(name, _) => write!(f, "token `{name}`"),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::backup;
 
 type Pieces = BoxStream<'static, Result<v1::SavedPiece, Status>>;
 
-const PIECE: usize = 256 << 10;
+const PIECE_BYTES: usize = 256 << 10;
 
 pub(super) async fn save(
     service: &ClusterService,
@@ -24,17 +24,17 @@ pub(super) async fn save(
 
 /// The file, as of now. It is made when the first piece is asked for, and entries are applied meanwhile.
 fn pieces(service: &ClusterService) -> impl Stream<Item = Result<v1::SavedPiece, Status>> + Send + use<> {
-    let (view, index) = service.replica.look(|state, index| (state.view(), index));
-    let (cluster, identity) = (service.cluster.clone(), service.members.participation.part().identity());
-    let room = service.saving.clone();
+    let (view, index) = service.replica.with_state(|state, index| (state.view(), index));
+    let (cluster, identity) = (service.cluster.clone(), service.members.participation.affiliation().identity());
+    let limiter = service.saving.clone();
     let store = service.consensus.history().clone();
     let assemble =
         move || backup::history(&store).map(|history| backup::parts(cluster, identity, index, &view, history));
-    let made = async move { room.work(assemble).await.ok_or_else(stopping)?.map_err(unreadable) };
+    let made = async move { limiter.work(assemble).await.ok_or_else(stopping)?.map_err(unreadable) };
     stream::once(made).flat_map(|parts| match parts {
         Ok(parts) => stream::iter(parts.into_iter().flat_map(|part| {
-            let starts = (0..part.len()).step_by(PIECE);
-            starts.map(move |start| Ok(v1::SavedPiece { data: part.slice(start..part.len().min(start + PIECE)) }))
+            let starts = (0..part.len()).step_by(PIECE_BYTES);
+            starts.map(move |start| Ok(v1::SavedPiece { data: part.slice(start..part.len().min(start + PIECE_BYTES)) }))
         }))
         .left_stream(),
         Err(error) => stream::iter([Err(error.into())]).right_stream(),

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use super::authorization::Caller;
 use super::cluster::ClusterService;
-use crate::state::journal::{Compacted, Journal, Noted};
+use crate::state::journal::{Compacted, IndexedEvent, Journal};
 
 /// Where nothing happens for so long, the watcher is told how far the log is: then it can go on at a node that began with a snapshot
 /// since the last event.
@@ -41,7 +41,7 @@ pub(super) async fn watch(
     let own = caller.access()?.sessions;
     if !own.starts_with(&prefix) {
         // Nothing would ever come otherwise.
-        caller.sees(&prefix)?;
+        caller.check_session_access(&prefix)?;
     }
     let applied = || *service.replica.applied().borrow();
     if let Some(after) = after {
@@ -62,8 +62,8 @@ pub(super) async fn watch(
     let later = stream::unfold(Some(watch), async |watch| {
         let mut watch = watch?;
         let next = watch.next().await.map_err(Status::from);
-        let goes_on = next.as_ref().is_ok_and(|changes| !changes.compacted);
-        Some((next, goes_on.then_some(watch)))
+        let continues = next.as_ref().is_ok_and(|changes| !changes.compacted);
+        Some((next, continues.then_some(watch)))
     });
     Ok(stream::iter([Ok(v1::Changes { revision, ..Default::default() })]).chain(later))
 }
@@ -71,41 +71,43 @@ pub(super) async fn watch(
 impl Watch {
     async fn next(&mut self) -> Result<v1::Changes, RequestError> {
         let consensus = &self.service.consensus;
-        let (heard, committed) = (consensus.heard_leaders(), consensus.heard_committed());
+        let (heard, committed) = (consensus.leader_message_count(), consensus.leader_commit_index());
         let applied = || *self.service.replica.applied().borrow();
         let (began_at, end) = (applied(), Instant::now() + KEEPALIVE_INTERVAL);
         loop {
             let reached = applied();
-            let noted = match self.journal.borrow_and_update().after(self.revision) {
-                Ok(noted) => noted,
+            let events = match self.journal.borrow_and_update().after(self.revision) {
+                Ok(events) => events,
                 Err(Compacted(revision)) => return Ok(v1::Changes { revision, changes: Vec::new(), compacted: true }),
             };
-            self.revision = noted.last().map_or(reached.max(self.revision), |(index, _)| *index);
-            let told = self.tell(&noted)?;
-            if !told.changes.is_empty() {
-                return Ok(told);
+            self.revision = events.last().map_or(reached.max(self.revision), |(index, _)| *index);
+            let reply = self.to_changes(&events)?;
+            if !reply.changes.is_empty() {
+                return Ok(reply);
             }
             if Instant::now() >= end {
-                let is_left_out = reached == began_at && (reached < committed || consensus.heard_leaders() == heard);
+                let is_left_out =
+                    reached == began_at && (reached < committed || consensus.leader_message_count() == heard);
                 if is_left_out && !consensus.is_confirmed().await {
                     return Err(RequestError::NotLeader { leader: None });
                 }
-                return Ok(told);
+                return Ok(reply);
             }
-            if noted.is_empty() {
+            if events.is_empty() {
                 // Either way there is something to look at.
                 drop(timeout_at(end, self.journal.changed()).await);
             }
         }
     }
 
-    fn tell(&self, noted: &[Noted]) -> Result<v1::Changes, RequestError> {
+    fn to_changes(&self, events: &[IndexedEvent]) -> Result<v1::Changes, RequestError> {
         let (access, state) = (self.caller.access()?, self.service.replica.view());
-        let is_wanted = |(_, it): &&Noted| it.session.0.starts_with(&self.prefix) && access.covers(&it.session.0);
-        let changes = noted.iter().filter(is_wanted).map(|(revision, happened)| v1::Change {
+        let is_wanted =
+            |(_, it): &&IndexedEvent| it.session.0.starts_with(&self.prefix) && access.covers(&it.session.0);
+        let changes = events.iter().filter(is_wanted).map(|(revision, emitted)| v1::Change {
             revision: *revision,
-            session: happened.session.0.clone(),
-            event: Some(view::happened(&state, happened)),
+            session: emitted.session.0.clone(),
+            event: Some(view::emitted(&state, emitted)),
         });
         Ok(v1::Changes { revision: self.revision, changes: changes.collect(), compacted: false })
     }

@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use rekindle_proto::convert::{outputs, request, saved, view};
 use rekindle_proto::status::{REVISION, RequestError};
 use rekindle_proto::v1;
-use rekindle_statemachine::command::{Command, Duty, Rejection, Reply, Saying};
+use rekindle_statemachine::command::{Command, Duty, ExternalMessage, Rejection, Reply};
 use rekindle_statemachine::ids::{AgentId, Generation, RequestId, SessionId};
 use rekindle_statemachine::session::Session;
 use tokio_util::sync::CancellationToken;
@@ -19,7 +19,7 @@ use super::apps::sizes::CompiledNetwork;
 use super::authorization::{Admission, Caller};
 use super::prepare::{Compiled, Prepared, cancel_session, delete_protocol, delete_session};
 use super::{backup, changes, commands, describe, logs, members, status, tokens, watch};
-use crate::admission::blocking_pool::{BlockingPool, Room};
+use crate::admission::blocking_pool::{BlockingPool, WorkLimiter};
 use crate::leases::Leases;
 use crate::membership::feature_level::Levels;
 use crate::membership::members::Members;
@@ -35,10 +35,10 @@ use crate::state::replica::Replica;
 pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Commands of one stream that go to the log in one go.
 const BATCH: usize = 64;
-/// Messages for a role that somebody outside plays in one answer.
-const SAYINGS_AT_ONCE: usize = 16;
-/// Batches of one stream under way.
-const BATCHES: usize = 16;
+/// Maximum number of an external role's messages in one reply.
+const MAX_SIGNALS_PER_REPLY: usize = 16;
+/// Per stream.
+const MAX_BATCHES_IN_FLIGHT: usize = 16;
 
 /// Serves clients.
 #[derive(Clone)]
@@ -52,9 +52,9 @@ pub(crate) struct ClusterService {
     pub(crate) networks: BlockingPool<CompiledNetwork>,
     /// Compute recovery tables.
     pub(crate) tables: BlockingPool<Arc<request::RecoveryTable>>,
-    pub(crate) room: Room,
+    pub(crate) limiter: WorkLimiter,
     /// For files of the whole state, which may take long: nothing else waits for that.
-    pub(crate) saving: Room,
+    pub(crate) saving: WorkLimiter,
     pub(crate) hub: Arc<Hub>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) members: Arc<Members>,
@@ -91,7 +91,7 @@ impl v1::cluster_server::Cluster for ClusterService {
                 // A task of its own: a client that does not take its answers must not keep its turn.
                 tokio::spawn(async move { commands::execute(&service, &caller, batch).await })
             })
-            .buffer_unordered(BATCHES)
+            .buffer_unordered(MAX_BATCHES_IN_FLIGHT)
             // Fails only if it panicked, or the node is stopping: whoever is not answered asks again.
             .flat_map(|replies| stream::iter(replies.unwrap_or_default().into_iter().map(Ok)));
         Ok(Response::new(replies.take_until(self.stop.clone().cancelled_owned()).boxed()))
@@ -246,14 +246,14 @@ impl v1::cluster_server::Cluster for ClusterService {
         let role = image.role(&request.role).filter(|_| session.generation.0 == request.generation);
         let role = role.and_then(|role| session.role(role));
         let skipped_questions = role.map_or(0, rekindle_statemachine::session::Role::skipped_questions);
-        let sayings = role.into_iter().flat_map(|role| role.sayings(request.after));
-        let saying = |saying: &Saying| v1::Saying {
+        let sayings = role.into_iter().flat_map(|role| role.signals(request.after));
+        let saying = |saying: &ExternalMessage| v1::Saying {
             to: image.role_name(saying.to).to_owned(),
             label: saying.label.clone(),
             payload: String::from_utf8_lossy(&saying.payload).into_owned(),
         };
         Ok(Response::new(v1::ListSayingsReply {
-            sayings: sayings.take(SAYINGS_AT_ONCE).map(saying).collect(),
+            sayings: sayings.take(MAX_SIGNALS_PER_REPLY).map(saying).collect(),
             skipped_questions,
         }))
     }
@@ -281,7 +281,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
         let access = caller.access()?;
-        let (state, revision) = self.replica.look(|state, applied| (state.view(), applied));
+        let (state, revision) = self.replica.with_state(|state, applied| (state.view(), applied));
         let summary = |session: &Session| Some(view::summary(&state, session, state.protocol(&session.protocol)?));
         let sessions = state.sessions().filter(|session| access.covers(&session.id.0)).filter_map(summary).collect();
         let cluster = self.identity();
@@ -367,7 +367,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         let service = self.clone();
         let look = move || status::status(&service, access, request.digest);
         // A digest is of the whole state.
-        let status = if request.digest { self.room.work(look).await.ok_or_else(stopping)? } else { look() };
+        let status = if request.digest { self.limiter.work(look).await.ok_or_else(stopping)? } else { look() };
         Ok(Response::new(status))
     }
 
@@ -494,7 +494,7 @@ impl v1::cluster_server::Cluster for ClusterService {
 impl ClusterService {
     /// Of the cluster; empty if it has none.
     fn identity(&self) -> Vec<u8> {
-        self.members.participation.part().identity().map(ClusterIdentity::to_wire).unwrap_or_default()
+        self.members.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default()
     }
 
     pub(super) async fn before_reading(&self, stale: bool) -> Result<(), RequestError> {
@@ -516,7 +516,7 @@ impl ClusterService {
         id: Option<RequestId>,
         command: Command,
     ) -> Result<Committed, RequestError> {
-        let answers = self.consensus.submit_in_turn(&caller.line(), ADMISSION_TIMEOUT, vec![(id, command)]).await?;
+        let answers = self.consensus.submit_queued(&caller.queue_key(), ADMISSION_TIMEOUT, vec![(id, command)]).await?;
         answers.await.pop().unwrap_or_else(|| Err(stopping()))
     }
 }
@@ -540,7 +540,7 @@ pub(super) fn stopping() -> RequestError {
 }
 
 pub(super) fn started(reply: &Reply) -> v1::StartSessionReply {
-    let taken_over = *reply == Reply::TakenOver;
+    let taken_over = *reply == Reply::SpecUpdated;
     v1::StartSessionReply { already_running: taken_over || *reply == Reply::AlreadyRunning, taken_over }
 }
 
@@ -548,7 +548,7 @@ pub(super) fn registered(reply: Reply) -> Result<v1::RegisterProtocolReply, Requ
     match reply {
         Reply::Protocol(id) => Ok(v1::RegisterProtocolReply { protocol_id: id.0 }),
         // Only a request id that was used for something else is answered like this.
-        Reply::Done | Reply::AlreadyRunning | Reply::TakenOver | Reply::Step(_) | Reply::App(_) => {
+        Reply::Done | Reply::AlreadyRunning | Reply::SpecUpdated | Reply::Step(_) | Reply::App(_) => {
             Err(RequestError::invalid("the request id was used for another request"))
         }
         Reply::Rejected(rejection) => Err(rejection.into()),

@@ -28,7 +28,7 @@ pub(super) async fn execute(
             Err(error) => replies.push(refusal(id, &error)),
         }
     }
-    match service.consensus.submit_in_turn(&caller.line(), ADMISSION_TIMEOUT, commands).await {
+    match service.consensus.submit_queued(&caller.queue_key(), ADMISSION_TIMEOUT, commands).await {
         Ok(answers) => {
             let answers = answers.await.into_iter().map(|answer| answer.map(|committed| committed.reply));
             replies.extend(asked.into_iter().zip(answers).map(|((id, kind), answer)| reply(id, kind, answer)));
@@ -44,7 +44,7 @@ async fn prepare(service: &ClusterService, caller: &Caller, request: v1::Command
     let (kind, prepared) = match request.command {
         Some(Command::RegisterProtocol(inner)) => {
             let inner = v1::RegisterProtocolRequest { request_id: id.clone(), ..inner };
-            let prepared = match caller.asks(&inner) {
+            let prepared = match caller.authorize(&inner) {
                 Ok(()) => service.register_protocol(inner).await,
                 Err(error) => Err(error),
             };
@@ -52,7 +52,7 @@ async fn prepare(service: &ClusterService, caller: &Caller, request: v1::Command
         }
         Some(Command::StartSession(inner)) => {
             let inner = v1::StartSessionRequest { request_id: id.clone(), ..*inner };
-            let prepared = match caller.asks(&inner) {
+            let prepared = match caller.authorize(&inner) {
                 Ok(()) => service.start_session(&inner).await,
                 Err(error) => Err(error),
             };
@@ -60,15 +60,15 @@ async fn prepare(service: &ClusterService, caller: &Caller, request: v1::Command
         }
         Some(Command::CancelSession(inner)) => {
             let inner = v1::CancelSessionRequest { request_id: id.clone(), ..inner };
-            (Kind::Cancel, caller.asks(&inner).and_then(|()| cancel_session(&inner)))
+            (Kind::Cancel, caller.authorize(&inner).and_then(|()| cancel_session(&inner)))
         }
         Some(Command::DeleteSession(inner)) => {
             let inner = v1::DeleteSessionRequest { request_id: id.clone(), ..inner };
-            (Kind::DeleteSession, caller.asks(&inner).and_then(|()| delete_session(&inner)))
+            (Kind::DeleteSession, caller.authorize(&inner).and_then(|()| delete_session(&inner)))
         }
         Some(Command::DeleteProtocol(inner)) => {
             let inner = v1::DeleteProtocolRequest { request_id: id.clone(), ..inner };
-            (Kind::DeleteProtocol, caller.asks(&inner).and_then(|()| delete_protocol(&inner)))
+            (Kind::DeleteProtocol, caller.authorize(&inner).and_then(|()| delete_protocol(&inner)))
         }
         None => (Kind::Cancel, Err(RequestError::invalid("the request has no command that this release knows"))),
     };

@@ -8,8 +8,8 @@ use rekindle_statemachine::ids::{AgentId, Generation};
 
 use crate::state::hub::Hub;
 
-/// Whoever could go on, and has done nothing for so long, is named to those who wait for it.
-const LONG_MS: u64 = 5_000;
+/// A role that is not blocked and has been idle for this long is named as the cause to the roles that wait for it.
+const IDLE_THRESHOLD_MS: u64 = 5_000;
 
 /// Adds what agents say of their roles, as far as they answer: also so many of the newest events of each.
 pub(super) async fn ask_agents(hub: &Hub, id: &str, generation: Generation, events: u32, session: &mut v1::Session) {
@@ -85,7 +85,7 @@ fn cause(role: &v1::Role) -> Option<String> {
     if !now.halted.is_empty() {
         return Some(format!("the process of `{name}` {}", now.halted));
     }
-    let idle = role.waiting.is_empty() && !role.done && now.idle_ms >= LONG_MS;
+    let idle = role.waiting.is_empty() && !role.done && now.idle_ms >= IDLE_THRESHOLD_MS;
     if role.outside {
         return idle.then(|| format!("no signal has been sent for `{name}` (`rekindle session signal`)"));
     }

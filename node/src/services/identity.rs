@@ -66,7 +66,7 @@ impl IdentityService {
     async fn introduction(&self) -> Result<v1::Introduction, Status> {
         // Looked at before the identity: that comes first, so no log is reported without it.
         let history = self.consensus.has_history();
-        let identity = self.participation.part().identity();
+        let identity = self.participation.affiliation().identity();
         let named = self.replica.nodes();
         let logged = self.consensus.members().await?;
         let peers = match &named {

@@ -6,7 +6,7 @@ use rekindle_proto::v1;
 use rekindle_statemachine::ids::NodeId;
 use tonic::{Request, Response, Status};
 
-use super::authorization::Asked;
+use super::authorization::ClientRequest;
 use super::cluster::ClusterService;
 use crate::membership::members::Members;
 use crate::membership::participation::ClusterIdentity;
@@ -15,7 +15,7 @@ use crate::membership::peer_info::level_from_wire;
 type Answer<T> = Result<Response<T>, Status>;
 
 /// The request of somebody who may command nodes, and who carries it out.
-async fn admitted<T: Asked>(service: &ClusterService, request: Request<T>) -> Result<(&Members, T), Status> {
+async fn admitted<T: ClientRequest>(service: &ClusterService, request: Request<T>) -> Result<(&Members, T), Status> {
     let (_, request) = service.admission.admit(request).await?;
     Ok((&service.members, request))
 }
@@ -29,7 +29,7 @@ pub(super) async fn add(service: &ClusterService, request: Request<v1::AddNodeRe
 pub(super) async fn join(service: &ClusterService, request: Request<v1::JoinRequest>) -> Answer<v1::JoinReply> {
     let (members, request) = admitted(service, request).await?;
     let node = members.join(&request.endpoint, NodeId(request.node), level_from_wire(request.highest_level)).await?;
-    let identity = members.participation.part().identity();
+    let identity = members.participation.affiliation().identity();
     let identity = identity.map(ClusterIdentity::to_wire).unwrap_or_default();
     Ok(Response::new(v1::JoinReply { node: node.0, cluster: service.cluster.clone(), identity }))
 }

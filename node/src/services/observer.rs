@@ -11,14 +11,14 @@ use futures::{Stream, StreamExt, stream};
 use rekindle_proto::convert::view;
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind;
-use rekindle_statemachine::events::{Happened, SessionEventKind};
+use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 use tokio::time::Instant;
 
 use crate::leases::Leases;
 use crate::raft::consensus::Consensus;
-use crate::raft::inspection::{Logged, NodeNow};
+use crate::raft::inspection::{LoggedEntry, RaftStatus};
 use crate::state::journal::Compacted;
-use crate::state::metrics::{AppFigures, Look};
+use crate::state::metrics::{AppFigures, GaugeValues};
 use crate::state::replica::Replica;
 
 /// A look at a node. Cheap to clone.
@@ -49,18 +49,18 @@ pub struct Recovered {
 }
 
 impl Observed {
-    fn recovered(&self, happened: &Happened) -> Option<Recovered> {
-        if !matches!(happened.event.kind, SessionEventKind::Resumed { .. }) || self.consensus.leading().is_err() {
+    fn recovered(&self, emitted: &EmittedEvent) -> Option<Recovered> {
+        if !matches!(emitted.event.kind, SessionEventKind::Resumed { .. }) || self.consensus.leading().is_err() {
             return None;
         }
         // The launch is told as something else.
-        let Kind::Resumed(recovery) = view::happened(&self.replica.view(), happened).kind? else { return None };
+        let Kind::Resumed(recovery) = view::emitted(&self.replica.view(), emitted).kind? else { return None };
         (!recovery.forgotten).then(|| Recovered {
-            session: happened.session.0.clone(),
-            generation: happened.generation.0,
-            started_at_ms: happened.started.0,
-            age: Duration::from_millis(self.replica.now().0.saturating_sub(happened.started.0)),
-            protocol: happened.image().name.clone(),
+            session: emitted.session.0.clone(),
+            generation: emitted.generation.0,
+            started_at_ms: emitted.started.0,
+            age: Duration::from_millis(self.replica.now().0.saturating_sub(emitted.started.0)),
+            protocol: emitted.image().name.clone(),
             recovery,
         })
     }
@@ -83,7 +83,7 @@ impl Observer {
         let Observed { consensus, replica, leases } = &*observed;
         // They are counted while entries are applied.
         let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
-        let (applied, view, apps) = replica.look(|state, applied| {
+        let (applied, view, apps) = replica.with_state(|state, applied| {
             of_sessions.observe(state, now);
             (applied, state.view(), AppFigures::of(state))
         });
@@ -93,7 +93,7 @@ impl Observer {
         let leads = consensus.leading().is_ok();
         let lease_ages = if leads { leases.ages(Instant::now()) } else { Vec::new() };
         let takes_work = consensus.takes_work().is_ok();
-        replica.metrics().text(Look {
+        replica.metrics().text(GaugeValues {
             progress: consensus.progress(),
             leads,
             applied,
@@ -117,7 +117,7 @@ impl Observer {
                 journal.changed().await.ok()?;
             }
             let node = observer.0.upgrade()?;
-            let recovered: Vec<_> = noted.iter().filter_map(|(_, happened)| node.recovered(happened)).collect();
+            let recovered: Vec<_> = noted.iter().filter_map(|(_, emitted)| node.recovered(emitted)).collect();
             let after = noted.last().map_or(after, |(index, _)| *index);
             Some((stream::iter(recovered), Some((observer, journal, after))))
         });
@@ -125,19 +125,19 @@ impl Observer {
     }
 
     /// How the consensus stands there; `None` once it has stopped.
-    pub fn now(&self) -> Option<NodeNow> {
+    pub fn now(&self) -> Option<RaftStatus> {
         self.0.upgrade().map(|observed| observed.consensus.now())
     }
 
     /// The log of the node from an index on, as far as it is there.
-    pub fn log(&self, from: u64) -> io::Result<Vec<Logged>> {
+    pub fn log(&self, from: u64) -> io::Result<Vec<LoggedEntry>> {
         self.0.upgrade().map_or(Ok(Vec::new()), |observed| observed.consensus.logged(from))
     }
 
     /// The digest of the state, and the index of the last entry that is in it; `None` once it has stopped.
     pub fn digest(&self) -> Option<(u64, [u8; 32])> {
         let observed = self.0.upgrade()?;
-        Some(observed.replica.look(|state, applied| (applied, state.digest())))
+        Some(observed.replica.with_state(|state, applied| (applied, state.digest())))
     }
 
     /// Why the node serves nobody now, if it does not.

@@ -65,7 +65,7 @@ impl ClusterService {
 
 /// What the state would refuse does not get into the log.
 fn compile(request: &v1::RegisterProtocolRequest, demand: Arc<Demand<Compiled>>) -> Result<Command, RequestError> {
-    let command = request::register_protocol(request, move || demand.lasts())?;
+    let command = request::register_protocol(request, move || demand.is_wanted())?;
     if let Command::RegisterProtocol { image } = &command {
         protocols::check(image)?;
     }

@@ -4,8 +4,8 @@ use rekindle_proto::v1;
 use tonic::service::Routes;
 use tonic_reflection::server::Builder;
 
-/// Bytes of a question, which anybody may ask: the answers are the published `.proto` files.
-const QUESTION: usize = 1 << 10;
+/// Requests need no authentication: the responses are the published `.proto` files.
+const MAX_REQUEST_BYTES: usize = 1 << 10;
 
 /// Adds both versions of it; tools differ in which they ask for.
 pub(crate) fn add(routes: Routes) -> Routes {
@@ -21,6 +21,6 @@ pub(crate) fn add(routes: Routes) -> Routes {
     let current = described().build_v1().expect("descriptors of this build");
     let earlier = described().build_v1alpha().expect("descriptors of this build");
     routes
-        .add_service(current.max_decoding_message_size(QUESTION))
-        .add_service(earlier.max_decoding_message_size(QUESTION))
+        .add_service(current.max_decoding_message_size(MAX_REQUEST_BYTES))
+        .add_service(earlier.max_decoding_message_size(MAX_REQUEST_BYTES))
 }

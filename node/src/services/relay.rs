@@ -34,25 +34,24 @@ use crate::net::connector::Connector;
 use crate::raft::consensus::Leadership;
 
 /// Metadata of a relayed response: where the client can reach the leader directly.
-const LEADER: &str = "rekindle-leader";
-const KEEP_ALIVE: Duration = Duration::from_millis(500);
+const LEADER_HEADER: &str = "rekindle-leader";
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection carries so many calls at once and no more, and agents hold theirs for long.
 const CONNECTIONS: usize = 4;
-/// Of a question that is read to see whom it is for.
-const QUESTION: usize = 64 << 10;
+/// Size limit of a request that is decoded to decide which node serves it.
+const MAX_INSPECTED_BYTES: usize = 64 << 10;
 /// Flag and length come before every message.
-const PREFIX: usize = 5;
+const GRPC_PREFIX_BYTES: usize = 5;
 
 /// The way to the leader. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Relay {
     leadership: watch::Receiver<Leadership>,
     connector: Arc<dyn Connector>,
-    /// How long a connection may take.
-    patience: Duration,
-    way: Arc<Mutex<Option<Way>>>,
-    turn: Arc<AtomicUsize>,
+    connect_timeout: Duration,
+    pool: Arc<Mutex<Option<LeaderChannels>>>,
+    round_robin: Arc<AtomicUsize>,
 }
 
 struct Leader {
@@ -60,7 +59,7 @@ struct Leader {
     endpoint: HeaderValue,
 }
 
-struct Way {
+struct LeaderChannels {
     endpoint: String,
     channels: Vec<Channel>,
 }
@@ -72,31 +71,35 @@ pub(crate) struct Relayed<S> {
     relay: Relay,
 }
 
-/// Who can answer a call.
+/// The node that can serve a call.
 #[derive(Clone, Copy)]
-enum For {
-    Anybody,
+enum ServedBy {
+    AnyNode,
     Leader,
-    /// Whoever is asked, if the question says that it takes an answer as it is.
-    Asked(fn(&[u8]) -> bool),
+    /// Any node, if the function finds that the encoded request accepts a stale response.
+    AnyNodeIf(fn(&[u8]) -> bool),
 }
 
-impl For {
+impl ServedBy {
     fn of(path: &str) -> Self {
         fn stale<T: Message + Default>(question: &[u8], stale: fn(T) -> bool) -> bool {
             T::decode(question).is_ok_and(stale)
         }
         match path.rsplit('/').next().unwrap_or_default() {
-            "WatchSession" | "GetMetrics" => For::Anybody,
+            "WatchSession" | "GetMetrics" => ServedBy::AnyNode,
             "WatchSessions" => {
-                For::Asked(|question| stale(question, |asked: v1::WatchSessionsRequest| asked.after.is_some()))
+                ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::WatchSessionsRequest| asked.after.is_some()))
             }
-            "GetStatus" => For::Asked(|question| stale(question, |asked: v1::GetStatusRequest| asked.stale)),
-            "GetAgent" => For::Asked(|question| stale(question, |asked: v1::GetAgentRequest| asked.stale)),
-            "GetSession" => For::Asked(|question| stale(question, |asked: v1::GetSessionRequest| asked.stale)),
-            "ListSessions" => For::Asked(|question| stale(question, |asked: v1::ListSessionsRequest| asked.stale)),
-            "ListProtocols" => For::Asked(|question| stale(question, |asked: v1::ListProtocolsRequest| asked.stale)),
-            _ => For::Leader,
+            "GetStatus" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetStatusRequest| asked.stale)),
+            "GetAgent" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetAgentRequest| asked.stale)),
+            "GetSession" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetSessionRequest| asked.stale)),
+            "ListSessions" => {
+                ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::ListSessionsRequest| asked.stale))
+            }
+            "ListProtocols" => {
+                ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::ListProtocolsRequest| asked.stale))
+            }
+            _ => ServedBy::Leader,
         }
     }
 }
@@ -105,9 +108,9 @@ impl Relay {
     pub(crate) fn new(
         leadership: watch::Receiver<Leadership>,
         connector: Arc<dyn Connector>,
-        patience: Duration,
+        connect_timeout: Duration,
     ) -> Self {
-        Relay { leadership, connector, patience, way: Arc::default(), turn: Arc::default() }
+        Relay { leadership, connector, connect_timeout, pool: Arc::default(), round_robin: Arc::default() }
     }
 
     /// Lets the leader answer what `inner` cannot.
@@ -118,26 +121,26 @@ impl Relay {
     /// A connection to the leader, if that is another node.
     fn leader(&self) -> Option<Leader> {
         let Leadership::Following(leader) = &*self.leadership.borrow() else { return None };
-        let mut way = self.way.lock().unwrap_or_else(PoisonError::into_inner);
-        if way.as_ref().is_none_or(|way| way.endpoint != leader.endpoint) {
+        let mut pool = self.pool.lock().unwrap_or_else(PoisonError::into_inner);
+        if pool.as_ref().is_none_or(|pool| pool.endpoint != leader.endpoint) {
             let endpoint = Endpoint::from_shared(format!("http://{}", leader.endpoint)).ok()?;
             let endpoint = endpoint
-                .connect_timeout(self.patience)
+                .connect_timeout(self.connect_timeout)
                 .tcp_nodelay(true)
-                .http2_keep_alive_interval(KEEP_ALIVE)
+                .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
                 .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
                 .keep_alive_while_idle(true);
             let channels = (0..CONNECTIONS).map(|_| self.connector.connect(endpoint.clone())).collect();
-            *way = Some(Way { endpoint: leader.endpoint.clone(), channels });
+            *pool = Some(LeaderChannels { endpoint: leader.endpoint.clone(), channels });
         }
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        let channel = way.as_ref()?.channels.get(turn % CONNECTIONS)?.clone();
+        let round_robin = self.round_robin.fetch_add(1, Ordering::Relaxed);
+        let channel = pool.as_ref()?.channels.get(round_robin % CONNECTIONS)?.clone();
         Some(Leader { channel, endpoint: HeaderValue::try_from(&leader.endpoint).ok()? })
     }
 }
 
 /// The answer of the leader, or why there is none.
-async fn pass_on(Leader { channel: mut leader, endpoint }: Leader, mut request: Request<Body>) -> Response<Body> {
+async fn forward(Leader { channel: mut leader, endpoint }: Leader, mut request: Request<Body>) -> Response<Body> {
     let from = request.extensions().get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
     mark(request.headers_mut(), from);
     if std::future::poll_fn(|cx| leader.poll_ready(cx)).await.is_err() {
@@ -145,7 +148,7 @@ async fn pass_on(Leader { channel: mut leader, endpoint }: Leader, mut request: 
     }
     match leader.call(request).await {
         Ok(mut answer) => {
-            answer.headers_mut().insert(LEADER, endpoint);
+            answer.headers_mut().insert(LEADER_HEADER, endpoint);
             answer
         }
         Err(error) if was_never_sent(&error) => Status::from(RequestError::NotLeader { leader: None }).into_http(),
@@ -174,20 +177,20 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let leader = if is_marked(request.headers()) { None } else { self.relay.leader() };
         let Some(leader) = leader else { return Either::Left(self.inner.call(request)) };
-        match For::of(request.uri().path()) {
-            For::Anybody => Either::Left(self.inner.call(request)),
-            For::Leader => Either::Right(Box::pin(async move { Ok(pass_on(leader, request).await) })),
-            For::Asked(as_it_is) => {
+        match ServedBy::of(request.uri().path()) {
+            ServedBy::AnyNode => Either::Left(self.inner.call(request)),
+            ServedBy::Leader => Either::Right(Box::pin(async move { Ok(forward(leader, request).await) })),
+            ServedBy::AnyNodeIf(allows_stale) => {
                 let mut inner = self.inner.clone();
                 Either::Right(Box::pin(async move {
                     let (head, body) = request.into_parts();
-                    let question = match Limited::new(body, QUESTION).collect().await {
+                    let question = match Limited::new(body, MAX_INSPECTED_BYTES).collect().await {
                         Ok(question) => question.to_bytes(),
                         Err(error) => return Ok(Status::invalid_argument(error.to_string()).into_http()),
                     };
-                    let asked = question.get(PREFIX..).is_some_and(as_it_is);
+                    let asked = question.get(GRPC_PREFIX_BYTES..).is_some_and(allows_stale);
                     let request = Request::from_parts(head, body_of(question));
-                    if asked { inner.call(request).await } else { Ok(pass_on(leader, request).await) }
+                    if asked { inner.call(request).await } else { Ok(forward(leader, request).await) }
                 }))
             }
         }

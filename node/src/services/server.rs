@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
-use rekindle_net::server::request_limits::{Arriving, Limits as Memory};
-use rekindle_net::server::slots::Guest;
+use rekindle_net::server::request_limits::{Limits as Memory, RequestLimitLayer};
+use rekindle_net::server::slots::PeerKind;
 use rekindle_net::transport::Transport;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
@@ -16,45 +16,53 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
-use crate::net::listener::{self, Sorted};
+use crate::net::listener::{self, SplitIncoming};
 use crate::runtime::threads::Threads;
 use crate::services::authorization::Admission;
 
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// What may be under way on one connection.
-const STREAMS: u32 = 1024;
+/// Per connection.
+const MAX_CONCURRENT_STREAMS: u32 = 1024;
 
-/// Who comes in, and how.
-pub(crate) struct Door {
+/// The transport and the authentication of incoming connections.
+pub(crate) struct ServerSecurity {
     pub(crate) transport: Transport,
     pub(crate) admission: Arc<Admission>,
 }
 
 /// One server, until it ends.
-pub(crate) type Serving = JoinHandle<Result<(), tonic::transport::Error>>;
+pub(crate) type ServerTask = JoinHandle<Result<(), tonic::transport::Error>>;
 
 /// Serves nodes on the threads of the consensus, and clients here.
 pub(crate) fn serve<IO, E>(
     threads: &Threads,
-    (incoming, Door { transport, admission }): (impl Stream<Item = Result<IO, E>> + Send + 'static, Door),
+    (incoming, ServerSecurity { transport, admission }): (
+        impl Stream<Item = Result<IO, E>> + Send + 'static,
+        ServerSecurity,
+    ),
     for_nodes: Routes,
     for_clients: Routes,
     tasks: &TaskTracker,
     stop: &CancellationToken,
-) -> [Serving; 2]
+) -> [ServerTask; 2]
 where
     IO: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
-    let Sorted { nodes, clients } = {
+    let SplitIncoming { nodes, clients } = {
         let _context = threads.handle().enter();
         listener::sort(incoming, transport, tasks, stop.clone())
     };
     let until = || stop.clone().cancelled_owned();
     let guard = admission.guard.clone();
-    let from_nodes = Arriving::new(Memory::default(), Guest::Node, Arc::new(move |headers| guard.knows(headers)));
-    let from_clients = from_nodes.at_a_server_for(Guest::Client, Arc::new(move |headers| admission.knows(headers)));
+    let from_nodes = RequestLimitLayer::new(
+        Memory::default(),
+        PeerKind::Node,
+        Arc::new(move |headers| guard.is_authenticated(headers)),
+    );
+    let from_clients =
+        from_nodes.for_peers(PeerKind::Client, Arc::new(move |headers| admission.is_authenticated(headers)));
     let for_nodes = server().layer(from_nodes).add_routes(for_nodes);
     let for_clients = server().layer(from_clients).add_routes(for_clients);
     let for_nodes = for_nodes.serve_with_incoming_shutdown(ReceiverStream::new(nodes), until());
@@ -65,7 +73,7 @@ where
 /// What every server of this node has.
 fn server() -> Server {
     Server::builder()
-        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-        .max_concurrent_streams(STREAMS)
+        .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
 }

@@ -1,6 +1,6 @@
 //! `GetStatus` and `GetAgent`.
 
-use rekindle_proto::convert::closed::{Closed, NodeRole};
+use rekindle_proto::convert::closed::{NodeRole, WireEnum};
 use rekindle_proto::convert::view;
 use rekindle_proto::v1;
 use rekindle_statemachine::View;
@@ -50,7 +50,7 @@ pub(super) fn status(service: &ClusterService, access: Access, digest: bool) -> 
         matched_index: member.matched,
         heard_ms_ago: member.heard.filter(|_| member.id != own).map(millis),
     };
-    let (applied_index, state) = replica.look(|state, applied| (applied, state.view()));
+    let (applied_index, state) = replica.with_state(|state, applied| (applied, state.view()));
     let now = Instant::now();
     let agents = state.agents().map(|agent| known(service, &state, agent, now)).collect();
     let digest = if digest { hex(&state.digest()) } else { String::new() };
@@ -68,7 +68,7 @@ pub(super) fn status(service: &ClusterService, access: Access, digest: bool) -> 
         cluster: cluster.clone(),
         role: own_role.to_wire(),
         up_ms: millis(started.elapsed()),
-        right: access.right.to_wire(),
+        right: access.permission.to_wire(),
         sessions: access.sessions,
         level: service.levels.in_force().0,
         highest_level: service.levels.highest().0,

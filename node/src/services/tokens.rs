@@ -14,7 +14,7 @@ pub(super) async fn create(
     request: Request<v1::CreateTokenRequest>,
 ) -> Answer<v1::CreateTokenReply> {
     let (caller, request) = service.admission.admit(request).await?;
-    if caller.is_anybody() {
+    if caller.is_anonymous() {
         let message = "this cluster has no secret, so it does not authenticate requests and tokens have no effect\n\
              hint: start its nodes and agents with --secret-file; `rekindle cluster secret FILE` creates one";
         return Err(RequestError::Unfit { reason: "NO_SECRET", message: message.to_owned() }.into());

@@ -71,7 +71,7 @@ impl Watch {
     }
 
     fn look(&mut self) -> Result<(), RequestError> {
-        self.caller.sees(&self.session.0)?;
+        self.caller.check_session_access(&self.session.0)?;
         let state = self.service.view_with(&self.session.0)?;
         let unknown = || Rejection::UnknownSession(self.session.clone());
         let session = state.session(&self.session).ok_or_else(unknown)?;

@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 /// Values that are on their way between this node and the store at a time.
-const TRANSFERS: usize = 4;
+const MAX_CONCURRENT_TRANSFERS: usize = 4;
 /// An upload whose outcome stays unknown is protected for so long. A transfer times out far sooner.
 const UPLOAD_LIFETIME: Duration = Duration::from_mins(30);
 
@@ -30,7 +30,7 @@ pub(crate) struct Stores {
 impl Default for Stores {
     fn default() -> Self {
         let (links, deletions, uploads) = Default::default();
-        Stores { links, transfers: Semaphore::new(TRANSFERS), deletions, uploads }
+        Stores { links, transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS), deletions, uploads }
     }
 }
 

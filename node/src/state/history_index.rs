@@ -15,9 +15,9 @@ use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 
 /// Consecutive generations that share a vector.
-const BLOCK: u64 = 1 << 12;
+const GENERATIONS_PER_BLOCK: u64 = 1 << 12;
 /// Entries that a search visits while it holds the lock, for which apply may be waiting.
-const VISITED: usize = 8_192;
+const MAX_VISITED: usize = 8_192;
 
 /// The bits that a session has, or that a search requires.
 #[derive(Clone, Copy, Default)]
@@ -91,7 +91,7 @@ pub(crate) struct Candidates {
 
 impl Entries {
     fn insert(&mut self, summary: &Summary) {
-        let block = self.blocks.entry(summary.generation.0 / BLOCK).or_default();
+        let block = self.blocks.entry(summary.generation.0 / GENERATIONS_PER_BLOCK).or_default();
         if let Err(at) = block.binary_search_by_key(&summary.generation, |(generation, _)| *generation) {
             if block.len() == block.capacity() {
                 // Doubling would waste a third of the memory.
@@ -112,7 +112,7 @@ impl HistoryIndex {
     }
 
     pub(super) fn remove(&self, session: Generation) {
-        let (blocks, key) = (&mut self.lock().blocks, session.0 / BLOCK);
+        let (blocks, key) = (&mut self.lock().blocks, session.0 / GENERATIONS_PER_BLOCK);
         let Some(block) = blocks.get_mut(&key) else { return };
         if let Ok(at) = block.binary_search_by_key(&session, |(generation, _)| *generation) {
             block.remove(at);
@@ -133,9 +133,10 @@ impl HistoryIndex {
         if newest.0 < entries.floor {
             return None;
         }
-        let all = entries.blocks.range(..=newest.0 / BLOCK).rev().flat_map(|(_, block)| block.iter().rev());
+        let all =
+            entries.blocks.range(..=newest.0 / GENERATIONS_PER_BLOCK).rev().flat_map(|(_, block)| block.iter().rev());
         let mut covered = all.skip_while(|(it, _)| *it > newest).take_while(|(it, _)| it.0 >= entries.floor);
-        let matching = covered.by_ref().take(VISITED).filter(|(_, signature)| signature.may_match(wanted));
+        let matching = covered.by_ref().take(MAX_VISITED).filter(|(_, signature)| signature.may_match(wanted));
         let sessions = matching.map(|(generation, _)| *generation).collect();
         let next = covered.next().map(|(generation, _)| *generation).or(entries.floor.checked_sub(1).map(Generation));
         Some(Candidates { sessions, next })

@@ -28,20 +28,20 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use self::requests::Questions;
+use self::requests::PendingRequests;
 
-/// Messages on their way to one agent.
-const QUEUE: usize = 1024;
+/// Messages queued for one agent.
+const QUEUE_CAPACITY: usize = 1024;
 /// Bytes of an order in one message. Agents take 64 MiB, and those of earlier releases no pieces.
-const PIECE: usize = 60 << 20;
-/// Renewals that it has not taken.
-const GRANTS: usize = 8;
+const PIECE_BYTES: usize = 60 << 20;
+/// Lease renewals queued for one agent.
+const GRANT_QUEUE_CAPACITY: usize = 8;
 
 /// What comes out at an agent's stream; nothing comes after an error.
 pub(crate) type Message = Result<v1::NodeMessage, Status>;
 
-/// What is on its way to an agent.
-pub(crate) enum Parcel {
+/// An item queued for an agent.
+pub(crate) enum Outbound {
     /// One that stood when it attached.
     Order(Box<Order>),
     /// Its order for this session is another one than before.
@@ -50,8 +50,8 @@ pub(crate) enum Parcel {
     Error(Status),
 }
 
-/// What an agent hears of a session in which its order has changed.
-pub(crate) enum News {
+/// What is sent to an agent for a session in which its order has changed.
+pub(crate) enum OrderUpdate {
     Order(Box<Order>),
     /// It has no part in it any more. So its lease is over, which it hears next.
     Nothing,
@@ -65,9 +65,9 @@ type Changed = Arc<Mutex<HashSet<SessionId>>>;
 /// Every attached agent.
 #[derive(Default)]
 pub(crate) struct Hub {
-    attached: Mutex<HashMap<AgentId, Outlet>>,
-    described: Questions<Vec<v1::RoleNow>>,
-    read: Questions<Vec<v1::ProcessLog>>,
+    attached: Mutex<HashMap<AgentId, AgentSender>>,
+    described: PendingRequests<Vec<v1::RoleNow>>,
+    read: PendingRequests<Vec<v1::ProcessLog>>,
 }
 
 /// An agent that is asked says at once how its roles are getting on, or is too busy to.
@@ -75,11 +75,11 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// What workers said comes from a disk. Shorter than clients wait for a node.
 const LOG_READ_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The node's end of an agent's stream.
+/// The sending end of the queue to an agent.
 #[derive(Clone)]
-pub(crate) struct Outlet {
+pub(crate) struct AgentSender {
     instance: AgentInstance,
-    queue: mpsc::Sender<Parcel>,
+    queue: mpsc::Sender<Outbound>,
     changed: Changed,
     grants: mpsc::Sender<v1::Granted>,
     /// Held by who waits for a piece of a log.
@@ -90,16 +90,16 @@ pub(crate) struct Outlet {
 
 impl Hub {
     /// Makes this the agent's stream.
-    pub(crate) fn attach(&self, agent: &AgentId, outlet: &Outlet) {
-        if let Some(older) = self.attached().insert(agent.clone(), outlet.clone()) {
+    pub(crate) fn attach(&self, agent: &AgentId, sender: &AgentSender) {
+        if let Some(older) = self.attached().insert(agent.clone(), sender.clone()) {
             older.over.cancel();
         }
     }
 
     /// Forgets the agent's stream, if it is still this one.
-    pub(crate) fn detach(&self, agent: &AgentId, outlet: &Outlet) {
+    pub(crate) fn detach(&self, agent: &AgentId, sender: &AgentSender) {
         let mut attached = self.attached();
-        if attached.get(agent).is_some_and(|current| current.queue.same_channel(&outlet.queue)) {
+        if attached.get(agent).is_some_and(|current| current.queue.same_channel(&sender.queue)) {
             attached.remove(agent);
         }
     }
@@ -113,20 +113,20 @@ impl Hub {
         for effect in effects {
             match effect {
                 Effect::Send { agent, session } => {
-                    if let Some(outlet) = attached.get(&agent) {
-                        outlet.order(session);
+                    if let Some(sender) = attached.get(&agent) {
+                        sender.order(session);
                     }
                 }
                 Effect::Dismiss { agent, instance, superseded_by } => {
-                    let outlet = attached.get(&agent).filter(|outlet| outlet.instance == instance);
-                    if let Some(outlet) = outlet {
-                        outlet.dismiss(superseded_by.as_ref());
+                    let sender = attached.get(&agent).filter(|sender| sender.instance == instance);
+                    if let Some(sender) = sender {
+                        sender.dismiss(superseded_by.as_ref());
                         attached.remove(&agent);
                     }
                 }
                 Effect::Assign { agent, duty } => {
-                    if let Some(outlet) = attached.get(&agent) {
-                        outlet.assign(duty);
+                    if let Some(sender) = attached.get(&agent) {
+                        sender.assign(duty);
                     }
                 }
             }
@@ -135,8 +135,8 @@ impl Hub {
 
     /// Asks an agent how the roles of a session are getting on. `None` if it does not answer in time.
     pub(crate) async fn ask(&self, agent: &AgentId, describe: v1::Describe) -> Option<Vec<v1::RoleNow>> {
-        let outlet = self.attached().get(agent).cloned()?;
-        let ask = |number| outlet.say(v1::node_message::Kind::Describe(v1::Describe { number, ..describe }));
+        let sender = self.attached().get(agent).cloned()?;
+        let ask = |number| sender.send_message(v1::node_message::Kind::Describe(v1::Describe { number, ..describe }));
         self.described.ask(DESCRIBE_TIMEOUT, ask).await
     }
 
@@ -147,10 +147,10 @@ impl Hub {
 
     /// Asks an agent what workers said. `None` if it does not answer in time.
     pub(crate) async fn read_logs(&self, agent: &AgentId, asked: v1::AskLogs) -> Option<Vec<v1::ProcessLog>> {
-        let outlet = self.attached().get(agent).cloned()?;
+        let sender = self.attached().get(agent).cloned()?;
         let read = async {
-            let _alone = outlet.reading.acquire().await.ok()?;
-            let ask = |number| outlet.say(v1::node_message::Kind::AskLogs(v1::AskLogs { number, ..asked }));
+            let _alone = sender.reading.acquire().await.ok()?;
+            let ask = |number| sender.send_message(v1::node_message::Kind::AskLogs(v1::AskLogs { number, ..asked }));
             self.read.ask(LOG_READ_TIMEOUT, ask).await
         };
         timeout(LOG_READ_TIMEOUT, read).await.ok()?
@@ -168,12 +168,12 @@ impl Hub {
 
     /// Ends every stream: its agent looks for another leader.
     pub(crate) fn refuse_all(&self) {
-        for (_, outlet) in self.attached().drain() {
-            outlet.refuse(RequestError::NotLeader { leader: None });
+        for (_, sender) in self.attached().drain() {
+            sender.refuse(RequestError::NotLeader { leader: None });
         }
     }
 
-    fn attached(&self) -> MutexGuard<'_, HashMap<AgentId, Outlet>> {
+    fn attached(&self) -> MutexGuard<'_, HashMap<AgentId, AgentSender>> {
         self.attached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -185,41 +185,41 @@ pub(crate) fn dismissal(superseded_by: Option<&Agent>) -> v1::Dismissed {
     v1::Dismissed { reason: reason.to_owned(), superseded_by: superseded_by.map(successor), disk_is_older: false }
 }
 
-/// Where what is put into an [`Outlet`] comes out.
-pub(crate) struct Inlet {
-    parcels: mpsc::Receiver<Parcel>,
+/// The receiving end of an [`AgentSender`].
+pub(crate) struct AgentReceiver {
+    items: mpsc::Receiver<Outbound>,
     changed: Changed,
     grants: mpsc::Receiver<v1::Granted>,
 }
 
-impl Inlet {
-    /// All of it after `first`, but for renewals of the lease, which come at once. `news` is what there is to say of a session now.
+impl AgentReceiver {
+    /// All of it after `first`, but for renewals of the lease, which come at once. `order_update` is what there is to say of a session now.
     pub(crate) fn after(
         self,
-        first: impl Stream<Item = Parcel> + Send + 'static,
-        news: impl Fn(&SessionId) -> News + Send + 'static,
+        first: impl Stream<Item = Outbound> + Send + 'static,
+        order_update: impl Fn(&SessionId) -> OrderUpdate + Send + 'static,
     ) -> BoxStream<'static, Message> {
-        let Inlet { parcels, changed, grants } = self;
+        let AgentReceiver { items, changed, grants } = self;
         let grants = ReceiverStream::new(grants).map(|granted| Ok(message(v1::node_message::Kind::Granted(granted))));
-        let others = first.chain(ReceiverStream::new(parcels)).flat_map(move |parcel| {
-            stream::iter(match parcel {
-                Parcel::Order(order) => in_pieces(&order, PIECE),
-                Parcel::Changed(session) => {
+        let others = first.chain(ReceiverStream::new(items)).flat_map(move |item| {
+            stream::iter(match item {
+                Outbound::Order(order) => in_pieces(&order, PIECE_BYTES),
+                Outbound::Changed(session) => {
                     // First: if it changes once more from here on, that is sent, too.
                     lock(&changed).remove(&session);
-                    match news(&session) {
-                        News::Order(order) => in_pieces(&order, PIECE),
-                        News::Nothing => Vec::new(),
+                    match order_update(&session) {
+                        OrderUpdate::Order(order) => in_pieces(&order, PIECE_BYTES),
+                        OrderUpdate::Nothing => Vec::new(),
                         // An agent that attaches again hears which sessions stand, so that the others are over.
-                        News::Forgotten => {
+                        OrderUpdate::Forgotten => {
                             vec![Err(Status::unavailable(
                                 "a session was deleted before it was stopped on this agent: attach again",
                             ))]
                         }
                     }
                 }
-                Parcel::Other(kind) => vec![Ok(message(kind))],
-                Parcel::Error(status) => vec![Err(status)],
+                Outbound::Other(kind) => vec![Ok(message(kind))],
+                Outbound::Error(status) => vec![Err(status)],
             })
         });
         select_with_strategy(grants, others, |(): &mut ()| PollNext::Left).boxed()
@@ -245,14 +245,14 @@ fn lock(changed: &Changed) -> MutexGuard<'_, HashSet<SessionId>> {
     changed.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Outlet {
+impl AgentSender {
     /// An outlet, and where what is put into it comes out.
-    pub(crate) fn new(instance: AgentInstance) -> (Self, Inlet) {
-        let ((queue, parcels), (grants, granted)) = (mpsc::channel(QUEUE), mpsc::channel(GRANTS));
+    pub(crate) fn new(instance: AgentInstance) -> (Self, AgentReceiver) {
+        let ((queue, items), (grants, granted)) = (mpsc::channel(QUEUE_CAPACITY), mpsc::channel(GRANT_QUEUE_CAPACITY));
         let (reading, over) = (Arc::new(Semaphore::new(1)), CancellationToken::new());
         let changed = Changed::default();
-        let inlet = Inlet { parcels, changed: Arc::clone(&changed), grants: granted };
-        (Outlet { instance, queue, changed, grants, reading, over }, inlet)
+        let receiver = AgentReceiver { items, changed: Arc::clone(&changed), grants: granted };
+        (AgentSender { instance, queue, changed, grants, reading, over }, receiver)
     }
 
     /// The lease runs on.
@@ -264,36 +264,36 @@ impl Outlet {
     /// The agent's order for a session is another one. One that it has not taken yet is not sent any more.
     fn order(&self, session: SessionId) {
         if lock(&self.changed).insert(session.clone()) {
-            self.push(Parcel::Changed(session));
+            self.push(Outbound::Changed(session));
         }
     }
 
     /// Queues a message.
-    pub(crate) fn say(&self, kind: v1::node_message::Kind) {
-        self.push(Parcel::Other(kind));
+    pub(crate) fn send_message(&self, kind: v1::node_message::Kind) {
+        self.push(Outbound::Other(kind));
     }
 
     /// Says whether roles are to leave the agent.
     pub(crate) fn assign(&self, duty: Duty) {
-        self.say(v1::node_message::Kind::Assignment(v1::Assignment { draining: duty == Duty::Draining }));
+        self.send_message(v1::node_message::Kind::Assignment(v1::Assignment { draining: duty == Duty::Draining }));
     }
 
     /// Says that the lease is over, or has gone to another run of the agent, and ends the stream.
     pub(crate) fn dismiss(&self, superseded_by: Option<&Agent>) {
-        self.say(v1::node_message::Kind::Dismissed(dismissal(superseded_by)));
+        self.send_message(v1::node_message::Kind::Dismissed(dismissal(superseded_by)));
         self.over.cancel();
     }
 
     /// Ends the stream with an error.
     pub(crate) fn refuse(&self, error: RequestError) {
         // A stream with no room left ends all the same.
-        let _ = self.queue.try_send(Parcel::Error(error.into()));
+        let _ = self.queue.try_send(Outbound::Error(error.into()));
         self.over.cancel();
     }
 
     /// Queues without waiting: a stream with no room left is ended.
-    fn push(&self, parcel: Parcel) {
-        if self.queue.try_send(parcel).is_err() {
+    fn push(&self, item: Outbound) {
+        if self.queue.try_send(item).is_err() {
             self.over.cancel();
         }
     }
@@ -356,27 +356,27 @@ mod tests {
 
     #[tokio::test]
     async fn an_agent_that_is_slow_gets_the_last_order_only() {
-        let (outlet, inlet) = Outlet::new(AgentInstance(1));
+        let (sender, receiver) = AgentSender::new(AgentInstance(1));
         let revision = Arc::new(std::sync::atomic::AtomicU64::new(0));
         let now = Arc::clone(&revision);
         let current = move |session: &SessionId| {
             let revision = now.load(std::sync::atomic::Ordering::SeqCst);
             match &*session.0 {
-                "forgotten" => News::Forgotten,
-                "left" => News::Nothing,
-                _ => News::Order(Box::new(order(session, revision))),
+                "forgotten" => OrderUpdate::Forgotten,
+                "left" => OrderUpdate::Nothing,
+                _ => OrderUpdate::Order(Box::new(order(session, revision))),
             }
         };
-        let mut messages = inlet.after(stream::empty(), current);
+        let mut messages = receiver.after(stream::empty(), current);
         let change = |session: &str, to| {
             revision.store(to, std::sync::atomic::Ordering::SeqCst);
-            outlet.order(SessionId(session.to_owned()));
+            sender.order(SessionId(session.to_owned()));
         };
         // More often than there is room for.
-        (1..=2 * QUEUE as u64).for_each(|revision| change("s", revision));
-        assert!(!outlet.over().is_cancelled());
+        (1..=2 * QUEUE_CAPACITY as u64).for_each(|revision| change("s", revision));
+        assert!(!sender.over().is_cancelled());
         let next = messages.next().now_or_never().flatten().expect("an order");
-        assert_eq!(heard([next]).revision, 2 * QUEUE as u64);
+        assert_eq!(heard([next]).revision, 2 * QUEUE_CAPACITY as u64);
         assert!(messages.next().now_or_never().is_none(), "there was one order only");
         change("s", 9_999);
         assert_eq!(heard(messages.next().await).revision, 9_999);

@@ -9,20 +9,20 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use rekindle_statemachine::events::Happened;
+use rekindle_statemachine::events::EmittedEvent;
 use rekindle_statemachine::limits::PROTOCOLS;
 
 /// Events that are kept.
-const EVENTS: usize = 16_384;
+const MAX_EVENTS: usize = 16_384;
 /// Events that are read at once, and the rest of the last one's entry.
 const BATCH_SIZE: usize = 64;
 
 /// An event with the index of its entry.
-pub(crate) type Noted = (u64, Arc<Happened>);
+pub(crate) type IndexedEvent = (u64, Arc<EmittedEvent>);
 
 #[derive(Default)]
 pub(crate) struct Journal {
-    events: VecDeque<Noted>,
+    events: VecDeque<IndexedEvent>,
     /// How many of them keep each protocol in memory, which may be deleted by now.
     images: BTreeMap<usize, usize>,
     complete_after: u64,
@@ -33,7 +33,7 @@ pub(crate) struct Journal {
 pub(crate) struct Compacted(pub(crate) u64);
 
 /// The address of its protocol.
-fn image_of(event: &Happened) -> usize {
+fn image_of(event: &EmittedEvent) -> usize {
     std::ptr::from_ref(event.image()).addr()
 }
 
@@ -43,12 +43,12 @@ impl Journal {
         Journal { complete_after: index, ..Journal::default() }
     }
 
-    pub(crate) fn note(&mut self, index: u64, happened: Vec<Happened>) {
-        for event in happened {
+    pub(crate) fn note(&mut self, index: u64, emitted: Vec<EmittedEvent>) {
+        for event in emitted {
             *self.images.entry(image_of(&event)).or_default() += 1;
             self.events.push_back((index, Arc::new(event)));
         }
-        while self.events.len() > EVENTS || self.images.len() > PROTOCOLS {
+        while self.events.len() > MAX_EVENTS || self.images.len() > PROTOCOLS {
             let Some((index, event)) = self.events.pop_front() else { break };
             self.complete_after = index;
             if let Entry::Occupied(mut events) = self.images.entry(image_of(&event)) {
@@ -61,7 +61,7 @@ impl Journal {
     }
 
     /// The events of the next entries after `index` that have any.
-    pub(crate) fn after(&self, index: u64) -> Result<Vec<Noted>, Compacted> {
+    pub(crate) fn after(&self, index: u64) -> Result<Vec<IndexedEvent>, Compacted> {
         if index < self.complete_after {
             return Err(Compacted(self.complete_after));
         }

@@ -19,7 +19,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::summary::Summary;
-use rekindle_statemachine::events::Happened;
+use rekindle_statemachine::events::EmittedEvent;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::recovery::{Record, Stage};
 use tokio::sync::watch;
@@ -42,7 +42,7 @@ fn long() -> Histogram {
 const PHASES: [&str; 4] = ["detect", "decide", "restore", "total"];
 
 type Labels = [(&'static str, String); 1];
-type Level = Gauge<f64, AtomicU64>;
+type FloatGauge = Gauge<f64, AtomicU64>;
 
 /// Clones share it.
 #[derive(Clone)]
@@ -58,15 +58,15 @@ struct Inner {
     leader_changes: Counter,
     recoveries: Family<Labels, Histogram, fn() -> Histogram>,
     restarted: Counter,
-    spared: Counter,
+    unaffected: Counter,
     redone: Counter,
-    levels: Levels,
+    gauges: Gauges,
     sessions: SessionMetrics,
 }
 
-/// Looked at when somebody asks.
+/// Set at each scrape.
 #[derive(Default)]
-struct Levels {
+struct Gauges {
     term: Gauge,
     leading: Gauge,
     last_log: Gauge,
@@ -79,12 +79,12 @@ struct Levels {
     history_sessions: Gauge,
     history_bytes: Gauge,
     takes_work: Gauge,
-    lease_age: Family<Labels, Level>,
+    lease_age: Family<Labels, FloatGauge>,
     queues: Family<Labels, Gauge>,
 }
 
-/// What the levels are set to.
-pub(crate) struct Look {
+/// The values that the gauges are set to at a scrape.
+pub(crate) struct GaugeValues {
     pub(crate) progress: Progress,
     pub(crate) leads: bool,
     pub(crate) applied: u64,
@@ -122,8 +122,8 @@ fn gauge(value: u64) -> i64 {
 impl Metrics {
     pub(crate) fn new() -> Self {
         let mut registry = Registry::with_prefix("rekindle");
-        let (commit, fsync, apply, levels) = (short(), short(), short(), Levels::default());
-        let [leader_changes, restarted, spared, redone]: [Counter; 4] = Default::default();
+        let (commit, fsync, apply, gauges) = (short(), short(), short(), Gauges::default());
+        let [leader_changes, restarted, unaffected, redone]: [Counter; 4] = Default::default();
         let recoveries = Family::<Labels, Histogram, fn() -> Histogram>::new_with_constructor(long);
         // Prometheus sees no increase in a series' first sample, so every series exists from the start.
         for phase in PHASES {
@@ -143,24 +143,24 @@ impl Metrics {
         let help = "Recoveries, by phase: detect, decide, restore, and total; counted by the leader";
         r.register_with_unit("recovery", help, seconds(), recoveries.clone());
         r.register("roles_restarted", "Roles that recoveries restarted; counted by the leader", restarted.clone());
-        r.register("roles_spared", "Roles that recoveries left unaffected; counted by the leader", spared.clone());
+        r.register("roles_spared", "Roles that recoveries left unaffected; counted by the leader", unaffected.clone());
         r.register("events_undone", "Events that restarted roles repeat; counted by the leader", redone.clone());
         let help = "Queue lengths: requests awaiting admission, entries to be written, entries to be applied";
-        r.register("queue_length", help, levels.queues.clone());
-        r.register("term", "Raft term", levels.term.clone());
-        r.register("leading", "1 on the node that leads", levels.leading.clone());
-        r.register("last_log_index", "Last log index on this node", levels.last_log.clone());
-        r.register("applied_index", "Last applied index on this node", levels.applied.clone());
-        r.register("snapshot_index", "Last index in this node's latest snapshot", levels.snapshot.clone());
-        r.register("voters", "Nodes that vote", levels.voters.clone());
-        r.register("learners", "Nodes that have no vote yet", levels.learners.clone());
-        r.register("sessions", "Sessions in the replicated state", levels.sessions.clone());
-        r.register("app_sessions", "Unfinished application sessions, by status", levels.app_sessions.clone());
-        r.register("history_sessions", "Finished sessions on disk", levels.history_sessions.clone());
-        r.register("history_bytes", "Size of the finished sessions on disk", levels.history_bytes.clone());
-        r.register("takes_work", "0 while the disk is nearly full, or hangs", levels.takes_work.clone());
+        r.register("queue_length", help, gauges.queues.clone());
+        r.register("term", "Raft term", gauges.term.clone());
+        r.register("leading", "1 on the node that leads", gauges.leading.clone());
+        r.register("last_log_index", "Last log index on this node", gauges.last_log.clone());
+        r.register("applied_index", "Last applied index on this node", gauges.applied.clone());
+        r.register("snapshot_index", "Last index in this node's latest snapshot", gauges.snapshot.clone());
+        r.register("voters", "Nodes that vote", gauges.voters.clone());
+        r.register("learners", "Nodes that have no vote yet", gauges.learners.clone());
+        r.register("sessions", "Sessions in the replicated state", gauges.sessions.clone());
+        r.register("app_sessions", "Unfinished application sessions, by status", gauges.app_sessions.clone());
+        r.register("history_sessions", "Finished sessions on disk", gauges.history_sessions.clone());
+        r.register("history_bytes", "Size of the finished sessions on disk", gauges.history_bytes.clone());
+        r.register("takes_work", "0 while the disk is nearly full, or hangs", gauges.takes_work.clone());
         let help = "Time since an agent renewed its lease; reported by the leader";
-        r.register_with_unit("lease_age", help, seconds(), levels.lease_age.clone());
+        r.register_with_unit("lease_age", help, seconds(), gauges.lease_age.clone());
         let (leads, sessions) = (AtomicBool::new(false), SessionMetrics::default());
         sessions.register(r);
         Metrics(Arc::new(Inner {
@@ -172,9 +172,9 @@ impl Metrics {
             leader_changes,
             recoveries,
             restarted,
-            spared,
+            unaffected,
             redone,
-            levels,
+            gauges,
             sessions,
         }))
     }
@@ -217,10 +217,10 @@ impl Metrics {
         }
     }
 
-    pub(super) fn happened(&self, events: &[Happened]) {
+    pub(super) fn emitted(&self, events: &[EmittedEvent]) {
         if self.0.leads.load(Ordering::Relaxed) {
             for event in events {
-                self.0.sessions.happened(event);
+                self.0.sessions.emitted(event);
             }
         }
     }
@@ -252,34 +252,34 @@ impl Metrics {
         let restarted = decision.line.roles.iter().filter(|line| line.restarted).count();
         self.0.restarted.inc_by(restarted as u64);
         self.0.redone.inc_by(decision.undone.iter().map(|undone| undone.events).sum());
-        self.0.spared.inc_by(roles.saturating_sub(restarted) as u64);
+        self.0.unaffected.inc_by(roles.saturating_sub(restarted) as u64);
     }
 
     /// Everything, in the text format of Prometheus.
-    pub(crate) fn text(&self, look: Look) -> String {
-        let (levels, progress) = (&self.0.levels, look.progress);
-        levels.term.set(gauge(progress.term));
-        levels.leading.set(i64::from(look.leads));
-        levels.last_log.set(gauge(progress.last_log));
-        levels.applied.set(gauge(look.applied));
-        levels.snapshot.set(gauge(progress.snapshot));
+    pub(crate) fn text(&self, values: GaugeValues) -> String {
+        let (gauges, progress) = (&self.0.gauges, values.progress);
+        gauges.term.set(gauge(progress.term));
+        gauges.leading.set(i64::from(values.leads));
+        gauges.last_log.set(gauge(progress.last_log));
+        gauges.applied.set(gauge(values.applied));
+        gauges.snapshot.set(gauge(progress.snapshot));
         let voters = progress.members.iter().filter(|member| member.voter).count();
-        levels.voters.set(gauge(voters as u64));
-        levels.learners.set(gauge((progress.members.len() - voters) as u64));
-        levels.sessions.set(gauge(look.sessions as u64));
-        for (status, count) in look.apps.by_status {
-            levels.app_sessions.get_or_create(&[("status", status.to_owned())]).set(gauge(count));
+        gauges.voters.set(gauge(voters as u64));
+        gauges.learners.set(gauge((progress.members.len() - voters) as u64));
+        gauges.sessions.set(gauge(values.sessions as u64));
+        for (status, count) in values.apps.by_status {
+            gauges.app_sessions.get_or_create(&[("status", status.to_owned())]).set(gauge(count));
         }
-        levels.history_sessions.set(gauge(look.apps.history_sessions));
-        levels.history_bytes.set(gauge(look.apps.history_bytes));
-        levels.takes_work.set(i64::from(look.takes_work));
-        for (queue, length) in look.queues {
-            levels.queues.get_or_create(&[("queue", queue.to_owned())]).set(gauge(length));
+        gauges.history_sessions.set(gauge(values.apps.history_sessions));
+        gauges.history_bytes.set(gauge(values.apps.history_bytes));
+        gauges.takes_work.set(i64::from(values.takes_work));
+        for (queue, length) in values.queues {
+            gauges.queues.get_or_create(&[("queue", queue.to_owned())]).set(gauge(length));
         }
         // Those that are gone are not shown for ever.
-        levels.lease_age.clear();
-        for (agent, age) in look.lease_ages {
-            levels.lease_age.get_or_create(&[("agent", agent)]).set(age.as_secs_f64());
+        gauges.lease_age.clear();
+        for (agent, age) in values.lease_ages {
+            gauges.lease_age.get_or_create(&[("agent", agent)]).set(age.as_secs_f64());
         }
         let mut text = String::new();
         // Writing to a string cannot fail.
@@ -295,12 +295,12 @@ impl fmt::Debug for Metrics {
 }
 
 /// A disk whose synced writes are measured.
-pub(crate) struct Measured {
+pub(crate) struct MeasuredDisk {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) metrics: Metrics,
 }
 
-impl Disk for Measured {
+impl Disk for MeasuredDisk {
     fn write(&self, ops: &[Op], durability: Durability) -> io::Result<()> {
         let start = Instant::now();
         let written = self.disk.write(ops, durability);

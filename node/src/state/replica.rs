@@ -14,7 +14,7 @@ use rekindle_statemachine::{StateMachine, View};
 use tokio::sync::watch;
 
 use crate::runtime::clock::{Clock, ClusterTime};
-use crate::runtime::threads::aside;
+use crate::runtime::threads::run_blocking;
 use crate::state::app_hub::AppHub;
 use crate::state::hub::Hub;
 use crate::state::journal::Journal;
@@ -46,7 +46,7 @@ pub(crate) struct Replica {
     apps: Arc<AppHub>,
     metrics: Metrics,
     /// A feature level that was met in the log and is not spoken here.
-    unspoken: OnceLock<Level>,
+    unsupported_level: OnceLock<Level>,
 }
 
 impl Replica {
@@ -63,19 +63,19 @@ impl Replica {
             hub,
             apps: Arc::default(),
             metrics: Metrics::new(),
-            unspoken: OnceLock::new(),
+            unsupported_level: OnceLock::new(),
         }
     }
 
     /// The log goes on at a feature level that this node does not speak.
     pub(crate) fn stop_at(&self, level: Level) {
         // The first one is the reason.
-        let _ = self.unspoken.set(level);
+        let _ = self.unsupported_level.set(level);
     }
 
     /// The feature level at which the log goes on without this node.
     pub(crate) fn stopped_at(&self) -> Option<Level> {
-        self.unspoken.get().copied()
+        self.unsupported_level.get().copied()
     }
 
     pub(crate) fn apps(&self) -> &Arc<AppHub> {
@@ -103,9 +103,9 @@ impl Replica {
     }
 
     /// The state together with the index of the last entry that is in it.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&StateMachine, u64) -> T) -> T {
+    pub(crate) fn with_state<T>(&self, with_state: impl FnOnce(&StateMachine, u64) -> T) -> T {
         let state = self.state();
-        look(&state, *self.applied.borrow())
+        with_state(&state, *self.applied.borrow())
     }
 
     /// Index of the last applied entry; changes together with the state.
@@ -123,7 +123,7 @@ impl Replica {
         self.behind.subscribe()
     }
 
-    fn tell_behind(&self, behind: bool) {
+    fn set_behind(&self, behind: bool) {
         self.behind.send_if_modified(|known| std::mem::replace(known, behind) != behind);
     }
 
@@ -147,12 +147,12 @@ impl Replica {
             self.apps.deliver(applied.app_effects, |summary| self.metrics.app_finished(summary));
             self.apps.work.notify_one();
         }
-        if !applied.happened.is_empty() {
-            self.metrics.happened(&applied.happened);
-            self.journal.send_modify(|journal| journal.note(index, applied.happened));
+        if !applied.emitted.is_empty() {
+            self.metrics.emitted(&applied.emitted);
+            self.journal.send_modify(|journal| journal.note(index, applied.emitted));
         }
         self.time.applied(state.time(), self.clock.as_ref());
-        self.tell_behind(state.is_behind());
+        self.set_behind(state.is_behind());
         self.applied.send_replace(index);
         applied.reply
     }
@@ -184,7 +184,7 @@ impl Replica {
     /// Replaces the state by that of a snapshot, up to which the entry at `named_at` was the last to name the nodes.
     pub(crate) fn install(&self, index: u64, state: StateMachine, named_at: u64, endpoints: BTreeMap<NodeId, String>) {
         let before = self.state().apps().clone();
-        let obsolete = aside(|| before.obsolete_in(state.apps()));
+        let obsolete = run_blocking(|| before.obsolete_in(state.apps()));
         let old = {
             let mut current = self.exclusive();
             let old = std::mem::replace(&mut *current, state);
@@ -192,14 +192,14 @@ impl Replica {
             current.note_nodes(endpoints.keys().copied());
             self.keep_nodes(Nodes { at: named_at, endpoints, last: current.last_node() });
             self.time.applied(current.time(), self.clock.as_ref());
-            self.tell_behind(current.is_behind());
+            self.set_behind(current.is_behind());
             let journal = self.journal.send_replace(Journal::beginning_after(index));
             self.applied.send_replace(index);
             self.apps.replaced(index, obsolete);
             (old, journal, before)
         };
         // To forget it takes as long as it is large.
-        aside(|| drop(old));
+        run_blocking(|| drop(old));
     }
 
     /// For apply, which runs on the threads of the consensus: while it waits for who is looking, another thread takes
@@ -208,7 +208,9 @@ impl Replica {
         match self.state.try_write() {
             Ok(state) => state,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => aside(|| self.state.write().unwrap_or_else(PoisonError::into_inner)),
+            Err(TryLockError::WouldBlock) => {
+                run_blocking(|| self.state.write().unwrap_or_else(PoisonError::into_inner))
+            }
         }
     }
 }

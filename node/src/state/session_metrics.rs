@@ -12,7 +12,7 @@ use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::summary::{Status, Summary};
 use rekindle_statemachine::command::Outcome;
-use rekindle_statemachine::events::{Happened, SessionEventKind};
+use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 const FINAL_STATUSES: [(Status, &str); 5] = [
@@ -54,8 +54,8 @@ impl SessionMetrics {
         self.count(&summary.app, summary.status, 1);
     }
 
-    pub(super) fn happened(&self, happened: &Happened) {
-        if let SessionEventKind::Ended { outcome, .. } = &happened.event.kind {
+    pub(super) fn emitted(&self, emitted: &EmittedEvent) {
+        if let SessionEventKind::Ended { outcome, .. } = &emitted.event.kind {
             let status = match outcome {
                 Outcome::Completed => Status::Completed,
                 Outcome::Failed => Status::Failed,

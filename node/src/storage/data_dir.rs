@@ -14,7 +14,7 @@ use rekindle_statemachine::ids::NodeId;
 use tokio::time::sleep;
 
 use crate::error::StartError;
-use crate::runtime::threads::beside;
+use crate::runtime::threads::offload;
 use crate::storage::free_space::Limits;
 use crate::storage::rocks::{Create, OpenError, RocksDisk};
 use crate::storage::{Disk, Durability, Op, Table};
@@ -40,7 +40,7 @@ pub(crate) fn known(folder: &Path) -> Result<Option<(String, NodeId)>, StartErro
 
 /// Makes the folder for this user alone, before anything is written in it.
 pub(crate) fn claim(folder: &Path) -> io::Result<()> {
-    rekindle_files::own_folder(folder, &[IDENTITY, DATABASE], Links::Followed)
+    rekindle_files::ensure_private_dir(folder, &[IDENTITY, DATABASE], Links::Followed)
 }
 
 /// Opens the database of a data folder, or makes one in a folder that was never used.
@@ -183,7 +183,7 @@ pub(crate) async fn removed(folder: &Path) {
     loop {
         sleep(POLL_INTERVAL).await;
         let identity = folder.join(IDENTITY);
-        if matches!(beside(move || identity.try_exists()).await, Ok(Ok(false))) {
+        if matches!(offload(move || identity.try_exists()).await, Ok(Ok(false))) {
             return;
         }
     }

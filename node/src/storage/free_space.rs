@@ -14,12 +14,12 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::reserve::Reserve;
-use crate::runtime::threads::beside;
+use crate::runtime::threads::offload;
 
 /// How often it looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// With so much free space, the disk cannot fill within the longer interval.
-const AMPLE: u64 = 16 << 30;
+const AMPLE_FREE_BYTES: u64 = 16 << 30;
 const AMPLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
 
@@ -29,10 +29,10 @@ pub trait FreeSpace: Send + Sync + 'static {
     fn look(&self) -> io::Result<Volume>;
 }
 
-/// The real one.
-pub(crate) struct FolderSpace(pub(crate) PathBuf);
+/// The free space of the file system that holds a directory.
+pub(crate) struct DirectorySpace(pub(crate) PathBuf);
 
-impl FreeSpace for FolderSpace {
+impl FreeSpace for DirectorySpace {
     fn look(&self) -> io::Result<Volume> {
         volume(&self.0)
     }
@@ -112,20 +112,20 @@ impl Space {
 
 /// Looks for as long as anybody cares, says changes, and keeps the reserve.
 pub(crate) async fn watch(
-    room: Arc<dyn FreeSpace>,
+    source: Arc<dyn FreeSpace>,
     limits: Limits,
     reserve: Option<Arc<Reserve>>,
-    tell: Arc<watch::Sender<Space>>,
+    space_tx: Arc<watch::Sender<Space>>,
 ) {
     let mut reserved = false;
     loop {
-        let asked = Arc::clone(&room);
-        let looked = beside(move || asked.look()).await;
-        let is_ample = matches!(&looked, Ok(Ok(volume)) if volume.free.saturating_sub(limits.low) >= AMPLE);
+        let asked = Arc::clone(&source);
+        let looked = offload(move || asked.look()).await;
+        let is_ample = matches!(&looked, Ok(Ok(volume)) if volume.free.saturating_sub(limits.low) >= AMPLE_FREE_BYTES);
         match looked {
             Ok(Ok(volume)) => {
                 reserved = reserved || take(reserve.as_ref(), volume, limits);
-                change(&tell, volume.free, limits);
+                change(&space_tx, volume.free, limits);
             }
             Ok(Err(error)) => tracing::debug!(%error, "cannot determine the free disk space"),
             Err(_) => return,
@@ -143,10 +143,10 @@ fn take(reserve: Option<&Arc<Reserve>>, volume: Volume, limits: Limits) -> bool 
     reserve.take().inspect_err(|error| tracing::debug!(%error, "cannot reserve disk space")).is_ok()
 }
 
-fn change(tell: &watch::Sender<Space>, free: u64, limits: Limits) {
-    let before = *tell.borrow();
+fn change(space_tx: &watch::Sender<Space>, free: u64, limits: Limits) {
+    let before = *space_tx.borrow();
     let now = before.judge(free, limits);
-    tell.send_if_modified(|space| std::mem::replace(space, now) != now);
+    space_tx.send_if_modified(|space| std::mem::replace(space, now) != now);
     if now.rank() == before.rank() {
         return;
     }

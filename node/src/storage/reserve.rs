@@ -15,7 +15,7 @@ use std::path::Path;
 use nix::fcntl::posix_fallocate;
 use nix::libc::off_t;
 
-use crate::runtime::exit::PAGE;
+use crate::runtime::exit::PAGE_BYTES;
 
 const NAME: &str = "RESERVE";
 
@@ -27,36 +27,36 @@ pub(crate) struct Reserve {
 impl Reserve {
     /// Opens or makes the file. Takes no room yet.
     pub(crate) fn open(folder: &Path, bytes: u64) -> io::Result<Self> {
-        let file = rekindle_files::open_own(&folder.join(NAME), File::options().read(true).write(true))?;
+        let file = rekindle_files::open_private(&folder.join(NAME), File::options().read(true).write(true))?;
         Ok(Reserve { file, bytes })
     }
 
-    /// What the run before said at its end. It is said once. From then on there is a page for this run.
-    pub(crate) fn last_words(&self) -> io::Result<Option<String>> {
-        let mut page = vec![0; PAGE];
+    /// The exit reason of the previous run. It is returned once, and the page is then ready for this run.
+    pub(crate) fn take_exit_reason(&self) -> io::Result<Option<String>> {
+        let mut page = vec![0; PAGE_BYTES];
         let length = self.file.read_at(&mut page, 0)?;
-        if length < PAGE
-            && let Err(error) = self.file.write_all_at(&[0; PAGE], 0)
+        if length < PAGE_BYTES
+            && let Err(error) = self.file.write_all_at(&[0; PAGE_BYTES], 0)
         {
             tracing::debug!(%error, "cannot reserve space for the exit reason");
         }
-        let words = page[..length].split(|byte| *byte == 0).next().unwrap_or_default();
-        if words.is_empty() {
+        let reason = page[..length].split(|byte| *byte == 0).next().unwrap_or_default();
+        if reason.is_empty() {
             return Ok(None);
         }
-        self.file.write_all_at(&[0; PAGE], 0)?;
-        Ok(Some(String::from_utf8_lossy(words).trim().to_owned()))
+        self.file.write_all_at(&[0; PAGE_BYTES], 0)?;
+        Ok(Some(String::from_utf8_lossy(reason).trim().to_owned()))
     }
 
     /// Takes its room.
     pub(crate) fn take(&self) -> io::Result<()> {
-        let length = off_t::try_from(self.bytes.max(PAGE as u64)).map_err(io::Error::other)?;
+        let length = off_t::try_from(self.bytes.max(PAGE_BYTES as u64)).map_err(io::Error::other)?;
         Ok(posix_fallocate(&self.file, 0, length)?)
     }
 
-    /// Gives its room to whatever needs it, but for the page of last words.
-    pub(crate) fn give(&self) -> io::Result<()> {
-        self.file.set_len(PAGE as u64)
+    /// Frees the reserved space, except for the page that holds the exit reason.
+    pub(crate) fn release(&self) -> io::Result<()> {
+        self.file.set_len(PAGE_BYTES as u64)
     }
 
     /// Another handle, for the last words.
@@ -74,17 +74,17 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join(NAME);
         let reserve = Reserve::open(folder.path(), 1 << 20).expect("writable");
-        assert_eq!(reserve.last_words().expect("readable"), None);
+        assert_eq!(reserve.take_exit_reason().expect("readable"), None);
         reserve.take().expect("room");
         assert_eq!(path.metadata().expect("a file").len(), 1 << 20);
-        let mut page = [0; PAGE];
+        let mut page = [0; PAGE_BYTES];
         page[..5].copy_from_slice(b"full\n");
         reserve.handle().expect("a handle").write_all_at(&page, 0).expect("writable");
-        reserve.give().expect("given");
-        assert_eq!(path.metadata().expect("a file").len(), PAGE as u64);
+        reserve.release().expect("given");
+        assert_eq!(path.metadata().expect("a file").len(), PAGE_BYTES as u64);
         let next = Reserve::open(folder.path(), 1 << 20).expect("readable");
-        assert_eq!(next.last_words().expect("readable").as_deref(), Some("full"));
-        assert_eq!(next.last_words().expect("readable"), None);
+        assert_eq!(next.take_exit_reason().expect("readable").as_deref(), Some("full"));
+        assert_eq!(next.take_exit_reason().expect("readable"), None);
     }
 
     #[test]

@@ -25,9 +25,9 @@ use super::{Disk, Durability, Op, Table, Visit};
 const INFO_LOGS: usize = 4;
 const INFO_LOG_SIZE: usize = 1 << 20;
 /// Bytes that are written to a file of a table between two syncs: a sync of the log waits behind no more.
-const UNSYNCED: u64 = 1 << 20;
+const BYTES_PER_SYNC: u64 = 1 << 20;
 /// Buffers are emptied at most so often before they are full: each time costs a few syncs.
-const FLUSH_AFTER: Duration = Duration::from_secs(10);
+const MIN_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 /// Of blocks that were read, for all tables together. The kernel caches the files too.
 const CACHE_BYTES: usize = 8 << 20;
 const HISTORY_BUFFER_BYTES: u64 = 16 << 20;
@@ -82,7 +82,7 @@ impl RocksDisk {
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_paranoid_checks(true);
         options.set_max_total_wal_size(limits.write_ahead_log);
-        options.set_bytes_per_sync(UNSYNCED);
+        options.set_bytes_per_sync(BYTES_PER_SYNC);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
         let cache = Cache::new_lru_cache(CACHE_BYTES);
@@ -111,7 +111,7 @@ impl RocksDisk {
     fn empty_buffers(&self) -> io::Result<()> {
         {
             let mut flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
-            if flushed.elapsed() < FLUSH_AFTER {
+            if flushed.elapsed() < MIN_FLUSH_INTERVAL {
                 return Ok(());
             }
             *flushed = Instant::now();
@@ -140,7 +140,7 @@ fn write_file(path: &Path, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
     for (key, value) in pairs {
         writer.put(key, value).map_err(io_error)?;
         let written = writer.file_size();
-        if written >= synced + UNSYNCED {
+        if written >= synced + BYTES_PER_SYNC {
             file.sync_data()?;
             synced = written;
         }
@@ -261,7 +261,7 @@ mod tests {
             Op::DeleteRange { table: Table::Log, from: Bytes::from_static(b"a"), to: Bytes::from_static(b"b") };
         let ops = [put(Table::Log, b"a", 4 << 20), put(Table::Log, b"b", 1), put(Table::Meta, b"vote", 1), remove];
         disk.write(&ops, Durability::Synced).expect("written");
-        *disk.flushed.lock().expect("no panic") -= FLUSH_AFTER;
+        *disk.flushed.lock().expect("no panic") -= MIN_FLUSH_INTERVAL;
         disk.reclaim(Table::Snapshot, b"a", b"b").expect("reclaimed");
         assert_eq!(disk.get(Table::Log, b"b").expect("readable"), Some(vec![7]));
         // Its own threads remove files, and have ended now.

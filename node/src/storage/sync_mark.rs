@@ -11,7 +11,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-const LENGTH: usize = 16;
+const MARK_BYTES: usize = 16;
 
 /// The file of the mark.
 pub(super) struct Mark {
@@ -21,8 +21,8 @@ pub(super) struct Mark {
 impl Mark {
     /// Opens or makes the file, and reads what it says; `None` if it says nothing, or was torn by a power loss.
     pub(super) fn open(path: &Path) -> io::Result<(Self, Option<u64>)> {
-        let file = rekindle_files::open_own(path, File::options().read(true).write(true))?;
-        let mut bytes = [0; LENGTH];
+        let file = rekindle_files::open_private(path, File::options().read(true).write(true))?;
+        let mut bytes = [0; MARK_BYTES];
         let said = match file.read_exact_at(&mut bytes, 0) {
             Ok(()) => decode(bytes),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => None,
@@ -37,14 +37,14 @@ impl Mark {
     }
 }
 
-fn encode(sequence: u64) -> [u8; LENGTH] {
-    let mut bytes = [0; LENGTH];
+fn encode(sequence: u64) -> [u8; MARK_BYTES] {
+    let mut bytes = [0; MARK_BYTES];
     bytes[..8].copy_from_slice(&sequence.to_le_bytes());
     bytes[8..].copy_from_slice(&(!sequence).to_le_bytes());
     bytes
 }
 
-fn decode(bytes: [u8; LENGTH]) -> Option<u64> {
+fn decode(bytes: [u8; MARK_BYTES]) -> Option<u64> {
     let (number, complement) = bytes.split_at(8);
     let number = u64::from_le_bytes(number.try_into().ok()?);
     let complement = u64::from_le_bytes(complement.try_into().ok()?);
@@ -64,7 +64,7 @@ mod tests {
         mark.set(7).expect("writable");
         mark.set(123_456).expect("writable");
         assert_eq!(Mark::open(&path).expect("readable").1, Some(123_456));
-        std::fs::write(&path, [1; LENGTH]).expect("writable");
+        std::fs::write(&path, [1; MARK_BYTES]).expect("writable");
         assert_eq!(Mark::open(&path).expect("readable").1, None);
     }
 }

@@ -17,12 +17,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::corruption::Damage;
 use super::free_space::Space;
 use super::{Disk, Durability, Op, Table};
-use crate::runtime::exit::{self, Ending};
+use crate::runtime::exit::{self, ExitKind};
 use crate::runtime::mutants::Mutant;
-use crate::runtime::priority::come_first;
+use crate::runtime::priority::raise_priority;
 
 /// Jobs waiting; the log's core waits for room beyond that.
-const QUEUE: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 /// A batch takes no more jobs than this, or than make up this many bytes.
 const BATCH_JOBS: usize = 2048;
 const BATCH_BYTES: usize = 8 << 20;
@@ -85,12 +85,12 @@ impl Writer {
         space: watch::Receiver<Space>,
     ) -> io::Result<(Self, WriterThread)> {
         let stall = Arc::new(Stall { origin: Instant::now(), since: AtomicU64::new(0) });
-        let (queue, jobs) = mpsc::channel(QUEUE);
+        let (queue, jobs) = mpsc::channel(QUEUE_CAPACITY);
         let watched = Arc::clone(&stall);
         let thread = match mode {
             WriterMode::Thread => {
                 let run = move || {
-                    come_first();
+                    raise_priority();
                     run(jobs, disk.as_ref(), &watched);
                 };
                 Some(thread::Builder::new().name("log-writer".to_owned()).spawn(run)?)
@@ -179,7 +179,7 @@ impl Batch {
         batch
     }
 
-    fn tell(self) {
+    fn complete(self) {
         for done in self.done {
             done();
         }
@@ -192,7 +192,7 @@ fn run(mut jobs: mpsc::Receiver<Job>, disk: &dyn Disk, stall: &Stall) {
         stall.begin();
         write(disk, &batch.ops, batch.durability);
         stall.end();
-        batch.tell();
+        batch.complete();
     }
 }
 
@@ -203,20 +203,20 @@ async fn run_as_task(mut jobs: mpsc::Receiver<Job>, disk: Arc<dyn Disk>, stall: 
         write(disk.as_ref(), &batch.ops, batch.durability);
         disk.settled().await;
         stall.end();
-        batch.tell();
+        batch.complete();
     }
 }
 
 fn write(disk: &dyn Disk, ops: &[Op], durability: Durability) {
-    let durability = if Mutant::WritesNotSynced.is_in() { Durability::Buffered } else { durability };
-    or_end(disk.write(ops, durability));
+    let durability = if Mutant::WritesNotSynced.is_injected() { Durability::Buffered } else { durability };
+    or_exit(disk.write(ops, durability));
 }
 
 /// Ends the process if a write has failed.
-pub(crate) fn or_end<T>(written: io::Result<T>) -> T {
+pub(crate) fn or_exit<T>(written: io::Result<T>) -> T {
     written.unwrap_or_else(|error| {
-        let ending = Ending::of_write(&error);
-        let what = if ending == Ending::DiskFull { "the disk is full" } else { "a write failed" };
+        let ending = ExitKind::of_write(&error);
+        let what = if ending == ExitKind::DiskFull { "the disk is full" } else { "a write failed" };
         exit::end(
             ending,
             &format!(

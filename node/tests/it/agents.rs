@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use rekindle_net::relaying::ask_the_node_itself;
+use rekindle_net::relaying::disable_relay;
 use rekindle_node::NodeConfig;
 use rekindle_proto::client::find_leader;
 use rekindle_proto::v1::agent_message::Kind as Say;
@@ -326,7 +326,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
         cause: FailureCause::SupervisorLost,
         history: History::default(),
         age_ms: 0,
-        last_words: String::new(),
+        stderr_tail: String::new(),
     });
     east.report(1, &failure).await;
     while !matches!(agent.hear().await.expect("no error"), Some(Heard::Dismissed(_))) {}
@@ -389,7 +389,7 @@ async fn a_follower_sends_agents_to_the_leader() {
         let hello = v1::AgentMessage { kind: Some(Say::Hello(west(1))) };
         let mut request = Request::new(stream::iter([hello]));
         // Without that it passes the stream on.
-        ask_the_node_itself(&mut request);
+        disable_relay(&mut request);
         let status = AgentsClient::new(channel.clone()).attach(request).await.expect_err("it does not lead");
         match rekindle_proto::status::verdict(&status) {
             rekindle_proto::status::Verdict::NotLeader { endpoint: Some(endpoint), .. } => Some(endpoint),

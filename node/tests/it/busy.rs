@@ -15,7 +15,7 @@ const TIMINGS: Timings = Timings {
     election_max: Duration::from_secs(3),
     replication_timeout: Duration::from_secs(10),
     snapshot_timeout: Duration::from_secs(30),
-    disk_patience: Duration::from_secs(60),
+    disk_stall_timeout: Duration::from_secs(60),
     disk_timeout: Duration::from_secs(60),
 };
 

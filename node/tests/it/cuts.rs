@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
 use hyper_util::rt::TokioIo;
-use rekindle_node::{Connector, NodeId, Seams};
+use rekindle_node::{Connector, Environment, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
@@ -41,9 +41,12 @@ struct State {
 
 impl Cuts {
     /// The world of one node.
-    pub(crate) fn seams(&self, id: u64, peers: &BTreeMap<NodeId, String>) -> Seams {
+    pub(crate) fn seams(&self, id: u64, peers: &BTreeMap<NodeId, String>) -> Environment {
         self.state().addresses = peers.iter().map(|(id, endpoint)| (endpoint.clone(), id.0)).collect();
-        Seams { connector: Arc::new(Way { from: id, cuts: self.clone() }), ..Seams::default() }
+        Environment {
+            connector: Arc::new(CuttableConnector { from: id, cuts: self.clone() }),
+            ..Environment::default()
+        }
     }
 
     /// Cuts every link but these.
@@ -94,18 +97,18 @@ fn pair(one: u64, other: u64) -> Pair {
 
 /// How one node reaches the others.
 #[derive(Clone)]
-struct Way {
+struct CuttableConnector {
     from: u64,
     cuts: Cuts,
 }
 
-impl Connector for Way {
+impl Connector for CuttableConnector {
     fn connect(&self, endpoint: Endpoint) -> Channel {
         endpoint.connect_with_connector_lazy(self.clone())
     }
 }
 
-impl Service<Uri> for Way {
+impl Service<Uri> for CuttableConnector {
     type Response = TokioIo<Stream>;
     type Error = io::Error;
     type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
@@ -115,7 +118,7 @@ impl Service<Uri> for Way {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let Way { from, cuts } = self.clone();
+        let CuttableConnector { from, cuts } = self.clone();
         Box::pin(async move {
             let endpoint = uri.authority().map(ToString::to_string).unwrap_or_default();
             let Some(token) = cuts.open(from, &endpoint) else { return pending().await };

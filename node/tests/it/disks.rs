@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Bound;
 use std::sync::{Arc, Condvar, Mutex};
 
-use rekindle_node::{Disk, Durability, Op, Seams, Table, Visit};
+use rekindle_node::{Disk, Durability, Environment, Op, Table, Visit};
 
 /// Entries, as they are stored, by their index.
 pub(crate) type Log = BTreeMap<u64, Vec<u8>>;
@@ -13,9 +13,9 @@ type Pairs = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
 /// Forgets nothing, for as long as the test runs.
 #[derive(Default)]
-pub(crate) struct Memory(Mutex<Pairs>);
+pub(crate) struct MemoryDisk(Mutex<Pairs>);
 
-impl Disk for Memory {
+impl Disk for MemoryDisk {
     fn write(&self, ops: &[Op], _durability: Durability) -> io::Result<()> {
         let mut pairs = self.0.lock().expect("no panic");
         for op in ops {
@@ -53,14 +53,14 @@ impl Disk for Memory {
     }
 }
 
-impl Clone for Memory {
+impl Clone for MemoryDisk {
     /// A copy of what is there at this moment.
     fn clone(&self) -> Self {
-        Memory(Mutex::new(self.0.lock().expect("no panic").clone()))
+        MemoryDisk(Mutex::new(self.0.lock().expect("no panic").clone()))
     }
 }
 
-impl Memory {
+impl MemoryDisk {
     /// Removes one pair; whether it was there.
     pub(crate) fn forget(&self, table: Table, key: &[u8]) -> bool {
         self.0.lock().expect("no panic").remove(&(table, key.to_vec())).is_some()
@@ -75,7 +75,7 @@ impl Memory {
     }
 }
 
-/// What a [`Slow`] disk does with writes.
+/// What a [`SlowDisk`] disk does with writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Gate {
     Open,
@@ -86,16 +86,16 @@ enum Gate {
 }
 
 /// A disk that can be slow, in front of what it has stored.
-pub(crate) struct Slow {
-    stored: Arc<Memory>,
+pub(crate) struct SlowDisk {
+    stored: Arc<MemoryDisk>,
     gate: Mutex<Gate>,
     moved: Condvar,
 }
 
-impl Slow {
+impl SlowDisk {
     /// As fast as memory for now.
-    pub(crate) fn new(stored: Arc<Memory>) -> Self {
-        Slow { stored, gate: Mutex::new(Gate::Open), moved: Condvar::new() }
+    pub(crate) fn new(stored: Arc<MemoryDisk>) -> Self {
+        SlowDisk { stored, gate: Mutex::new(Gate::Open), moved: Condvar::new() }
     }
 
     /// From now on writes wait.
@@ -119,7 +119,7 @@ impl Slow {
     }
 }
 
-impl Disk for Slow {
+impl Disk for SlowDisk {
     fn write(&self, ops: &[Op], durability: Durability) -> io::Result<()> {
         let gate = self.gate.lock().expect("no panic");
         let gate = self.moved.wait_while(gate, |gate| *gate == Gate::Held).expect("no panic");
@@ -140,34 +140,34 @@ impl Disk for Slow {
 }
 
 /// What a node stored, and the disk that its last start got in front of it.
-type Mounted = (Arc<Memory>, Arc<Slow>);
+type Mounted = (Arc<MemoryDisk>, Arc<SlowDisk>);
 
-/// The disks of a cluster: what is stored outlives the nodes, each start of a node gets a new [`Slow`] in front of it.
+/// The disks of a cluster: what is stored outlives the nodes, each start of a node gets a new [`SlowDisk`] in front of it.
 #[derive(Clone, Default)]
 pub(crate) struct Disks(Arc<Mutex<BTreeMap<u64, Mounted>>>);
 
 impl Disks {
     /// The world of a node that starts.
-    pub(crate) fn mount(&self, id: u64) -> Seams {
+    pub(crate) fn mount(&self, id: u64) -> Environment {
         let mut disks = self.0.lock().expect("no panic");
         let stored = disks.get(&id).map_or_else(Arc::default, |(stored, _)| Arc::clone(stored));
-        let slow = Arc::new(Slow::new(Arc::clone(&stored)));
+        let slow = Arc::new(SlowDisk::new(Arc::clone(&stored)));
         disks.insert(id, (stored, Arc::clone(&slow)));
-        Seams { disk: Some(slow as Arc<dyn Disk>), ..Seams::default() }
+        Environment { disk: Some(slow as Arc<dyn Disk>), ..Environment::default() }
     }
 
     /// The disk of a node since its last start.
-    pub(crate) fn of(&self, id: u64) -> Arc<Slow> {
+    pub(crate) fn of(&self, id: u64) -> Arc<SlowDisk> {
         Arc::clone(&self.0.lock().expect("no panic")[&id].1)
     }
 
     /// A copy of what a node has stored.
-    pub(crate) fn copy(&self, id: u64) -> Memory {
-        Memory::clone(&self.0.lock().expect("no panic")[&id].0)
+    pub(crate) fn copy(&self, id: u64) -> MemoryDisk {
+        MemoryDisk::clone(&self.0.lock().expect("no panic")[&id].0)
     }
 
     /// The next start of a node finds this instead of what it has stored.
-    pub(crate) fn put_back(&self, id: u64, copy: Memory) {
+    pub(crate) fn put_back(&self, id: u64, copy: MemoryDisk) {
         self.0.lock().expect("no panic").get_mut(&id).expect("a known node").0 = Arc::new(copy);
     }
 

@@ -14,8 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::harness::{TEST_TIMEOUT, ping, session};
 
-/// Every byte takes this long, one way.
-const WAY: Duration = Duration::from_millis(100);
+const ONE_WAY_DELAY: Duration = Duration::from_millis(100);
 
 /// An address at which `target` is reached after a while.
 fn far_from(target: SocketAddr) -> SocketAddr {
@@ -40,7 +39,7 @@ async fn carry(mut from: tokio::net::tcp::OwnedReadHalf, mut to: tokio::net::tcp
     let read = async move {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
-            if delay.send((Instant::now() + WAY, buffer[..length].to_vec())).is_err() {
+            if delay.send((Instant::now() + ONE_WAY_DELAY, buffer[..length].to_vec())).is_err() {
                 return;
             }
         }

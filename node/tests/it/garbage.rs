@@ -23,8 +23,8 @@ use crate::stand_in::Agent;
 
 const MESSAGE: Format = Format::wire("message of a node", 1);
 const ROUNDS: usize = 12;
-/// How long an answer is waited for: a call that takes garbage for a question may wait for more of it.
-const ANSWER: Duration = Duration::from_millis(300);
+/// A call that takes garbage for the start of a request may wait for more of it.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Messages as they are.
 #[derive(Clone, Copy, Default)]
@@ -101,7 +101,7 @@ async fn call(channel: &Channel, id: u64, call: &str, messages: Vec<Bytes>) {
         Some(())
     };
     // Whatever it says, and whether or not it says anything.
-    let _ = timeout(ANSWER, said).await;
+    let _ = timeout(RESPONSE_TIMEOUT, said).await;
 }
 
 #[allow(clippy::print_stdout, reason = "a test says its seed")]
@@ -183,7 +183,7 @@ async fn no_request_of_a_client_breaks_a_node() {
             let path = format!("/rekindle.v1.{called}").parse().expect("a path");
             let answer = grpc.server_streaming(tonic::Request::new(Bytes::from(message)), path, Raw);
             // The agent answers no questions. A task that panics resets its stream.
-            if let Ok(Err(status)) = timeout(ANSWER / 10, answer).await {
+            if let Ok(Err(status)) = timeout(RESPONSE_TIMEOUT / 10, answer).await {
                 assert!(!status.details().is_empty(), "{called}, round {round}: no refusal of ours: {status}");
             }
             if called.ends_with("/StartSession") {

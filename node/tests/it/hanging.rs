@@ -9,8 +9,8 @@ use crate::disks::Disks;
 use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 
 fn soon_noticed(config: NodeConfig) -> NodeConfig {
-    let disk_patience = Duration::from_millis(200);
-    NodeConfig { timings: Timings { disk_patience, ..config.timings }, ..config }
+    let disk_stall_timeout = Duration::from_millis(200);
+    NodeConfig { timings: Timings { disk_stall_timeout, ..config.timings }, ..config }
 }
 
 fn cluster(disks: &Disks) -> Cluster {

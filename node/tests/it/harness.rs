@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rekindle_net::server::incoming::incoming;
 use rekindle_net::transport::Transport;
-use rekindle_node::{Compaction, FailureCause, NodeConfig, NodeId, RunningNode, Seams, StartError, Timings};
+use rekindle_node::{Compaction, Environment, FailureCause, NodeConfig, NodeId, RunningNode, StartError, Timings};
 use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 use tempfile::TempDir;
@@ -16,14 +16,14 @@ use tokio_util::sync::CancellationToken;
 /// Long enough for any machine; a test that waits this long has failed.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// What a node that starts, by its number and the endpoints of all, runs on.
-type World = Box<dyn Fn(u64, &BTreeMap<NodeId, String>) -> Seams>;
+/// Builds the environment of a starting node from its id and the endpoints of all nodes.
+type EnvironmentFactory = Box<dyn Fn(u64, &BTreeMap<NodeId, String>) -> Environment>;
 
 /// Nodes 1 to n.
 pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<u64, Node>,
     config: Box<dyn Fn(NodeConfig) -> NodeConfig>,
-    world: World,
+    world: EnvironmentFactory,
     peers: BTreeMap<NodeId, String>,
 }
 
@@ -40,14 +40,14 @@ pub(crate) struct Node {
 impl Cluster {
     /// Starts `count` nodes with a configuration of the test's choice.
     pub(crate) fn start(count: u64, config: impl Fn(NodeConfig) -> NodeConfig + 'static) -> Self {
-        Self::start_in(count, config, |_, _| Seams::default())
+        Self::start_in(count, config, |_, _| Environment::default())
     }
 
     /// Starts `count` nodes in a world of the test's choice, which it is asked for at each start of a node.
     pub(crate) fn start_in(
         count: u64,
         config: impl Fn(NodeConfig) -> NodeConfig + 'static,
-        world: impl Fn(u64, &BTreeMap<NodeId, String>) -> Seams + 'static,
+        world: impl Fn(u64, &BTreeMap<NodeId, String>) -> Environment + 'static,
     ) -> Self {
         let mut cluster = Self::stopped_in(count, config, world);
         for id in 1..=count {
@@ -58,13 +58,13 @@ impl Cluster {
 
     /// A cluster before its first start.
     pub(crate) fn stopped(count: u64, config: impl Fn(NodeConfig) -> NodeConfig + 'static) -> Self {
-        Self::stopped_in(count, config, |_, _| Seams::default())
+        Self::stopped_in(count, config, |_, _| Environment::default())
     }
 
     fn stopped_in(
         count: u64,
         config: impl Fn(NodeConfig) -> NodeConfig + 'static,
-        world: impl Fn(u64, &BTreeMap<NodeId, String>) -> Seams + 'static,
+        world: impl Fn(u64, &BTreeMap<NodeId, String>) -> Environment + 'static,
     ) -> Self {
         let listeners: BTreeMap<u64, TcpListener> =
             (1..=count).map(|id| (id, TcpListener::bind("127.0.0.1:0").expect("a free port"))).collect();
@@ -265,7 +265,7 @@ pub(crate) fn calm() -> Timings {
 }
 
 /// Waits while the folder is in use: the writer of a killed node ends a moment after the node.
-fn run(config: &NodeConfig, seams: &Seams, listener: &TcpListener) -> (RunningNode, Runtime) {
+fn run(config: &NodeConfig, seams: &Environment, listener: &TcpListener) -> (RunningNode, Runtime) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     let running = wait_for("the folder to be free", || {
@@ -279,7 +279,7 @@ fn run(config: &NodeConfig, seams: &Seams, listener: &TcpListener) -> (RunningNo
     (running, runtime)
 }
 
-async fn start(config: NodeConfig, seams: Seams, listener: TcpListener) -> Result<RunningNode, StartError> {
+async fn start(config: NodeConfig, seams: Environment, listener: TcpListener) -> Result<RunningNode, StartError> {
     let address = listener.local_addr().map_err(StartError::Listen)?;
     listener.set_nonblocking(true).map_err(StartError::Listen)?;
     let listener = tokio::net::TcpListener::from_std(listener).map_err(StartError::Listen)?;

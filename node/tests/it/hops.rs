@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use rekindle_net::relaying::ask_the_node_itself;
+use rekindle_net::relaying::disable_relay;
 use rekindle_proto::status::{Verdict, verdict};
 use rekindle_proto::v1;
 use rekindle_proto::v1::cluster_client::ClusterClient;
 use rekindle_statemachine::effect::Goal;
-use rekindle_statemachine::spec::WANTED_BY;
+use rekindle_statemachine::spec::DEADLINE_VARIABLE;
 use tonic::Request;
 
 use crate::harness::{Cluster, ping, session, wait_until};
@@ -26,7 +26,7 @@ async fn a_request_keeps_its_deadline_and_its_name_at_each_hop() {
     let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");
     let mut request = session("s", &protocol);
     for role in request.spec.iter_mut().flat_map(|spec| &mut spec.roles) {
-        role.environment.insert(WANTED_BY.into(), "1766522400000".into());
+        role.environment.insert(DEADLINE_VARIABLE.into(), "1766522400000".into());
     }
     node.start_session(v1::StartSessionRequest { request_id: vec![7; 16], ..request }).await.expect("started");
     let Goal::Restore(launch) = agent.order().await.goal else { panic!("no launch") };
@@ -57,7 +57,7 @@ async fn a_request_keeps_its_deadline_and_its_name_at_each_hop() {
 
     // Whoever is refused hears when to try again.
     let mut itself = Request::new(v1::ListSessionsRequest { stale: false });
-    ask_the_node_itself(&mut itself);
+    disable_relay(&mut itself);
     let refused = node.list_sessions(itself).await.expect_err("it does not lead");
     match verdict(&refused) {
         Verdict::NotLeader { endpoint: Some(_), retry_after } => assert!(!retry_after.is_zero()),

@@ -15,7 +15,7 @@ use crate::harness::{Cluster, ping, session, wait_until};
 use crate::stand_in::{Agent, west};
 
 /// MiB of protocols; `REKINDLE_STATE` sets another number.
-const STATE: usize = 1_000;
+const STATE_MIB: usize = 1_000;
 /// Entries between two snapshots.
 const SNAPSHOT_AFTER: u64 = 3_000;
 const SESSIONS: usize = 10_000;
@@ -54,7 +54,7 @@ pub(crate) async fn commit(client: &Client) -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement; run with --ignored --nocapture"]
 async fn commits_go_on_while_a_large_state_is_saved() {
-    let state = std::env::var("REKINDLE_STATE").map_or(STATE, |state| state.parse().expect("a number"));
+    let state = std::env::var("REKINDLE_STATE").map_or(STATE_MIB, |state| state.parse().expect("a number"));
     let cluster = Cluster::start(1, compacts);
     let client = cluster.client();
     for number in 0..state {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use rekindle_node::{Ending, FailureCause, Level, NodeConfig, Refusal};
+use rekindle_node::{ExitKind, FailureCause, Level, NodeConfig, Refusal};
 use rekindle_proto::client::{Client, ClientError, find_leader};
 use rekindle_proto::v1;
 use tonic::Code;
@@ -88,7 +88,7 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
         panic!("{refused}")
     };
     assert_eq!((level, highest), (Level::HIGHEST, Level::FIRST));
-    assert_eq!(refused.ending(), Ending::NoPart, "to start it again changes nothing");
+    assert_eq!(refused.ending(), ExitKind::NoPart, "to start it again changes nothing");
     speaks.store(Level::HIGHEST.0, Ordering::Relaxed);
     cluster.restart(3);
     same_digest(&cluster).await;

@@ -9,7 +9,7 @@ use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_node::{FailureCause, NodeConfig, Refusal};
 use rekindle_proto::client::{Client, ClientError};
-use rekindle_proto::convert::closed::{Closed, NodeRole};
+use rekindle_proto::convert::closed::{NodeRole, WireEnum};
 use rekindle_proto::v1;
 
 use crate::harness::{Cluster, ping, wait_until};

@@ -112,8 +112,12 @@ const LEASE: Duration = Duration::from_millis(500);
 fn waiting_for_the_first() -> (Cluster, Cuts) {
     cuttable_with(3, |config| {
         let election_max = if config.id == NodeId(1) { LEASE } else { 20 * TEST_TIMEOUT };
-        let timings =
-            Timings { election_min: election_max / 2, election_max, disk_patience: TEST_TIMEOUT, ..config.timings };
+        let timings = Timings {
+            election_min: election_max / 2,
+            election_max,
+            disk_stall_timeout: TEST_TIMEOUT,
+            ..config.timings
+        };
         NodeConfig { timings, ..config }
     })
 }

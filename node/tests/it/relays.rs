@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use rekindle_net::relaying::ask_the_node_itself;
-use rekindle_node::{Connector, NodeConfig, NodeId, Seams};
+use rekindle_net::relaying::disable_relay;
+use rekindle_node::{Connector, Environment, NodeConfig, NodeId};
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
 use rekindle_proto::v1::cluster_client::ClusterClient;
@@ -68,7 +68,7 @@ fn hidden() -> Cluster {
     Cluster::start_in(3, rename, move |_, peers: &BTreeMap<NodeId, String>| {
         let places = peers.iter().map(|(id, place)| (name(id.0), place.clone())).collect();
         *known.0.lock().expect("no panic") = places;
-        Seams { connector: Arc::new(known.clone()), ..Seams::default() }
+        Environment { connector: Arc::new(known.clone()), ..Environment::default() }
     })
 }
 
@@ -119,7 +119,7 @@ async fn a_call_is_passed_on_once_and_only_if_it_may_be() {
         .await
         .expect("a simple client needs to know nothing");
     let mut itself = Request::new(v1::ListProtocolsRequest { stale: false });
-    ask_the_node_itself(&mut itself);
+    disable_relay(&mut itself);
     let refused = node.list_protocols(itself).await.expect_err("it does not lead");
     assert_eq!(refused.code(), Code::Unavailable);
     assert!(refused.message().contains("does not lead"), "{refused}");

@@ -11,8 +11,8 @@ use crate::harness::{Cluster, ping};
 
 /// Whatever an election timeout may be: no disk here is slow enough to be given up.
 fn patient_disk(config: NodeConfig) -> NodeConfig {
-    let (disk_patience, disk_timeout) = (Duration::from_mins(10), Duration::from_mins(10));
-    NodeConfig { timings: Timings { disk_patience, disk_timeout, ..config.timings }, ..config }
+    let (disk_stall_timeout, disk_timeout) = (Duration::from_mins(10), Duration::from_mins(10));
+    NodeConfig { timings: Timings { disk_stall_timeout, disk_timeout, ..config.timings }, ..config }
 }
 
 #[tokio::test]

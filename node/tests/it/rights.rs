@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http_body::Frame;
 use http_body_util::StreamBody;
-use rekindle_net::relaying::ask_the_node_itself;
+use rekindle_net::relaying::disable_relay;
 use rekindle_net::secret::{ClusterSecret, Credential, Token};
 use rekindle_node::NodeConfig;
 use rekindle_proto::client::{Client, ClientError};
@@ -187,7 +187,7 @@ async fn a_watch_at_any_node_ends_when_its_token_is_revoked() {
     node.list_sessions(v1::ListSessionsRequest { stale: false }).await.expect("the leader's answer");
     let watched = wait_until("the follower to know the token and the session", async || {
         let mut request = Request::new(v1::WatchSessionRequest { session: "s".to_owned(), from: 1, generation: 0 });
-        ask_the_node_itself(&mut request);
+        disable_relay(&mut request);
         node.clone().watch_session(request).await.ok()
     });
     let mut events = watched.await.into_inner();

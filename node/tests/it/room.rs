@@ -14,12 +14,12 @@ use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 use crate::seams;
 
 /// More than any disk has.
-const MORE_THAN_THERE_IS: Option<u64> = Some(1 << 62);
+const UNATTAINABLE_FREE_BYTES: Option<u64> = Some(1 << 62);
 
-/// A disk of the test's choice.
-struct Free(AtomicU64);
+/// Free space that the test sets.
+struct FakeFreeSpace(AtomicU64);
 
-impl FreeSpace for Free {
+impl FreeSpace for FakeFreeSpace {
     fn look(&self) -> io::Result<Volume> {
         Ok(Volume { total: 1 << 30, free: self.0.load(Ordering::Relaxed) })
     }
@@ -31,10 +31,10 @@ fn is_full(error: &ClientError) -> bool {
 
 #[tokio::test]
 async fn a_node_without_room_refuses_changes_and_takes_them_again() {
-    let room = Arc::new(Free(AtomicU64::new(1 << 30)));
-    let (node, client) = seams::start_in(Arc::clone(&room) as Arc<dyn FreeSpace>).await;
+    let free_space = Arc::new(FakeFreeSpace(AtomicU64::new(1 << 30)));
+    let (node, client) = seams::start_in(Arc::clone(&free_space) as Arc<dyn FreeSpace>).await;
     client.register_protocol(ping("First")).await.expect("there is room");
-    room.0.store(1, Ordering::Relaxed);
+    free_space.0.store(1, Ordering::Relaxed);
     // A call asks again until its time is over; on a slow machine that may be before the first answer.
     let impatient = client.clone().with_timeout(std::time::Duration::from_millis(500));
     let refused =
@@ -42,7 +42,7 @@ async fn a_node_without_room_refuses_changes_and_takes_them_again() {
     assert!(refused.to_string().contains("disk of this node is nearly full: 1 bytes are free"), "{refused}");
     let names = client.list_protocols(false).await.expect("reads are served");
     assert!(!names.is_empty());
-    room.0.store(1 << 30, Ordering::Relaxed);
+    free_space.0.store(1 << 30, Ordering::Relaxed);
     client.with_timeout(TEST_TIMEOUT).register_protocol(ping("Third")).await.expect("there is room again");
     node.shutdown().await;
 }
@@ -52,7 +52,8 @@ async fn a_leader_without_room_lets_another_node_lead() {
     let full = Arc::new(AtomicBool::new(true));
     let is_full = Arc::clone(&full);
     let mut cluster = Cluster::start(3, move |config| {
-        let keep_free = if config.id.0 == 1 && is_full.load(Ordering::Relaxed) { MORE_THAN_THERE_IS } else { Some(0) };
+        let keep_free =
+            if config.id.0 == 1 && is_full.load(Ordering::Relaxed) { UNATTAINABLE_FREE_BYTES } else { Some(0) };
         NodeConfig { keep_free, ..config }
     });
     let client = cluster.client();
@@ -77,7 +78,7 @@ async fn a_leader_whose_majority_needs_a_full_disk_lets_another_node_lead() {
     let cuts = Cuts::default();
     let world = cuts.clone();
     let config = |config: NodeConfig| NodeConfig {
-        keep_free: if config.id.0 == FULL { MORE_THAN_THERE_IS } else { Some(0) },
+        keep_free: if config.id.0 == FULL { UNATTAINABLE_FREE_BYTES } else { Some(0) },
         ..config
     };
     let cluster = Cluster::start_in(5, config, move |id, peers| world.seams(id, peers));

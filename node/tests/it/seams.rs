@@ -7,18 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_node::clock::Clock;
-use rekindle_node::{Disk, FreeSpace, NodeConfig, NodeId, RunningNode, Seams, Table, WriterMode};
+use rekindle_node::{Disk, Environment, FreeSpace, NodeConfig, NodeId, RunningNode, Table, WriterMode};
 use rekindle_proto::client::Client;
 use rekindle_statemachine::ids::EntryTime;
 use tonic::transport::server::TcpIncoming;
 
-use crate::disks::Memory;
+use crate::disks::MemoryDisk;
 use crate::harness::{TEST_TIMEOUT, ping, session};
 
-/// Stands still.
-struct Stopped;
+struct FrozenClock;
 
-impl Clock for Stopped {
+impl Clock for FrozenClock {
     fn now(&self) -> EntryTime {
         EntryTime(1_000)
     }
@@ -28,16 +27,16 @@ impl Clock for Stopped {
     }
 }
 
-async fn start(disk: &Arc<Memory>) -> (RunningNode, Client) {
+async fn start(disk: &Arc<MemoryDisk>) -> (RunningNode, Client) {
     start_on(disk, None).await
 }
 
 /// A node on its own, on a disk with as much room as is said.
-pub(crate) async fn start_in(room: Arc<dyn FreeSpace>) -> (RunningNode, Client) {
-    start_on(&Arc::default(), Some(room)).await
+pub(crate) async fn start_in(free_space: Arc<dyn FreeSpace>) -> (RunningNode, Client) {
+    start_on(&Arc::default(), Some(free_space)).await
 }
 
-async fn start_on(disk: &Arc<Memory>, room: Option<Arc<dyn FreeSpace>>) -> (RunningNode, Client) {
+async fn start_on(disk: &Arc<MemoryDisk>, free_space: Option<Arc<dyn FreeSpace>>) -> (RunningNode, Client) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("its address");
     listener.set_nonblocking(true).expect("nonblocking");
@@ -45,12 +44,12 @@ async fn start_on(disk: &Arc<Memory>, room: Option<Arc<dyn FreeSpace>>) -> (Runn
     // It listens on another port at each start; nobody calls it by this name.
     let peers = BTreeMap::from([(NodeId(1), "127.0.0.1:1".to_owned())]);
     let config = NodeConfig::new(NodeId(1), "seams", PathBuf::from("/nonexistent"), peers);
-    let seams = Seams {
-        clock: Arc::new(Stopped),
+    let seams = Environment {
+        clock: Arc::new(FrozenClock),
         disk: Some(Arc::clone(disk) as Arc<dyn Disk>),
-        room,
+        free_space,
         writer: WriterMode::Task,
-        ..Seams::default()
+        ..Environment::default()
     };
     let node = rekindle_node::start_with(config, seams, address, incoming).await.expect("started");
     let client = Client::connect([address.to_string()]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
@@ -59,7 +58,7 @@ async fn start_on(disk: &Arc<Memory>, room: Option<Arc<dyn FreeSpace>>) -> (Runn
 
 #[tokio::test]
 async fn a_node_runs_on_another_disk_and_clock() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryDisk::default());
     let (node, client) = start(&disk).await;
     let protocol = client.register_protocol(ping("Seams")).await.expect("registered");
     client.start_session(session("s", &protocol)).await.expect("started");
@@ -73,7 +72,7 @@ async fn a_node_runs_on_another_disk_and_clock() {
 
 #[tokio::test]
 async fn a_folder_of_a_release_without_identities_goes_on() {
-    let disk = Arc::new(Memory::default());
+    let disk = Arc::new(MemoryDisk::default());
     let (node, client) = start(&disk).await;
     client.register_protocol(ping("Old")).await.expect("registered");
     node.shutdown().await;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::stream;
 use rekindle_net::secret::{ClusterSecret, Credential};
-use rekindle_net::server::incoming::Bounds;
+use rekindle_net::server::incoming::ConnectionLimits;
 use rekindle_node::NodeConfig;
 use rekindle_proto::payload::Format;
 use rekindle_proto::v1::agents_client::AgentsClient;
@@ -218,7 +218,7 @@ fn announcement() -> Vec<u8> {
 async fn strangers_do_not_keep_the_places_of_nodes_and_clients() {
     let (secret, places) = (ClusterSecret::generate(), 64);
     let mut cluster = Cluster::start(3, move |config| {
-        let connections = Bounds { connections: places, ..Bounds::default() };
+        let connections = ConnectionLimits { connections: places, ..ConnectionLimits::default() };
         NodeConfig { secret: Some(secret.clone()), connections, ..config }
     });
     cluster.client().register_protocol(ping("Before")).await.expect("registered");

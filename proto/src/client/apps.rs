@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use rekindle_net::relaying::ask_the_node_itself;
+use rekindle_net::relaying::disable_relay;
 use rekindle_net::secret::Credential;
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use rekindle_statemachine::ids::RequestId;
@@ -16,7 +16,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{ATTEMPT, Client, ClientError, Doubt, Node, fill, new_request_id, retry};
+use super::{ATTEMPT_TIMEOUT, Client, ClientError, Node, SideEffect, fill, new_request_id, retry};
 use crate::v1;
 use crate::v1::applications_client::ApplicationsClient;
 
@@ -27,7 +27,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_mins(5);
 /// A call with a larger value gets more time, whether the value goes to the log or to the blob store.
 const SMALL_VALUE_BYTES: usize = 256 << 10;
 /// A session with its input and its result.
-const MESSAGE_LIMIT: usize = 2 * BLOB_BYTES + (16 << 20);
+const MAX_MESSAGE_BYTES: usize = 2 * BLOB_BYTES + (16 << 20);
 
 type Service = ApplicationsClient<InterceptedService<Channel, Credential>>;
 
@@ -158,9 +158,9 @@ impl Client {
     }
 
     fn applications(&self, channel: Channel) -> Service {
-        ApplicationsClient::with_interceptor(channel, self.approach.credential.clone())
-            .max_decoding_message_size(MESSAGE_LIMIT)
-            .max_encoding_message_size(MESSAGE_LIMIT)
+        ApplicationsClient::with_interceptor(channel, self.dialer.credential.clone())
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     async fn call_apps<Q, R, F, A>(&self, id: Option<RequestId>, request: Q, attempt: F) -> Result<R, ClientError>
@@ -169,7 +169,7 @@ impl Client {
         F: Fn(Service, Request<Q>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
-        self.call_apps_within(ATTEMPT, id, request, attempt).await
+        self.call_apps_within(ATTEMPT_TIMEOUT, id, request, attempt).await
     }
 
     /// Adds `extra` to the timeouts of the call and of each attempt.
@@ -186,7 +186,7 @@ impl Client {
         A: Future<Output = Result<Response<R>, Status>>,
     {
         let patient = self.clone().with_timeout(self.timeout.saturating_add(extra));
-        patient.call_apps_within(ATTEMPT + extra, id, request, attempt).await
+        patient.call_apps_within(ATTEMPT_TIMEOUT + extra, id, request, attempt).await
     }
 
     async fn call_apps_within<Q, R, F, A>(
@@ -209,10 +209,13 @@ impl Client {
     async fn persist<Q: LongCall>(&self, request: Q) -> Result<(Node, Q::Reply), ClientError> {
         let (mut deadline, mut backoff) = (Instant::now() + self.timeout, retry::backoff());
         loop {
-            let node = self.leading(deadline).await.map_err(|unfound| self.unreached(None, Doubt::None, unfound))?;
+            let node = self
+                .leader_node(deadline)
+                .await
+                .map_err(|failure| self.search_error(None, SideEffect::None, failure))?;
             let mut wire = Request::new(request.clone());
             if node.relays.is_none() {
-                ask_the_node_itself(&mut wire);
+                disable_relay(&mut wire);
             }
             let sent = Instant::now();
             let status = match Q::send(self.applications(node.channel.clone()), wire).await {
@@ -220,10 +223,10 @@ impl Client {
                 Err(status) => status,
             };
             // The time that a leader held the call does not count against the timeout.
-            if sent.elapsed() >= ATTEMPT {
+            if sent.elapsed() >= ATTEMPT_TIMEOUT {
                 deadline = Instant::now() + self.timeout;
             }
-            let delay = self.learn(&node, &status, &mut Doubt::None, &mut backoff).await?;
+            let delay = self.handle_failure(&node, &status, &mut SideEffect::None, &mut backoff).await?;
             if Instant::now() + delay >= deadline {
                 return Err(self.no_leader(format!("{}: {}", node.endpoint, status.message())));
             }
@@ -270,7 +273,7 @@ impl<Q: LongCall<Reply = Streaming<T>>, T: Send + 'static> Reader<Q, T> {
                 }
                 Err(status) => status,
             };
-            let delay = self.client.learn(&self.node, &status, &mut Doubt::None, &mut backoff).await?;
+            let delay = self.client.handle_failure(&self.node, &status, &mut SideEffect::None, &mut backoff).await?;
             sleep(delay).await;
             (self.node, self.items) = self.client.persist(self.request.clone()).await?;
         }

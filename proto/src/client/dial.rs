@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use rekindle_net::secret::Credential;
-use rekindle_net::transport::{Approach, is_refusal};
+use rekindle_net::transport::{Dialer, is_refusal};
 use rekindle_statemachine::backoff::Exponential;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::service::interceptor::InterceptedService;
@@ -21,17 +21,17 @@ use crate::v1;
 use crate::v1::cluster_client::ClusterClient;
 
 /// A dead node costs at most this in the first round; each round doubles it, for networks that are merely slow.
-const FIRST_DIAL: Duration = Duration::from_millis(90);
-const LONGEST_DIAL: Duration = Duration::from_secs(2);
-/// After so many rounds, a leader that others hear and that does not answer counts as out of reach. An election takes more
-/// than one.
-const ROUNDS_IN_VAIN: u32 = 3;
-/// How long after the first node that says it leads the others are heard: a deposed one may not know it yet.
-const SECOND_OPINION: Duration = Duration::from_millis(20);
-const KEEP_ALIVE: Duration = Duration::from_millis(500);
+const INITIAL_PROBE_TIMEOUT: Duration = Duration::from_millis(90);
+const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// After this many rounds, a leader that followers name but that does not answer counts as unreachable. An election
+/// takes more than one round.
+const ROUNDS_BEFORE_RELAY: u32 = 3;
+/// How long to wait for other replies after the first node claims to lead: a deposed leader may not know it yet.
+const LEADER_GRACE_PERIOD: Duration = Duration::from_millis(20);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Of one message, either way.
-pub(super) const MESSAGE_LIMIT: usize = 16 << 20;
+/// Applies in both directions.
+pub(super) const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// A node that led when it was asked.
 #[derive(Clone, Debug)]
@@ -48,68 +48,68 @@ pub struct Leader {
     pub members: Vec<String>,
 }
 
-/// Whom a client can speak to.
+/// The node to which a client sends its calls.
 #[derive(Clone, Debug)]
-pub(super) enum Found {
+pub(super) enum Route {
     /// The leader.
     Leader(Leader),
     /// A node that follows a leader which cannot be reached from here.
     Relay(Leader),
 }
 
-/// Whether a node that does not lead will do.
+/// Whether a search may settle for a follower that relays calls to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Relays {
-    Will,
-    WillNot,
+pub(super) enum RelayPolicy {
+    Allow,
+    Deny,
 }
 
-/// Why there is nobody to speak to.
+/// Why a search found no node to call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Unfound {
+pub(super) enum SearchError {
     /// No leader; what each endpoint said last.
     NoLeader(String),
     /// The cluster does not speak to who asks.
     Refused(ClientError),
 }
 
-impl Unfound {
-    /// Nobody takes a connection of who asks; what each endpoint said.
-    pub(super) fn shut_out(complaints: &[String]) -> Self {
+impl SearchError {
+    /// Every endpoint rejected the connection; `errors` has the reason from each.
+    pub(super) fn rejected_by_all(errors: &[String]) -> Self {
         let (code, reason) = (Code::Unauthenticated, FOREIGN_REFUSAL.to_owned());
-        Unfound::Refused(ClientError::Refused { code, reason, message: complaints.join("\n") })
+        SearchError::Refused(ClientError::Refused { code, reason, message: errors.join("\n") })
     }
 }
 
-/// Why there is no connection.
+/// Why a connection attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
-pub(super) struct Unconnected {
+pub(super) struct ConnectError {
     text: String,
-    /// One side has refused the other, and will do so again.
-    pub(super) shut: bool,
+    /// One side rejected the other, so a retry will fail too.
+    pub(super) rejected: bool,
 }
 
-/// What nodes are asked through: whoever asks is shown with each call.
-pub(super) type Asked = ClusterClient<InterceptedService<Channel, Credential>>;
+/// The gRPC client of the `Cluster` service, which adds the credential to each call.
+pub(super) type ClusterStub = ClusterClient<InterceptedService<Channel, Credential>>;
 
 /// Checks an endpoint `host:port`; a leading `http://` is taken off.
 pub fn normalise(endpoint: &str) -> Result<String, ClientError> {
     let bare = endpoint.trim().trim_start_matches("http://").trim_end_matches('/');
     let bad = || ClientError::BadEndpoint { endpoint: endpoint.to_owned() };
     let (host, port) = bare.rsplit_once(':').ok_or_else(bad)?;
-    if host.is_empty() || port.parse::<u16>().is_err() || dialled(bare, FIRST_DIAL).is_err() {
+    if host.is_empty() || port.parse::<u16>().is_err() || configure_endpoint(bare, INITIAL_PROBE_TIMEOUT).is_err() {
         return Err(bad());
     }
     Ok(bare.to_owned())
 }
 
-/// How every client of the project talks to a node: small timeouts, and pings that notice a silent peer.
-fn dialled(endpoint: &str, patience: Duration) -> Result<Endpoint, tonic::transport::Error> {
+/// The connection settings of every client: short timeouts, and pings that detect an unresponsive peer.
+fn configure_endpoint(endpoint: &str, time_limit: Duration) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{endpoint}"))?
-        .connect_timeout(patience)
+        .connect_timeout(time_limit)
         .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEP_ALIVE)
+        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true))
 }
@@ -123,79 +123,92 @@ fn innermost(error: &dyn std::error::Error) -> String {
     last.to_string()
 }
 
-/// What a node says, or what its connection died of.
-fn words(status: &Status) -> String {
+/// The node's error message, or the root cause of a transport failure.
+fn status_text(status: &Status) -> String {
     if status.source().is_some() { innermost(status) } else { status.message().to_owned() }
 }
 
 /// Connecting to nodes, and finding the leader, with a transport and a credential.
 pub(super) trait Dial {
     /// A connection that stands: an error means that nothing was sent.
-    async fn connect(&self, endpoint: &str, patience: Duration) -> Result<Channel, Unconnected>;
-    fn cluster(&self, channel: Channel) -> Asked;
+    async fn connect(&self, endpoint: &str, time_limit: Duration) -> Result<Channel, ConnectError>;
+    fn cluster(&self, channel: Channel) -> ClusterStub;
     /// Asks until the leader is found. If it is named again and again and cannot be reached, a node that names it has to do.
-    async fn search(&self, known: BTreeSet<String>, deadline: Instant, relays: Relays) -> Result<Found, Unfound>;
-    async fn ask_all(&self, endpoints: &BTreeSet<String>, patience: Duration) -> Round;
-    async fn ask(&self, endpoint: &str, patience: Duration) -> Result<(Leader, v1::Status), Complaint>;
+    async fn search(
+        &self,
+        known: BTreeSet<String>,
+        deadline: Instant,
+        relays: RelayPolicy,
+    ) -> Result<Route, SearchError>;
+    async fn ask_all(&self, endpoints: &BTreeSet<String>, time_limit: Duration) -> ProbeRound;
+    async fn ask(&self, endpoint: &str, time_limit: Duration) -> Result<(Leader, v1::Status), ProbeError>;
 }
 
-impl Dial for Approach {
-    async fn connect(&self, endpoint: &str, patience: Duration) -> Result<Channel, Unconnected> {
-        let broken = |text: String| Unconnected { text, shut: false };
-        let endpoint = dialled(endpoint, patience).map_err(|error| broken(error.to_string()))?;
-        timeout(patience, self.transport.connect(&endpoint))
+impl Dial for Dialer {
+    async fn connect(&self, endpoint: &str, time_limit: Duration) -> Result<Channel, ConnectError> {
+        let broken = |text: String| ConnectError { text, rejected: false };
+        let endpoint = configure_endpoint(endpoint, time_limit).map_err(|error| broken(error.to_string()))?;
+        timeout(time_limit, self.transport.connect(&endpoint))
             .await
             .map_err(|_| broken("no connection in time".to_owned()))?
-            .map_err(|error| Unconnected { text: innermost(&error), shut: is_refusal(&error) })
+            .map_err(|error| ConnectError { text: innermost(&error), rejected: is_refusal(&error) })
     }
 
-    fn cluster(&self, channel: Channel) -> Asked {
+    fn cluster(&self, channel: Channel) -> ClusterStub {
         ClusterClient::with_interceptor(channel, self.credential.clone())
-            .max_decoding_message_size(MESSAGE_LIMIT)
-            .max_encoding_message_size(MESSAGE_LIMIT)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    async fn search(&self, mut known: BTreeSet<String>, deadline: Instant, relays: Relays) -> Result<Found, Unfound> {
+    async fn search(
+        &self,
+        mut known: BTreeSet<String>,
+        deadline: Instant,
+        relays: RelayPolicy,
+    ) -> Result<Route, SearchError> {
         // Rounds in which the leader was asked and did not answer.
-        let mut in_vain = 0;
+        let mut failed_rounds = 0;
         let mut backoff = retry::backoff();
-        let mut patience = Exponential::new(FIRST_DIAL, LONGEST_DIAL);
+        let mut time_limit = Exponential::new(INITIAL_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
         let mut last = String::new();
         loop {
-            let round = timeout_at(deadline, self.ask_all(&known, patience.current())).await;
+            let round = timeout_at(deadline, self.ask_all(&known, time_limit.current())).await;
             let Ok(round) = round else {
                 let asked: Vec<_> = known.iter().map(String::as_str).collect();
                 let unanswered = format!("no answer in time from {}", asked.join(", "));
-                return Err(Unfound::NoLeader(if last.is_empty() { unanswered } else { last }));
+                return Err(SearchError::NoLeader(if last.is_empty() { unanswered } else { last }));
             };
             if let Some(leader) = round.leader {
-                return Ok(Found::Leader(leader));
+                return Ok(Route::Leader(leader));
             }
             if let Some(refusal) = round.refusal.filter(|_| round.follower.is_none()) {
-                return Err(Unfound::Refused(refusal));
+                return Err(SearchError::Refused(refusal));
             }
-            if round.shut == known.len() {
-                return Err(Unfound::shut_out(&round.complaints));
+            if round.rejected == known.len() {
+                return Err(SearchError::rejected_by_all(&round.errors));
             }
             let news = round.named.difference(&known).count() > 0;
-            in_vain = if news || round.follower.is_none() { 0 } else { in_vain + 1 };
-            if let Some(follower) = round.follower.filter(|_| relays == Relays::Will && in_vain >= ROUNDS_IN_VAIN) {
-                return Ok(Found::Relay(follower));
+            failed_rounds = if news || round.follower.is_none() { 0 } else { failed_rounds + 1 };
+            if let Some(follower) =
+                round.follower.filter(|_| relays == RelayPolicy::Allow && failed_rounds >= ROUNDS_BEFORE_RELAY)
+            {
+                return Ok(Route::Relay(follower));
             }
             known.extend(round.named);
             let wait = if news { Duration::ZERO } else { backoff.next_wait() };
-            last = round.complaints.join("; ");
+            last = round.errors.join("; ");
             if Instant::now() + wait >= deadline {
-                return Err(Unfound::NoLeader(last));
+                return Err(SearchError::NoLeader(last));
             }
             tokio::time::sleep(wait).await;
-            patience.advance();
+            time_limit.advance();
         }
     }
 
-    async fn ask_all(&self, endpoints: &BTreeSet<String>, patience: Duration) -> Round {
-        let mut answers: FuturesUnordered<_> = endpoints.iter().map(|endpoint| self.ask(endpoint, patience)).collect();
-        let mut round = Round::default();
+    async fn ask_all(&self, endpoints: &BTreeSet<String>, time_limit: Duration) -> ProbeRound {
+        let mut answers: FuturesUnordered<_> =
+            endpoints.iter().map(|endpoint| self.ask(endpoint, time_limit)).collect();
+        let mut round = ProbeRound::default();
         let mut closing = None;
         loop {
             let answer = match closing {
@@ -208,35 +221,36 @@ impl Dial for Approach {
                     if round.leader.as_ref().is_none_or(|best| best.term < leader.term) {
                         round.leader = Some(leader);
                     }
-                    closing.get_or_insert_with(|| Instant::now() + SECOND_OPINION);
+                    closing.get_or_insert_with(|| Instant::now() + LEADER_GRACE_PERIOD);
                 }
                 Ok((asked, status)) => {
                     let named = status.nodes.iter().find(|node| node.id == status.leader_id);
                     round.named.extend(named.and_then(|node| normalise(&node.endpoint).ok()));
-                    round.complaints.push(format!("{}: does not lead", asked.endpoint));
+                    round.errors.push(format!("{}: does not lead", asked.endpoint));
                     round.follower = round.follower.or(Some(asked).filter(|_| named.is_some()));
                 }
-                Err(Complaint { text, refusal, shut }) => {
-                    round.complaints.push(text);
-                    round.shut += usize::from(shut);
+                Err(ProbeError { text, refusal, rejected }) => {
+                    round.errors.push(text);
+                    round.rejected += usize::from(rejected);
                     round.refusal = round.refusal.or(refusal);
                 }
             }
         }
     }
 
-    async fn ask(&self, endpoint: &str, patience: Duration) -> Result<(Leader, v1::Status), Complaint> {
-        let complain = |error: String| Complaint { text: format!("{endpoint}: {error}"), refusal: None, shut: false };
-        let channel = self.connect(endpoint, patience).await;
-        let channel = channel.map_err(|error| Complaint { shut: error.shut, ..complain(error.text) })?;
+    async fn ask(&self, endpoint: &str, time_limit: Duration) -> Result<(Leader, v1::Status), ProbeError> {
+        let probe_error =
+            |error: String| ProbeError { text: format!("{endpoint}: {error}"), refusal: None, rejected: false };
+        let channel = self.connect(endpoint, time_limit).await;
+        let channel = channel.map_err(|error| ProbeError { rejected: error.rejected, ..probe_error(error.text) })?;
         let mut client = self.cluster(channel.clone());
-        let status = timeout(patience, client.get_status(v1::GetStatusRequest { stale: true, ..Default::default() }))
+        let status = timeout(time_limit, client.get_status(v1::GetStatusRequest { stale: true, ..Default::default() }))
             .await
-            .map_err(|_| complain("no answer in time".to_owned()))?
-            .map_err(|status| Complaint {
+            .map_err(|_| probe_error("no answer in time".to_owned()))?
+            .map_err(|status| ProbeError {
                 refusal: refusal(&status),
-                shut: status.code() == Code::PermissionDenied,
-                ..complain(words(&status))
+                rejected: status.code() == Code::PermissionDenied,
+                ..probe_error(status_text(&status))
             })?
             .into_inner();
         let members = status.nodes.iter().map(|node| node.endpoint.clone()).collect();
@@ -254,24 +268,24 @@ pub async fn find_leader(endpoints: &[String], within: Duration) -> Result<Leade
 }
 
 #[derive(Default)]
-pub(super) struct Round {
+pub(super) struct ProbeRound {
     leader: Option<Leader>,
     /// One that follows a leader.
     follower: Option<Leader>,
     /// Endpoints of leaders that others named.
     named: BTreeSet<String>,
-    complaints: Vec<String>,
+    errors: Vec<String>,
     /// Somebody said that whoever asks has no right to an answer.
     refusal: Option<ClientError>,
     /// How many endpoints do not even take a connection of whoever asks.
-    shut: usize,
+    rejected: usize,
 }
 
-/// Why a node did not say how it is.
-pub(super) struct Complaint {
+/// Why a node did not return its status.
+pub(super) struct ProbeError {
     text: String,
     refusal: Option<ClientError>,
-    shut: bool,
+    rejected: bool,
 }
 
 /// A final refusal by a node of ours. Somebody else who answers at an endpoint says nothing of the cluster.

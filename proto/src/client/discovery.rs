@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::dial::Dial;
-use super::{ATTEMPT, Client, Node, normalise};
+use super::{ATTEMPT_TIMEOUT, Client, Node, normalise};
 use crate::v1;
 
 /// How often a client that keeps calling refreshes the members. It also does so after each redirection.
@@ -59,10 +59,10 @@ impl Client {
 
     /// Asks one node for the members, in a task that ends within one attempt's timeout. After a failure the old list stays.
     pub(super) fn spawn_refresh(&self, node: &Node) {
-        let (client, mut node) = (self.clone(), self.approach.cluster(node.channel.clone()));
+        let (client, mut node) = (self.clone(), self.dialer.cluster(node.channel.clone()));
         tokio::spawn(async move {
             let request = v1::GetStatusRequest { stale: true, ..Default::default() };
-            if let Ok(Ok(status)) = timeout(ATTEMPT, node.get_status(request)).await {
+            if let Ok(Ok(status)) = timeout(ATTEMPT_TIMEOUT, node.get_status(request)).await {
                 client.learn_members(status.get_ref().nodes.iter().map(|node| &node.endpoint));
             }
         });

@@ -7,11 +7,11 @@ use tokio::time::timeout;
 use tonic::{Response, Streaming};
 
 use super::dial::Dial;
-use super::{Client, ClientError, DIAL};
+use super::{CONNECT_TIMEOUT, Client, ClientError};
 use crate::v1;
 
-/// How long one node is given to say how it is: who asks for all of them waits for the slowest.
-const SELF_REPORT: Duration = Duration::from_secs(1);
+/// Timeout for one node's status: a caller that queries all nodes waits for the slowest.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
     /// All protocols.
@@ -34,11 +34,11 @@ impl Client {
 
     /// One session with its roles and recoveries.
     pub async fn get_session(&self, session: &str, stale: bool) -> Result<v1::Session, ClientError> {
-        self.look_at_session(v1::GetSessionRequest { session: session.to_owned(), stale, events: 0 }).await
+        self.get_session_with(v1::GetSessionRequest { session: session.to_owned(), stale, events: 0 }).await
     }
 
-    /// The same, with as much of what its roles did as is asked for.
-    pub async fn look_at_session(&self, request: v1::GetSessionRequest) -> Result<v1::Session, ClientError> {
+    /// The same, with as many recent events of its roles as the request specifies.
+    pub async fn get_session_with(&self, request: v1::GetSessionRequest) -> Result<v1::Session, ClientError> {
         let stale = request.stale;
         self.read(stale, request, |mut node, request| async move { node.get_session(request).await }).await
     }
@@ -97,9 +97,9 @@ impl Client {
     /// What each of the given endpoints says about itself, dead ones included.
     pub async fn statuses(&self, digest: bool) -> Vec<(String, Result<v1::Status, String>)> {
         let ask = async |endpoint: &String| {
-            let channel = self.approach.connect(endpoint, DIAL).await.map_err(|error| error.to_string())?;
+            let channel = self.dialer.connect(endpoint, CONNECT_TIMEOUT).await.map_err(|error| error.to_string())?;
             let request = v1::GetStatusRequest { stale: true, digest };
-            let answer = timeout(SELF_REPORT, self.approach.cluster(channel).get_status(request)).await;
+            let answer = timeout(STATUS_TIMEOUT, self.dialer.cluster(channel).get_status(request)).await;
             let answer = answer.map_err(|_| "no answer in time".to_owned())?;
             answer.map(Response::into_inner).map_err(|status| status.message().to_owned())
         };
@@ -108,10 +108,9 @@ impl Client {
 
     /// Whether the agent at this address accepts this client's credential; the error says why not.
     pub async fn reach_agent(&self, address: &str) -> Result<(), String> {
-        let channel = self.approach.connect(address, DIAL).await.map_err(|error| error.to_string())?;
-        let mut agent =
-            v1::channels_client::ChannelsClient::with_interceptor(channel, self.approach.credential.clone());
-        let answer = timeout(SELF_REPORT, agent.carry(futures::stream::empty())).await;
+        let channel = self.dialer.connect(address, CONNECT_TIMEOUT).await.map_err(|error| error.to_string())?;
+        let mut agent = v1::channels_client::ChannelsClient::with_interceptor(channel, self.dialer.credential.clone());
+        let answer = timeout(STATUS_TIMEOUT, agent.carry(futures::stream::empty())).await;
         answer.map_err(|_| "no answer in time".to_owned())?.map(drop).map_err(|status| status.message().to_owned())
     }
 

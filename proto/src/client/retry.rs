@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rekindle_net::backoff::Backoff;
 
-const FIRST: Duration = Duration::from_millis(10);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// An election takes a third of a second: to wait longer than this would be felt.
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(super) const fn backoff() -> Backoff {
-    Backoff::new(FIRST, MAX_BACKOFF)
+    Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF)
 }

@@ -10,8 +10,8 @@ use rekindle_net::backoff::Backoff;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Code, Response, Status, Streaming};
 
-use super::dial::{Asked, Dial};
-use super::{ATTEMPT, Client, ClientError, Doubt, Node, retry};
+use super::dial::{ClusterStub, Dial};
+use super::{ATTEMPT_TIMEOUT, Client, ClientError, Node, SideEffect, retry};
 use crate::status::COMPACTED;
 use crate::v1;
 use crate::v1::session_event::Kind;
@@ -19,13 +19,13 @@ use crate::v1::session_event::Kind;
 /// How often a watch refreshes the cluster's members.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a watch asks for: all that it has not heard yet.
-pub(super) trait Subject: Clone + Send + Sync {
+/// The request of a watch, which covers all events that it has not received yet.
+pub(super) trait WatchRequest: Clone + Send + Sync {
     type Item: Send;
     /// Whether each node says something first, also one that has nothing to tell for ever after.
     const SENDS_INITIAL_MESSAGE: bool;
 
-    fn open(self, node: Asked) -> impl Future<Output = Result<Response<Streaming<Self::Item>>, Status>> + Send;
+    fn open(self, node: ClusterStub) -> impl Future<Output = Result<Response<Streaming<Self::Item>>, Status>> + Send;
 
     /// Asks for what comes after this from now on. Whether it is news.
     fn pass(&mut self, item: &Self::Item) -> Result<bool, ClientError>;
@@ -33,11 +33,11 @@ pub(super) trait Subject: Clone + Send + Sync {
     fn is_last(item: &Self::Item) -> bool;
 }
 
-impl Subject for v1::WatchSessionRequest {
+impl WatchRequest for v1::WatchSessionRequest {
     type Item = v1::SessionEvent;
     const SENDS_INITIAL_MESSAGE: bool = false;
 
-    async fn open(self, mut node: Asked) -> Result<Response<Streaming<Self::Item>>, Status> {
+    async fn open(self, mut node: ClusterStub) -> Result<Response<Streaming<Self::Item>>, Status> {
         node.watch_session(self).await
     }
 
@@ -55,11 +55,11 @@ impl Subject for v1::WatchSessionRequest {
     }
 }
 
-impl Subject for v1::WatchSessionsRequest {
+impl WatchRequest for v1::WatchSessionsRequest {
     type Item = v1::Changes;
     const SENDS_INITIAL_MESSAGE: bool = true;
 
-    async fn open(self, mut node: Asked) -> Result<Response<Streaming<Self::Item>>, Status> {
+    async fn open(self, mut node: ClusterStub) -> Result<Response<Streaming<Self::Item>>, Status> {
         node.watch_sessions(self).await
     }
 
@@ -83,7 +83,7 @@ impl Subject for v1::WatchSessionsRequest {
     }
 }
 
-struct Watch<S: Subject> {
+struct Watch<S: WatchRequest> {
     client: Client,
     subject: S,
     open: Option<(Node, Streaming<S::Item>)>,
@@ -96,7 +96,7 @@ struct Watch<S: Subject> {
     over: bool,
 }
 
-pub(super) fn follow<S: Subject>(
+pub(super) fn follow<S: WatchRequest>(
     client: Client,
     subject: S,
 ) -> impl Stream<Item = Result<S::Item, ClientError>> + Send {
@@ -123,7 +123,7 @@ pub(super) fn follow<S: Subject>(
     })
 }
 
-impl<S: Subject> Watch<S> {
+impl<S: WatchRequest> Watch<S> {
     async fn next(&mut self) -> Result<S::Item, ClientError> {
         loop {
             let is_greeting = S::SENDS_INITIAL_MESSAGE && self.open.is_none();
@@ -169,8 +169,8 @@ impl<S: Subject> Watch<S> {
     async fn reopen(&mut self) -> Result<(Node, Streaming<S::Item>), ClientError> {
         loop {
             let node = self.pick().await?;
-            let cluster = self.client.approach.cluster(node.channel.clone());
-            match timeout(ATTEMPT, self.subject.clone().open(cluster)).await {
+            let cluster = self.client.dialer.cluster(node.channel.clone());
+            match timeout(ATTEMPT_TIMEOUT, self.subject.clone().open(cluster)).await {
                 Ok(Ok(events)) => return Ok((node, events.into_inner())),
                 Ok(Err(status)) => self.after(&node, &status).await?,
                 Err(_) => self.after(&node, &Status::deadline_exceeded("no answer in time")).await?,
@@ -187,18 +187,21 @@ impl<S: Subject> Watch<S> {
             let deadline = Instant::now() + self.client.timeout;
             return self
                 .client
-                .leading(deadline)
+                .leader_node(deadline)
                 .await
-                .map_err(|unfound| self.client.unreached(None, Doubt::None, unfound));
+                .map_err(|failure| self.client.search_error(None, SideEffect::None, failure));
         }
         for endpoint in self.client.candidates().iter().filter(|endpoint| !self.failed.contains(*endpoint)) {
-            if let Ok(channel) = self.client.approach.connect(endpoint, super::DIAL).await {
+            if let Ok(channel) = self.client.dialer.connect(endpoint, super::CONNECT_TIMEOUT).await {
                 return Ok(Node::new(endpoint.clone(), channel));
             }
         }
         self.failed.clear();
         let deadline = self.deadline();
-        self.client.leading(deadline).await.map_err(|unfound| self.client.unreached(None, Doubt::None, unfound))
+        self.client
+            .leader_node(deadline)
+            .await
+            .map_err(|failure| self.client.search_error(None, SideEffect::None, failure))
     }
 
     fn deadline(&mut self) -> Instant {
@@ -207,8 +210,8 @@ impl<S: Subject> Watch<S> {
 
     /// A final refusal, or a wait before the next node.
     async fn after(&mut self, node: &Node, status: &Status) -> Result<(), ClientError> {
-        let mut doubt = Doubt::None;
-        let wait = self.client.learn(node, status, &mut doubt, &mut self.backoff).await?;
+        let mut side_effect = SideEffect::None;
+        let wait = self.client.handle_failure(node, status, &mut side_effect, &mut self.backoff).await?;
         let redirected = wait == Duration::ZERO;
         if !redirected {
             self.failed.push_back(node.endpoint.clone());

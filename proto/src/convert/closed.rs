@@ -4,7 +4,7 @@
 //! number that has no value here is refused by name, and so is 0, with which a message says nothing.
 
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
-use rekindle_statemachine::access::Right;
+use rekindle_statemachine::access::Permission;
 use rekindle_statemachine::command::{Duty, Outcome};
 use rekindle_statemachine::recovery::{Scope, Stage};
 use rekindle_statemachine::spec::Strategy;
@@ -12,13 +12,13 @@ use thiserror::Error;
 
 use crate::v1;
 
-/// A value of a closed set.
-pub trait Closed: Copy {
+/// An enum whose values each have a number on the wire and a name for display.
+pub trait WireEnum: Copy {
     /// As messages carry it.
     fn to_wire(self) -> i32;
 
     /// The value that a message carries.
-    fn from_wire(number: i32) -> Result<Self, NoValue>;
+    fn from_wire(number: i32) -> Result<Self, EnumError>;
 
     /// For people, and in JSON.
     fn word(self) -> &'static str;
@@ -26,7 +26,7 @@ pub trait Closed: Copy {
 
 /// A message carries none of the values that this release knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum NoValue {
+pub enum EnumError {
     /// The field is not set.
     #[error("no {what} is given")]
     Unspecified {
@@ -93,18 +93,18 @@ pub enum NodeRole {
 
 macro_rules! closed {
     ($what:literal, $set:ident = v1::$wire:ident { $($value:ident = $number:ident $word:literal,)* }) => {
-        impl Closed for $set {
+        impl WireEnum for $set {
             fn to_wire(self) -> i32 {
                 match self {
                     $($set::$value => v1::$wire::$number.into(),)*
                 }
             }
 
-            fn from_wire(number: i32) -> Result<Self, NoValue> {
+            fn from_wire(number: i32) -> Result<Self, EnumError> {
                 match v1::$wire::try_from(number) {
                     $(Ok(v1::$wire::$number) => Ok($set::$value),)*
-                    Ok(v1::$wire::Unspecified) => Err(NoValue::Unspecified { what: $what }),
-                    Err(_) => Err(NoValue::Unknown { what: $what, number }),
+                    Ok(v1::$wire::Unspecified) => Err(EnumError::Unspecified { what: $what }),
+                    Err(_) => Err(EnumError::Unknown { what: $what, number }),
                 }
             }
 
@@ -153,7 +153,7 @@ closed!("duty of an agent", Duty = v1::Duty {
     Draining = Draining "draining",
 });
 
-closed!("right", Right = v1::Right {
+closed!("right", Permission = v1::Right {
     Read = Read "read",
     Operate = Operate "operate",
     Admin = Admin "admin",
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     /// Every number up to the first without a value comes back as itself, and has a word that no other one has.
-    fn there_and_back<T: Closed + Debug>(count: i32) {
+    fn there_and_back<T: WireEnum + Debug>(count: i32) {
         let mut words = Vec::new();
         for number in 1..=count {
             let value = T::from_wire(number).expect("a value");
@@ -227,7 +227,7 @@ mod tests {
         there_and_back::<Strategy>(4);
         there_and_back::<SessionPhase>(7);
         there_and_back::<Duty>(3);
-        there_and_back::<Right>(3);
+        there_and_back::<Permission>(3);
         there_and_back::<Outcome>(3);
         there_and_back::<FailureKind>(3);
         there_and_back::<Scope>(3);

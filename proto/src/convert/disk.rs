@@ -1,15 +1,15 @@
 //! What the disk of an agent has of roles.
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::agents::{OnDisk, Reached};
+use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 
 use crate::v1;
 
 /// For the wire.
-pub fn to_wire(disk: OnDisk) -> v1::OnDisk {
-    let role = |((session, generation, role), reached): ((SessionId, Generation, RoleId), Reached)| {
-        let Reached { incarnation, position } = reached;
+pub fn to_wire(disk: DiskProgress) -> v1::OnDisk {
+    let role = |((session, generation, role), reached): ((SessionId, Generation, RoleId), RoleProgress)| {
+        let RoleProgress { incarnation, position } = reached;
         let (incarnation, role) = (incarnation.0, u32::from(role.0));
         v1::RoleOnDisk { session: session.0, generation: generation.0, role, incarnation, position }
     };
@@ -17,10 +17,10 @@ pub fn to_wire(disk: OnDisk) -> v1::OnDisk {
 }
 
 /// From there. No protocol has a role whose number is too large.
-pub fn from_wire(disk: v1::OnDisk) -> OnDisk {
+pub fn from_wire(disk: v1::OnDisk) -> DiskProgress {
     let role = |kept: v1::RoleOnDisk| {
         let role = RoleId(u16::try_from(kept.role).ok()?);
-        let reached = Reached { incarnation: Incarnation(kept.incarnation), position: kept.position };
+        let reached = RoleProgress { incarnation: Incarnation(kept.incarnation), position: kept.position };
         Some(((SessionId(kept.session), Generation(kept.generation), role), reached))
     };
     disk.roles.into_iter().filter_map(role).collect()

@@ -9,8 +9,8 @@ use super::request::unknown_role;
 use crate::status::RequestError;
 use crate::v1;
 
-/// Bytes that one answer has at most, beside its first output.
-const ANSWER: usize = 1 << 20;
+/// Maximum size of one reply, not counting its first output.
+const MAX_REPLY_BYTES: usize = 1 << 20;
 
 /// The next ones of a session after those that are known.
 pub fn outputs(
@@ -26,16 +26,16 @@ pub fn outputs(
         image.role(role).ok_or_else(|| unknown_role(image, role))?;
     }
     let mut outputs = Vec::new();
-    let mut room = ANSWER;
+    let mut remaining = MAX_REPLY_BYTES;
     let wanted = |(id, _): &(RoleId, &Role)| request.role.is_empty() || image.role_name(*id) == request.role;
     for (id, role) in session.numbered_roles().filter(wanted) {
         let name = image.role_name(id);
         let after = request.from.iter().find(|place| place.role == name).map_or(0, |place| place.after);
         for (number, data) in role.outputs(after) {
-            if room == 0 {
+            if remaining == 0 {
                 break;
             }
-            room = room.saturating_sub(data.len().max(1));
+            remaining = remaining.saturating_sub(data.len().max(1));
             let data = String::from_utf8_lossy(data).into_owned();
             outputs.push(v1::GivenOut { role: name.to_owned(), number, data });
         }

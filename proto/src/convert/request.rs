@@ -9,28 +9,28 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_protocol::recovery::table::recovery_table;
 pub use rekindle_protocol::recovery::table::{Policy, RecoveryTable};
 use rekindle_protocol::{image::Image, load};
-use rekindle_statemachine::command::{Command, Duty, ResumeFrom, Saying};
+use rekindle_statemachine::command::{Command, Duty, ExternalMessage, ResumeFrom};
 use rekindle_statemachine::ids::{AgentId, Generation, ProtocolId, RequestId, SessionId, SessionSecret};
 use rekindle_statemachine::limits::SESSION_BYTES;
 use rekindle_statemachine::printable;
 use rekindle_statemachine::saved::{SavedRole, SavedStep};
 use rekindle_statemachine::spec::{
-    Backoff, OUTSIDE, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, Secret, SessionSpec,
-    Sizes, Strategy, Wanted,
+    Backoff, EXTERNAL_COMMAND, LabelConstraint, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules,
+    Secret, SessionSpec, Sizes, Strategy,
 };
 
-use super::closed::{Closed, NoValue};
+use super::closed::{EnumError, WireEnum};
 use super::saved::{saved_roles, saved_steps};
 use crate::status::RequestError;
 use crate::v1;
 
-/// Of a session that names none.
-pub const BACKOFF: Backoff = Backoff { first_ms: 100, most_ms: 10_000 };
-/// Of a session that names none.
-pub const LOST_AFTER_MS: u64 = 10_000;
+/// For a session that specifies none.
+pub const DEFAULT_BACKOFF: Backoff = Backoff { initial_ms: 100, max_ms: 10_000 };
+/// For a session that specifies none.
+pub const DEFAULT_LOST_AFTER_MS: u64 = 10_000;
 
-/// Most of a name that is repeated.
-const NAME_CHARS: usize = 100;
+/// Maximum characters of a name that an error message repeats.
+const MAX_NAME_CHARS: usize = 100;
 
 /// The id of a request: 16 bytes.
 pub fn request_id(bytes: &[u8]) -> Result<RequestId, RequestError> {
@@ -56,7 +56,7 @@ pub fn register_protocol(
     let name = Some(request.protocol.as_str()).filter(|name| !name.is_empty());
     let sizes = request.sizes.iter().map(|(family, size)| (family.clone(), u16::try_from(*size).unwrap_or(u16::MAX)));
     let image = load(&request.main, &request.include, &mut read)
-        .and_then(|program| program.with_sizes(sizes.collect()).while_wanted(lasts).compile(name))
+        .and_then(|program| program.with_sizes(sizes.collect()).with_continue_check(lasts).compile(name))
         .map_err(|report| RequestError::Invalid { reason: "PROTOCOL", message: report.to_string() })?;
     Ok(Command::RegisterProtocol { image })
 }
@@ -84,7 +84,7 @@ pub fn start_session(
     request: &v1::StartSessionRequest,
     spec: SessionSpec,
     table: RecoveryTable,
-    Beginning { from, steps }: Beginning,
+    InitialState { from, steps }: InitialState,
 ) -> Command {
     let (session, protocol) = (SessionId(request.session.clone()), ProtocolId(request.protocol_id.clone()));
     if steps.is_empty() {
@@ -96,19 +96,19 @@ pub fn start_session(
 
 /// The snapshot that a session starts from. Empty if it starts at the beginning.
 #[derive(Debug, Default)]
-pub struct Beginning {
+pub struct InitialState {
     from: Vec<SavedRole>,
     steps: Vec<Vec<SavedStep>>,
 }
 
 /// Where the session begins, if that is not the start.
-pub fn beginning(request: &v1::StartSessionRequest, image: &Image) -> Result<Beginning, RequestError> {
-    let Some(saved) = &request.from else { return Ok(Beginning::default()) };
+pub fn beginning(request: &v1::StartSessionRequest, image: &Image) -> Result<InitialState, RequestError> {
+    let Some(saved) = &request.from else { return Ok(InitialState::default()) };
     if saved.protocol_id != request.protocol_id {
-        let (other, this) = (printable::excerpt(&saved.protocol_id, NAME_CHARS), &request.protocol_id);
+        let (other, this) = (printable::excerpt(&saved.protocol_id, MAX_NAME_CHARS), &request.protocol_id);
         return Err(RequestError::invalid(format!("the snapshot is a session of protocol `{other}`, not of `{this}`")));
     }
-    Ok(Beginning { from: saved_roles(saved, image)?, steps: saved_steps(saved, image) })
+    Ok(InitialState { from: saved_roles(saved, image)?, steps: saved_steps(saved, image) })
 }
 
 fn new_secret() -> SessionSecret {
@@ -134,7 +134,7 @@ pub fn session_id(text: &str) -> Result<SessionId, RequestError> {
 /// host whatever its supervisor's own folder is.
 fn check_process(folder: &str, roles: &[RoleSpec]) -> Result<(), RequestError> {
     if !folder.starts_with('/') || folder.contains('\0') {
-        let shown = printable::excerpt(folder, NAME_CHARS);
+        let shown = printable::excerpt(folder, MAX_NAME_CHARS);
         return Err(RequestError::invalid(format!(
             "the directory of a session must be an absolute path, but is `{shown}`"
         )));
@@ -152,7 +152,7 @@ fn check_process(folder: &str, roles: &[RoleSpec]) -> Result<(), RequestError> {
             .chain(secrets)
             .find(|(name, value)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0'));
         if let Some((name, _)) = bad {
-            let shown = printable::excerpt(name, NAME_CHARS);
+            let shown = printable::excerpt(name, MAX_NAME_CHARS);
             return Err(RequestError::invalid(format!("`{shown}` is not a valid environment variable")));
         }
     }
@@ -206,15 +206,15 @@ pub fn say(request: &v1::SayRequest, image: &Image, spec: &SessionSpec) -> Resul
     let (session, generation) = (SessionId(request.session.clone()), Generation(request.generation));
     let payload = saying.payload.clone().into_bytes();
     let (to, saying_role) = (role(&saying.to)?, role(&request.role)?);
-    if !spec.roles.get(saying_role.index()).is_some_and(RoleSpec::is_outside) {
+    if !spec.roles.get(saying_role.index()).is_some_and(RoleSpec::is_external) {
         let name = image.role_name(saying_role);
-        let message = format!("role `{name}` is not an external role: its `command` is not {OUTSIDE:?}");
+        let message = format!("role `{name}` is not an external role: its `command` is not {EXTERNAL_COMMAND:?}");
         return Err(RequestError::Unfit { reason: "NOT_OUTSIDE", message });
     }
-    let saying = Saying { to, label: saying.label.clone(), payload };
+    let saying = ExternalMessage { to, label: saying.label.clone(), payload };
     Ok(match request.after {
-        Some(after) => Command::Answer { session, generation, role: saying_role, saying, after },
-        None => Command::Say { session, generation, role: saying_role, saying },
+        Some(after) => Command::Answer { session, generation, role: saying_role, signal: saying, after },
+        None => Command::SendSignal { session, generation, role: saying_role, signal: saying },
     })
 }
 
@@ -240,7 +240,7 @@ pub fn cordon_agent(request: &v1::CordonAgentRequest) -> Result<Command, Request
 }
 
 pub(super) fn unknown_role(image: &Image, role: &str) -> RequestError {
-    let shown = printable::excerpt(role, NAME_CHARS);
+    let shown = printable::excerpt(role, MAX_NAME_CHARS);
     RequestError::invalid(format!("protocol `{}` has no role `{shown}`: its roles are {}", image.name, names(image)))
 }
 
@@ -275,13 +275,13 @@ fn session_spec(spec: &v1::SessionSpec, image: &Image) -> Result<SessionSpec, Re
             window_ms: spec.window_ms,
             widen: spec.widen,
             backoff: Some(Backoff {
-                first_ms: or_default(spec.backoff_first_ms, BACKOFF.first_ms),
-                most_ms: or_default(spec.backoff_most_ms, BACKOFF.most_ms),
+                initial_ms: or_default(spec.backoff_first_ms, DEFAULT_BACKOFF.initial_ms),
+                max_ms: or_default(spec.backoff_most_ms, DEFAULT_BACKOFF.max_ms),
             }),
         },
         folder: spec.folder.clone(),
         checkpoint_every: spec.checkpoint_every.max(1),
-        lost_after_ms: or_default(spec.lost_after_ms, LOST_AFTER_MS),
+        lost_after_ms: or_default(spec.lost_after_ms, DEFAULT_LOST_AFTER_MS),
         sizes: Sizes {
             line_bytes: or_default(spec.line_bytes, Sizes::default().line_bytes),
             checkpoint_bytes: or_default(spec.checkpoint_bytes, Sizes::default().checkpoint_bytes),
@@ -296,14 +296,14 @@ fn session_spec(spec: &v1::SessionSpec, image: &Image) -> Result<SessionSpec, Re
     })
 }
 
-fn wanted(role: &v1::RoleSpec) -> Option<Wanted> {
-    let wanted = Wanted { label: role.label.clone(), required: !role.label_preferred };
+fn wanted(role: &v1::RoleSpec) -> Option<LabelConstraint> {
+    let wanted = LabelConstraint { label: role.label.clone(), required: !role.label_preferred };
     Some(wanted).filter(|wanted| !wanted.label.is_empty())
 }
 
 fn strategy(number: i32) -> Result<Strategy, RequestError> {
     match Strategy::from_wire(number) {
-        Err(NoValue::Unspecified { .. }) => Ok(Strategy::Protocol),
+        Err(EnumError::Unspecified { .. }) => Ok(Strategy::Protocol),
         strategy => strategy.map_err(|error| RequestError::invalid(error.to_string())),
     }
 }
@@ -398,7 +398,7 @@ mod tests {
         let request = v1::StartSessionRequest { session: "s".into(), spec: Some(spec), ..Default::default() };
         let spec = super::spec(&request, &image())?;
         let table = super::table(&image(), &policy(&spec));
-        Ok(start_session(&request, spec, table, Beginning::default()))
+        Ok(start_session(&request, spec, table, InitialState::default()))
     }
 
     #[test]

@@ -1,20 +1,20 @@
 //! Tokens of clients: requests about them, and what is shown of them.
 
-use rekindle_statemachine::access::{Access, Right, TokenDigest};
+use rekindle_statemachine::access::{Access, Permission, TokenDigest};
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::TokenName;
 use rekindle_statemachine::tokens::Token;
 
-use super::closed::Closed;
+use super::closed::WireEnum;
 use crate::status::RequestError;
 use crate::v1;
 
 /// Makes a token known.
 pub fn create_token(request: &v1::CreateTokenRequest) -> Result<Command, RequestError> {
-    let right = Right::from_wire(request.right).map_err(|error| RequestError::invalid(error.to_string()))?;
+    let right = Permission::from_wire(request.right).map_err(|error| RequestError::invalid(error.to_string()))?;
     let digest = request.digest.as_slice().try_into().map(TokenDigest);
     let digest = digest.map_err(|_| RequestError::invalid("the digest of a token has 32 bytes"))?;
-    let access = Access { right, sessions: request.sessions.clone() };
+    let access = Access { permission: right, sessions: request.sessions.clone() };
     Ok(Command::CreateToken { token: TokenName(request.name.clone()), digest, access })
 }
 
@@ -27,7 +27,7 @@ pub fn revoke_token(request: &v1::RevokeTokenRequest) -> Command {
 pub fn token(name: &TokenName, token: &Token) -> v1::Token {
     v1::Token {
         name: name.0.clone(),
-        right: token.access.right.to_wire(),
+        right: token.access.permission.to_wire(),
         sessions: token.access.sessions.clone(),
         created_at_ms: token.created.0,
     }

@@ -4,14 +4,14 @@ use rekindle_protocol::image::{Image, RoleId};
 use rekindle_statemachine::View;
 use rekindle_statemachine::agents::Agent;
 use rekindle_statemachine::command::{Duty, Hold, ResumeFrom};
-use rekindle_statemachine::events::{Happened, SessionEvent, SessionEventKind};
+use rekindle_statemachine::events::{EmittedEvent, SessionEvent, SessionEventKind};
 use rekindle_statemachine::ids::{AgentId, EntryTime, Incarnation, NodeId, ProtocolId, RecoveryNumber};
 use rekindle_statemachine::recovery::{FailedRole, Record};
 use rekindle_statemachine::session::{Phase, Role, Session};
 use rekindle_statemachine::spec::RoleSpec;
 
 use super::cause;
-use super::closed::{Closed, SessionPhase};
+use super::closed::{SessionPhase, WireEnum};
 use crate::v1;
 use crate::v1::session_event::Kind;
 use crate::wording::reword;
@@ -49,7 +49,7 @@ pub fn agent_roles(state: &View, session: &Session, image: &Image, agent: &Agent
         role: image.role_name(id).to_owned(),
         incarnation: role.incarnation.0,
         waiting: waiting(state, session, image, id, role),
-        stays: session.spec.why_it_stays(id).as_deref().map(reword).unwrap_or_default(),
+        stays: session.spec.why_immovable(id).as_deref().map(reword).unwrap_or_default(),
     };
     session.numbered_roles().filter(here).map(shown).collect()
 }
@@ -100,13 +100,13 @@ pub fn event(session: &Session, image: &Image, event: &SessionEvent) -> v1::Sess
 }
 
 /// An event of any session. Of one that is forgotten by now, recoveries have their numbers only.
-pub fn happened(state: &View, happened: &Happened) -> v1::SessionEvent {
-    let Happened { generation, started, event, .. } = happened;
-    let session = state.session(&happened.session).filter(|session| session.generation == *generation);
+pub fn emitted(state: &View, emitted: &EmittedEvent) -> v1::SessionEvent {
+    let EmittedEvent { generation, started, event, .. } = emitted;
+    let session = state.session(&emitted.session).filter(|session| session.generation == *generation);
     v1::SessionEvent {
         number: event.sequence,
         at_ms: event.time.0.saturating_sub(started.0),
-        kind: Some(event_kind(session, happened.image(), &event.kind)),
+        kind: Some(event_kind(session, emitted.image(), &event.kind)),
         generation: generation.0,
     }
 }
@@ -138,16 +138,16 @@ fn event_kind(session: Option<&Session>, image: &Image, kind: &SessionEventKind)
                 cannot_start,
             })
         }
-        SessionEventKind::StandsStill { because } => {
+        SessionEventKind::StableLineStalled { because } => {
             let because: Vec<String> = because.iter().map(|role| image.role_name(*role).to_owned()).collect();
             Kind::StandsStill(v1::LineStandsStill { why: cause::standstill(&because), because })
         }
-        SessionEventKind::LastWords { role, incarnation, words } => Kind::LastWords(v1::LastWords {
+        SessionEventKind::StderrTail { role, incarnation, words } => Kind::LastWords(v1::LastWords {
             role: image.role_name(*role).to_owned(),
             incarnation: incarnation.0,
             words: words.clone(),
         }),
-        SessionEventKind::EndedBadly { role, fault } => {
+        SessionEventKind::UncleanExit { role, fault } => {
             Kind::EndedBadly(v1::EndedBadly { role: image.role_name(*role).to_owned(), how: cause::sentence(fault) })
         }
         SessionEventKind::Paused { reason } => Kind::Paused(v1::SessionPaused { reason: reword(reason) }),
@@ -228,7 +228,7 @@ fn failed_role(session: Option<&Session>, image: &Image, failed: &FailedRole) ->
         cause: cause::sentence(&failed.cause),
         incarnation: failed.incarnation.0,
         last_words: session
-            .and_then(|session| session.last_words(failed.role, failed.incarnation))
+            .and_then(|session| session.stderr_tail(failed.role, failed.incarnation))
             .unwrap_or_default()
             .to_owned(),
     }
@@ -238,7 +238,7 @@ fn role_view(state: &View, session: &Session, image: &Image, (id, role): (RoleId
     let spec = session.spec.roles.get(id.index());
     let mode = spec.map(|spec| spec.mode).unwrap_or_default();
     let before = Incarnation(role.incarnation.0.saturating_sub(1));
-    let trouble = role.trouble.as_ref().filter(|trouble| role.known() <= trouble.position);
+    let trouble = role.crash_loop.as_ref().filter(|trouble| role.known() <= trouble.position);
     let warning = session.events.iter().rev().find_map(|event| match &event.kind {
         SessionEventKind::Warned { role, warning } if *role == id => Some(cause::warning(warning)),
         _ => None,
@@ -257,9 +257,9 @@ fn role_view(state: &View, session: &Session, image: &Image, (id, role): (RoleId
         trouble: trouble.map(|trouble| cause::sentence(&trouble.cause)).unwrap_or_default(),
         failures: trouble.map_or(0, |trouble| trouble.failures),
         trouble_at: trouble.map_or(0, |trouble| trouble.position),
-        last_words: session.last_words(id, before).unwrap_or_default().to_owned(),
-        outside: spec.is_some_and(RoleSpec::is_outside),
-        given: Some(role.given() + role.skipped_questions()),
+        last_words: session.stderr_tail(id, before).unwrap_or_default().to_owned(),
+        outside: spec.is_some_and(RoleSpec::is_external),
+        given: Some(role.signal_count() + role.skipped_questions()),
         skipped_questions: role.skipped_questions(),
         warning: warning.unwrap_or_default(),
     }
@@ -272,25 +272,25 @@ fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Ro
     }
     // Whoever waits for others tells its agent better than the log knows.
     if let Some(hold) = role.hold.as_ref().filter(|hold| !matches!(hold, Hold::Others(_))) {
-        let elsewhere = role.unfit.iter().filter(|(agent, _)| role.agent.as_ref() != Some(agent));
+        let elsewhere = role.unsuitable.iter().filter(|(agent, _)| role.agent.as_ref() != Some(agent));
         let elsewhere: Vec<String> =
-            elsewhere.map(|(agent, unfit)| format!("; on `{agent}` it {}", reword(&unfit.why))).collect();
+            elsewhere.map(|(agent, unsuitable)| format!("; on `{agent}` it {}", reword(&unsuitable.why))).collect();
         return cause::held(hold, image) + &elsewhere.concat();
     }
-    if role.is_to_restart() {
+    if role.has_pending_restart() {
         return "restarts at the next position where no work is repeated".to_owned();
     }
-    if role.is_to_move() {
+    if role.has_pending_move() {
         return "moves to another agent at the next position where no work is repeated".to_owned();
     }
-    if !role.wants_an_agent() {
+    if !role.needs_agent() {
         return String::new();
     }
-    if let Some(agent) = role.clings_to().next() {
+    if let Some(agent) = role.agents_pending_release().next() {
         return format!("waits for `{agent}` to stop its previous process, or for that agent's lease to expire");
     }
     let pinned = session.spec.roles.get(id.index()).and_then(|spec| spec.agent.as_ref());
-    match (session.missed_agent(id), pinned) {
+    match (session.awaited_agent(id), pinned) {
         (Some(agent), _) => {
             format!("waits for the disk of `{agent}`; if it is lost, run `rekindle agent lost {agent}`")
         }

@@ -69,7 +69,7 @@ impl Program {
     }
 
     fn in_pieces(&self, global: &Global, options: CheckOptions) -> Result<Method, Vec<Diagnostic>> {
-        self.if_wanted()?;
+        self.ensure_not_cancelled()?;
         let pars = global.outermost_lanes(&global.root);
         if pars.is_empty() {
             return self.check_global(global, options).map(|(_, method)| method);
@@ -79,7 +79,7 @@ impl Program {
             none(stage(self, global))?;
         }
         let mut sequences = sequence::Sequences::default();
-        global.role_ids().for_each(|role| sequences.look(global, &Presence::of(global, role)));
+        global.role_ids().for_each(|role| sequences.inspect(global, &Presence::of(global, role)));
         none(sequences.findings(self, global))?;
 
         // Lanes that nothing follows need not end, and their on-demand roles need not learn that they have.

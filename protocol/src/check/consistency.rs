@@ -6,14 +6,14 @@ use crate::code::Code;
 use crate::diagnostics::Diagnostic;
 use crate::global::{Global, NodeId, NodeKind, Role};
 
-/// Who told a role first, and where.
-type Told = BTreeMap<Role, (Role, NodeId)>;
+/// For each role, the role whose message first enabled it, and that message's node.
+type EnabledBy = BTreeMap<Role, (Role, NodeId)>;
 
 /// Reports roles that learn of a choice from different peers.
 pub(super) fn check(global: &Global) -> Vec<Diagnostic> {
     let mut checker = Checker { global, dead: Vec::new(), findings: Vec::new() };
-    let mut told: Told = global.role_ids().map(|role| (role, (role, 0))).collect();
-    checker.sequence(&global.root, &mut told);
+    let mut enabled_by: EnabledBy = global.role_ids().map(|role| (role, (role, 0))).collect();
+    checker.sequence(&global.root, &mut enabled_by);
     checker.findings
 }
 
@@ -25,7 +25,7 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    fn sequence(&mut self, nodes: &[NodeId], told: &mut Told) {
+    fn sequence(&mut self, nodes: &[NodeId], enabled_by: &mut EnabledBy) {
         let global = self.global;
         let dead = self.dead.len();
         for &node in nodes {
@@ -35,11 +35,11 @@ impl Checker<'_> {
                     if matches!(global.node(node).kind, NodeKind::Message { crash: true, .. }) {
                         self.dead.push(*from);
                     }
-                    told.entry(*to).or_insert((*from, node));
+                    enabled_by.entry(*to).or_insert((*from, node));
                 }
-                NodeKind::Choice { at, blocks } => self.choice(*at, blocks, told),
-                NodeKind::Par { blocks } => self.par(blocks, told),
-                NodeKind::Rec { body } => self.sequence(body, told),
+                NodeKind::Choice { at, blocks } => self.choice(*at, blocks, enabled_by),
+                NodeKind::Par { blocks } => self.par(blocks, enabled_by),
+                NodeKind::Rec { body } => self.sequence(body, enabled_by),
                 NodeKind::Wrap { .. } | NodeKind::Disconnect { .. } | NodeKind::Continue { .. } => {}
             }
         }
@@ -47,13 +47,13 @@ impl Checker<'_> {
     }
 
     /// Of parts of a `par` either may be the first to tell a role: they are like branches.
-    fn par(&mut self, blocks: &[Vec<NodeId>], told: &mut Told) {
-        let before = told.clone();
+    fn par(&mut self, blocks: &[Vec<NodeId>], enabled_by: &mut EnabledBy) {
+        let before = enabled_by.clone();
         for block in blocks {
             let mut part = before.clone();
             self.sequence(block, &mut part);
             for (role, (by, node)) in part {
-                let (first, _) = *told.entry(role).or_insert((by, node));
+                let (first, _) = *enabled_by.entry(role).or_insert((by, node));
                 if first != by && !before.contains_key(&role) {
                     self.report(role, first, by, node);
                 }
@@ -61,11 +61,11 @@ impl Checker<'_> {
         }
     }
 
-    fn choice(&mut self, at: Role, blocks: &[Vec<NodeId>], told: &mut Told) {
-        let mut all = Told::new();
+    fn choice(&mut self, at: Role, blocks: &[Vec<NodeId>], enabled_by: &mut EnabledBy) {
+        let mut all = EnabledBy::new();
         let mut reported = Vec::new();
         for block in blocks {
-            let mut branch = Told::from([(at, (at, 0))]);
+            let mut branch = EnabledBy::from([(at, (at, 0))]);
             self.sequence(block, &mut branch);
             for (role, (by, node)) in branch {
                 let (first, _) = *all.entry(role).or_insert((by, node));
@@ -76,7 +76,7 @@ impl Checker<'_> {
             }
         }
         for (role, by) in all {
-            told.entry(role).or_insert(by);
+            enabled_by.entry(role).or_insert(by);
         }
     }
 

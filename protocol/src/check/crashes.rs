@@ -15,7 +15,7 @@ use crate::global::{CRASH, Global, NodeId, NodeKind, Role};
 use crate::program::Program;
 
 /// Whose crash is handled by whom.
-type Handled = BTreeSet<(Role, Role)>;
+type HandledCrashes = BTreeSet<(Role, Role)>;
 
 /// Reports `crash` branches that make no sense, messages whose sender may crash unhandled, and roles that act after they
 /// have crashed.
@@ -32,7 +32,7 @@ pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
         unhandled: Vec::new(),
         findings: Vec::new(),
     };
-    checker.sequence(&global.root, &Handled::new());
+    checker.sequence(&global.root, &HandledCrashes::new());
     let acting = checker.after_crashes();
     // Where the sender has crashed for certain, that is the cause.
     let unhandled = checker.unhandled.drain(..).filter(|(node, _)| !acting.contains(node));
@@ -61,10 +61,10 @@ impl<'a> Checker<'a> {
     }
 
     /// `handled` holds for the first message of the sequence.
-    fn sequence(&mut self, nodes: &[NodeId], handled: &Handled) {
+    fn sequence(&mut self, nodes: &[NodeId], handled: &HandledCrashes) {
         let global = self.global;
         let dead = self.dead.len();
-        let none = Handled::new();
+        let none = HandledCrashes::new();
         // One message to several receivers is handled as one.
         let mut beginning = true;
         let mut sender = None;
@@ -97,7 +97,7 @@ impl<'a> Checker<'a> {
         self.dead.truncate(dead);
     }
 
-    fn choice(&mut self, node: NodeId, at: Role, blocks: &[Vec<NodeId>], around: &Handled) {
+    fn choice(&mut self, node: NodeId, at: Role, blocks: &[Vec<NodeId>], around: &HandledCrashes) {
         let told = |block: &Vec<NodeId>| -> Vec<Role> {
             let leading = block.iter().map_while(|node| match self.global.node(*node).kind {
                 NodeKind::Message { from, to, crash: true, .. } => Some((from, to)),
@@ -124,7 +124,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn message(&mut self, node: NodeId, (from, to): (Role, Role), crash: bool, handled: &Handled) {
+    fn message(&mut self, node: NodeId, (from, to): (Role, Role), crash: bool, handled: &HandledCrashes) {
         let span = self.global.node(node).span;
         let (sender, receiver) = (self.text(from), self.text(to));
         let reliable = self.global.reliable[usize::from(from)];

@@ -32,8 +32,8 @@ use knowledge::Knowledge;
 /// memory.
 pub(super) const MAX_STEPS: usize = 4_000_000;
 
-/// What the check says of a protocol.
-pub(super) enum Answer {
+/// The result of the implementability check.
+pub(super) enum Decision {
     /// It can be implemented; the knowledge of each role.
     Implementable(Vec<Knowledge>),
     /// It cannot.
@@ -46,13 +46,12 @@ pub(super) enum Answer {
 #[derive(Debug)]
 struct Budget(usize);
 
-/// The budget is used up.
 #[derive(Debug)]
-struct Spent;
+struct BudgetExhausted;
 
 impl Budget {
-    fn spend(&mut self, steps: usize) -> Result<(), Spent> {
-        self.0 = self.0.checked_sub(steps).ok_or(Spent)?;
+    fn spend(&mut self, steps: usize) -> Result<(), BudgetExhausted> {
+        self.0 = self.0.checked_sub(steps).ok_or(BudgetExhausted)?;
         Ok(())
     }
 }
@@ -89,20 +88,20 @@ impl<'a> Implementability<'a> {
     }
 
     /// Decides it.
-    pub(super) fn answer(&self) -> Answer {
+    pub(super) fn answer(&self) -> Decision {
         let mut budget = Budget(MAX_STEPS);
         let mut all = Vec::with_capacity(self.global.roles.len());
         for role in self.global.role_ids() {
             match self.role(role, &mut budget) {
                 Ok(Some(knowledge)) => all.push(knowledge),
-                Ok(None) => return Answer::Not,
-                Err(Spent) => return Answer::Undecided(role),
+                Ok(None) => return Decision::Not,
+                Err(BudgetExhausted) => return Decision::Undecided(role),
             }
         }
-        Answer::Implementable(all)
+        Decision::Implementable(all)
     }
 
-    fn role(&self, role: Role, budget: &mut Budget) -> Result<Option<Knowledge>, Spent> {
+    fn role(&self, role: Role, budget: &mut Budget) -> Result<Option<Knowledge>, BudgetExhausted> {
         let knowledge = Knowledge::of(&self.automaton, role, budget)?;
         let valid = !knowledge.has_mixed_choice()
             && knowledge.is_send_valid(&self.automaton, budget)?

@@ -7,9 +7,9 @@ use std::collections::{HashMap, HashSet};
 
 use super::system::System;
 use super::system::crashes::crashing;
-use super::system::explore::{Explored, MAX_CONFIGURATIONS, Stop, Trap, explore};
+use super::system::explore::{Exploration, MAX_CONFIGURATIONS, Stop, Trap, explore};
 use super::system::faults::Fault;
-use super::wording::Wording;
+use super::wording::FindingFormatter;
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
 use crate::global::{Global, MessageId, NodeKind, Role};
@@ -22,7 +22,7 @@ use crate::program::Program;
 pub(super) fn check(program: &Program, global: &Global, locals: &[Local]) -> Vec<Diagnostic> {
     let locals = crashing(global, locals);
     let systems = components(global, &locals);
-    let explored: Vec<Explored> = systems.iter().map(|system| explore(system, MAX_CONFIGURATIONS)).collect();
+    let explored: Vec<Exploration> = systems.iter().map(|system| explore(system, MAX_CONFIGURATIONS)).collect();
     let mut reporter = Reporter::new(program, global, true);
     for (system, explored) in systems.iter().zip(&explored) {
         for fault in &explored.faults {
@@ -109,8 +109,8 @@ impl<'a> Reporter<'a> {
         self.global.role_name(system.members()[member])
     }
 
-    fn wording(&self) -> Wording<'a> {
-        Wording { program: self.program, global: self.global }
+    fn wording(&self) -> FindingFormatter<'a> {
+        FindingFormatter { program: self.program, global: self.global }
     }
 
     /// Where a member stands: its next interaction, or the role itself when it is done.
@@ -213,7 +213,7 @@ impl<'a> Reporter<'a> {
     pub(super) fn trap(&mut self, system: &System<'_>, trap: &Trap) {
         let config = &trap.sample;
         for member in (0..system.members().len()).filter(|member| !trap.acts[*member]) {
-            if !hears_nothing(system, config, member) || may_end(self.global, system, config, member) {
+            if !has_no_incoming_messages(system, config, member) || may_end(self.global, system, config, member) {
                 continue;
             }
             let place = self.place(system, member, config[member]);
@@ -256,11 +256,11 @@ fn may_end(global: &Global, system: &System<'_>, config: &[u32], member: usize) 
         });
     let on_demand =
         global.roles[usize::from(system.members()[member])].on_demand && system.machine(member).is_idle(config[member]);
-    hears_nothing(system, config, member)
+    has_no_incoming_messages(system, config, member)
         && (moves.is_empty() || waits_to_be_asked || only_hears_of_crashes || on_demand)
 }
 
-/// Whether no message is under way to a member.
-fn hears_nothing(system: &System<'_>, config: &[u32], member: usize) -> bool {
+/// Whether no message is in flight to a member.
+fn has_no_incoming_messages(system: &System<'_>, config: &[u32], member: usize) -> bool {
     system.incoming(member).iter().all(|channel| system.slot(config, *channel).is_none())
 }

@@ -16,8 +16,8 @@ pub(super) struct Sequences<'a> {
 }
 
 impl<'a> Sequences<'a> {
-    /// Looks at the projection to a role.
-    pub(super) fn look(&mut self, global: &'a Global, presence: &Presence<'_>) {
+    /// Inspects the projection onto one role.
+    pub(super) fn inspect(&mut self, global: &'a Global, presence: &Presence<'_>) {
         for (node, before) in unreachable(global, presence) {
             let role = global.role_name(presence.role());
             self.found.entry(node).or_insert((before, Vec::new())).1.push(role);

@@ -217,8 +217,8 @@ impl<'a> System<'a> {
         (!peers.is_empty()).then(|| Cow::Owned(peers.into_iter().collect()))
     }
 
-    /// The moves with which a member takes what has come from a peer.
-    fn taking(&self, config: &[u32], member: usize, peer: usize) -> &[Move] {
+    /// The moves with which a member receives the pending message from a peer.
+    fn receive_moves(&self, config: &[u32], member: usize, peer: usize) -> &[Move] {
         let moves = self.state(config, member).moves.as_slice();
         let Some(message) = self.channel(peer, member).and_then(|channel| self.slot(config, channel)) else {
             return &[];
@@ -299,7 +299,7 @@ impl<'a> System<'a> {
     /// All configurations that `member` can lead to with its next event.
     fn steps_of(&self, config: &[u32], member: usize, out: &mut Vec<(Config, Actor)>) {
         if let Some(peers) = self.receives_from(config, member) {
-            for step in peers.iter().flat_map(|peer| self.taking(config, member, *peer)) {
+            for step in peers.iter().flat_map(|peer| self.receive_moves(config, member, *peer)) {
                 self.take(config, member, step, out);
             }
             return;
@@ -379,9 +379,9 @@ impl<'a> System<'a> {
         actor
     }
 
-    /// Whether it is enough to look at the next events of `member` alone: whatever the others do, these stay possible,
-    /// no other event of it becomes so, and the order does not matter (a persistent set).
-    fn suffices(&self, config: &[u32], member: usize) -> bool {
+    /// Whether it is enough to explore the next events of `member` alone: whatever the others do, these stay enabled,
+    /// none of its other events becomes enabled, and the order does not matter.
+    fn is_persistent_set(&self, config: &[u32], member: usize) -> bool {
         if self.all_orders {
             return false;
         }
@@ -390,7 +390,7 @@ impl<'a> System<'a> {
                 self.channel(member, *peer).is_some_and(|channel| self.slot(config, channel).is_none())
             }
             Kind::Receives(peers) => {
-                matches!(peers.as_slice(), [peer] if !self.taking(config, member, *peer).is_empty())
+                matches!(peers.as_slice(), [peer] if !self.receive_moves(config, member, *peer).is_empty())
             }
             Kind::Other => {
                 let moves = &self.state(config, member).moves;

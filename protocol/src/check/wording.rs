@@ -8,17 +8,17 @@ use crate::global::{Global, MessageId, Role};
 use crate::local::{Act, ActKind, Move};
 use crate::program::Program;
 
-/// How many messages a finding names.
-const MAX_NAMED: usize = 20;
+/// Maximum number of messages that a finding names.
+const MAX_NAMED_MESSAGES: usize = 20;
 
-/// One protocol, for whoever words findings about it.
+/// Formats findings about one protocol.
 #[derive(Clone, Copy)]
-pub(super) struct Wording<'a> {
+pub(super) struct FindingFormatter<'a> {
     pub(super) program: &'a Program,
     pub(super) global: &'a Global,
 }
 
-impl<'a> Wording<'a> {
+impl<'a> FindingFormatter<'a> {
     pub(super) fn role(self, role: Role) -> &'a str {
         self.global.role_name(role)
     }
@@ -51,11 +51,13 @@ impl<'a> Wording<'a> {
         let texts: Vec<String> = said
             .iter()
             .map(|(kind, peer, messages)| {
-                let texts =
-                    messages.iter().take(MAX_NAMED).map(|message| self.program.message_text(self.global, *message));
+                let texts = messages
+                    .iter()
+                    .take(MAX_NAMED_MESSAGES)
+                    .map(|message| self.program.message_text(self.global, *message));
                 let mut texts: Vec<String> = texts.map(|text| format!("`{text}`")).collect();
-                if messages.len() > MAX_NAMED {
-                    texts.push(format!("{} more", messages.len() - MAX_NAMED));
+                if messages.len() > MAX_NAMED_MESSAGES {
+                    texts.push(format!("{} more", messages.len() - MAX_NAMED_MESSAGES));
                 }
                 self.acts(*kind, *peer, &texts.join(", "))
             })

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use super::safety::{Reporter, components as systems};
 use super::system::crashes::crashing;
 use super::system::explore::explore;
-use super::wording::Wording;
+use super::wording::FindingFormatter;
 use crate::components::{components, numbers};
 use crate::diagnostics::Diagnostic;
 use crate::global::{Global, NodeKind};
@@ -35,7 +35,9 @@ pub(super) fn check(program: &Program, global: &Global, locals: &[Local]) -> Vec
     let rewritten: Option<Vec<Local>> = locals.iter().map(commit).collect();
     let Some(rewritten) = rewritten else {
         let what = "a role whose machine is too large if its choices always go the same way";
-        return vec![Wording { program, global }.not_proved(what).hint("check with `--fair` if choices are fair")];
+        return vec![
+            FindingFormatter { program, global }.not_proved(what).hint("check with `--fair` if choices are fair"),
+        ];
     };
     // Crashes come after: they are nobody's choice.
     let rewritten = crashing(global, &rewritten);

@@ -7,14 +7,14 @@ use super::shapes::{Shape, Types};
 use crate::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 use crate::recovery::policy::Mode;
 
-/// How many messages the name of a state may name.
-const NAMED: usize = 3;
+/// Maximum number of messages in the name of a state.
+const MAX_NAMED_MESSAGES: usize = 3;
 
-/// Characters of the part of a state's name that names messages.
-const LONGEST_STATE: usize = 36;
+/// Maximum length of the part of a state's name that lists messages.
+const MAX_STATE_NAME_CHARS: usize = 36;
 
-/// Most payload types that are elements of their own. The tuples of Rust that are lists in JSON end at 16.
-const MOST_FIELDS: usize = 12;
+/// Maximum number of payload types that become separate elements. Rust tuples serialize as JSON lists only up to 16.
+const MAX_FIELDS: usize = 12;
 
 /// The class of the state in which the role is done. Final states are alike.
 pub(super) const END: &str = "End";
@@ -25,15 +25,15 @@ pub(super) struct Model<'a> {
     pub(super) role: &'a str,
     pub(super) mode: Mode,
     /// The states with events: the start, then the others in the order of the machine.
-    pub(super) places: Vec<Place<'a>>,
+    pub(super) places: Vec<StateModel<'a>>,
     /// Whether the role is ever done.
     pub(super) ends: bool,
     /// The messages that it may send or receive, each once.
     pub(super) messages: Vec<Message<'a>>,
 }
 
-/// A state in which something can happen.
-pub(super) struct Place<'a> {
+/// A state with at least one event.
+pub(super) struct StateModel<'a> {
     /// As the worker API calls it: `1|3`.
     pub(super) name: &'a str,
     /// Its class.
@@ -87,14 +87,14 @@ impl<'a> Model<'a> {
         let event = |edge: &Edge| Event { message: numbers[&edge.action], then: classes[edge.to.index()].clone() };
         let mut handlers = Names::default();
         let states = (0..).map(StateId).zip(&machine.states).zip(&classes);
-        let place = |((id, state), class): ((StateId, &'a State), &String)| Place {
+        let place = |((id, state), class): ((StateId, &'a State), &String)| StateModel {
             name: &state.name,
             class: class.clone(),
             union: union(state, class).map(|name| taken.claim(name)),
             handler: begins(id, state).then(|| handlers.claim(&snake(class))),
             events: state.edges.iter().map(event).collect(),
         };
-        let mut places: Vec<Place<'a>> = states.filter(|((_, state), _)| !state.is_final()).map(place).collect();
+        let mut places: Vec<StateModel<'a>> = states.filter(|((_, state), _)| !state.is_final()).map(place).collect();
         if let Some(start) = places.iter().position(|place| place.class == classes[machine.initial.index()]) {
             places[..=start].rotate_right(1);
         }
@@ -111,7 +111,7 @@ impl<'a> Model<'a> {
     /// Those events of a state that go one way, with their messages.
     pub(super) fn events<'m>(
         &'m self,
-        place: &'m Place<'_>,
+        place: &'m StateModel<'_>,
         direction: Direction,
     ) -> impl Iterator<Item = (&'m Message<'a>, &'m str)> {
         let events = place.events.iter().map(|event| (&self.messages[event.message], event.then.as_str()));
@@ -119,7 +119,7 @@ impl<'a> Model<'a> {
     }
 
     /// The states in which a process may begin, each with its handler.
-    pub(super) fn handlers(&self) -> impl Iterator<Item = (&Place<'a>, &str)> {
+    pub(super) fn handlers(&self) -> impl Iterator<Item = (&StateModel<'a>, &str)> {
         self.places.iter().filter_map(|place| Some((place, place.handler.as_deref()?)))
     }
 
@@ -134,7 +134,7 @@ impl<'a> Model<'a> {
     }
 
     /// What can happen in a state, in words: "sends `order(Item)` or `bye()` to B".
-    pub(super) fn describe(&self, place: &Place<'_>) -> String {
+    pub(super) fn describe(&self, place: &StateModel<'_>) -> String {
         let ways = [(Direction::Send, "sends", "to"), (Direction::Receive, "receives", "from")];
         let ways = ways.map(|(direction, verb, preposition)| {
             let mut peers: Vec<(&str, Vec<String>)> = Vec::new();
@@ -156,7 +156,9 @@ impl<'a> Model<'a> {
 /// The first few, and how many more there are.
 fn some(texts: &[String]) -> String {
     match texts.len() {
-        count if count > NAMED + 1 => format!("{} or {} others", texts[..NAMED].join(", "), count - NAMED),
+        count if count > MAX_NAMED_MESSAGES + 1 => {
+            format!("{} or {} others", texts[..MAX_NAMED_MESSAGES].join(", "), count - MAX_NAMED_MESSAGES)
+        }
         _ => texts.join(" or "),
     }
 }
@@ -212,7 +214,7 @@ fn messages<'a>(
 
 /// The elements of a payload, named like their types.
 fn fields(types: &Types, payload: &[String]) -> Vec<Field> {
-    if payload.len() > MOST_FIELDS {
+    if payload.len() > MAX_FIELDS {
         return vec![Field { name: "elements".to_owned(), shape: Shape::List(Box::new(Shape::Any)) }];
     }
     let mut names = Names::default();
@@ -259,7 +261,9 @@ fn class(state: &State, messages: &[Message<'_>], numbers: &BTreeMap<&Action, us
         let all = names.join("Or");
         match names.first() {
             None => None,
-            Some(_) if names.len() <= NAMED && all.len() <= LONGEST_STATE => Some(format!("{verb}{all}")),
+            Some(_) if names.len() <= MAX_NAMED_MESSAGES && all.len() <= MAX_STATE_NAME_CHARS => {
+                Some(format!("{verb}{all}"))
+            }
             Some(first) => Some(format!("{verb}{first}OrOther")),
         }
     });

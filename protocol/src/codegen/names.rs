@@ -18,8 +18,8 @@ const KEYWORDS: [&str; 74] = [
     "while", "with", "yield",
 ];
 
-/// What generated code says itself.
-const USED: [&str; 25] = [
+/// Identifiers that the generated code itself uses.
+const RESERVED_NAMES: [&str; 25] = [
     "Any",
     "Dict",
     "End",
@@ -79,7 +79,7 @@ pub(super) fn unreserved(name: &str, kind: &str) -> String {
     if name.starts_with(|letter: char| letter.is_ascii_digit()) {
         return if is_class(kind) { format!("{kind}{name}") } else { format!("{kind}_{name}") };
     }
-    match is_keyword(name) || USED.contains(&name) {
+    match is_keyword(name) || RESERVED_NAMES.contains(&name) {
         false => name.to_owned(),
         true if is_class(name) => format!("{name}{kind}"),
         true => format!("{name}_"),

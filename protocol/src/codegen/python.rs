@@ -1,7 +1,7 @@
 //! Python for mypy: a class for each state and for each message that is received.
 
 use super::layout::{Bracketed, Code};
-use super::model::{END, Field, Message, Model, Place};
+use super::model::{END, Field, Message, Model, StateModel};
 use super::shapes::Shape;
 use crate::image::Direction;
 use crate::recovery::policy::Mode;
@@ -88,7 +88,7 @@ fn message_class(code: &mut Code, message: &Message<'_>) {
     code.line(1, "\"\"\"The next state.\"\"\"");
 }
 
-fn state_class(code: &mut Code, model: &Model<'_>, place: &Place<'_>) {
+fn state_class(code: &mut Code, model: &Model<'_>, place: &StateModel<'_>) {
     let text = format!("{} {}.", model.role, model.describe(place));
     class(code, &["@final"], &format!("{}(typed.State)", place.class), &text);
     code.lines(1, &format!("\nname = \"{}\"", place.name));
@@ -121,7 +121,7 @@ fn send(code: &mut Code, message: &Message<'_>, then: &str) {
     code.line(2, &format!("return {then}(worker)"));
 }
 
-fn receive(code: &mut Code, model: &Model<'_>, place: &Place<'_>) {
+fn receive(code: &mut Code, model: &Model<'_>, place: &StateModel<'_>) {
     let events: Vec<(&Message<'_>, &str)> = model.events(place, Direction::Receive).collect();
     let Some((first, then)) = events.first() else { return };
     let result = place.union.clone().unwrap_or_else(|| format!("{}[{then}]", first.class));

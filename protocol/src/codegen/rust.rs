@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::layout::{Bracketed, Code};
-use super::model::{END, Message, Model, Place};
+use super::model::{END, Message, Model, StateModel};
 use super::shapes::Shape;
 use crate::image::Direction;
 use crate::recovery::policy::Mode;
@@ -77,7 +77,7 @@ fn token(code: &mut Code, name: &str, text: &str) {
     code.line(0, &format!("pub struct {name}(Connection);"));
 }
 
-fn state(code: &mut Code, model: &Model<'_>, place: &Place<'_>) {
+fn state(code: &mut Code, model: &Model<'_>, place: &StateModel<'_>) {
     token(code, &place.class, &format!("{} {}.", model.role, model.describe(place)));
     if let Some(union) = &place.union {
         received(code, model, place, union);
@@ -102,7 +102,7 @@ fn connection(code: &mut Code) {
 }
 
 /// The enum of what may come.
-fn received(code: &mut Code, model: &Model<'_>, place: &Place<'_>, union: &str) {
+fn received(code: &mut Code, model: &Model<'_>, place: &StateModel<'_>, union: &str) {
     code.line(0, "");
     code.prose(0, "/// ", &format!("The messages that can arrive in [`{}`].", place.class));
     code.line(0, "#[derive(Debug)]");
@@ -143,7 +143,7 @@ fn call(code: &mut Code, depth: usize, part: &Bracketed<'_>) {
     if part.items.join(", ").len() > CALL_WIDTH { code.broken(depth, part) } else { code.bracketed(depth, part) }
 }
 
-fn receive(code: &mut Code, model: &Model<'_>, place: &Place<'_>) {
+fn receive(code: &mut Code, model: &Model<'_>, place: &StateModel<'_>) {
     let events: Vec<(&Message<'_>, &str)> = model.events(place, Direction::Receive).collect();
     code.line(1, "/// Waits for the next message.");
     let result = match (&place.union, &events[..]) {

@@ -9,8 +9,8 @@ use super::names;
 use crate::program::Program;
 use crate::syntax::ast::{External, ParameterKind};
 
-/// How deep lists of lists are looked at.
-const DEEPEST: usize = 8;
+/// Maximum depth to which nested lists are analysed.
+const MAX_DEPTH: usize = 8;
 
 /// The form of a JSON value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ fn of_word(name: &str) -> Shape {
 
 fn of_text(text: &str, depth: usize) -> Shape {
     let text = text.trim();
-    if depth == DEEPEST {
+    if depth == MAX_DEPTH {
         return Shape::Any;
     }
     let within = |open, close| text.strip_prefix(open).and_then(|rest: &str| rest.strip_suffix(close));

@@ -22,7 +22,7 @@ impl Program {
             || global.is_extended() && !global.outermost_lanes(&global.root).is_empty();
         let (mut roles, mut heads) = (Vec::new(), Vec::new());
         for role in global.role_ids() {
-            self.if_wanted()?;
+            self.ensure_not_cancelled()?;
             let participant = |ordered| {
                 let mut projector = Projector::new(self, global, &parts, role, ordered);
                 let machine = projector.machine(&global.root)?;

@@ -17,9 +17,9 @@ pub(super) struct Races<'a> {
     pub(super) reordered: bool,
 }
 
-/// What lies ahead before the next message from a sender.
+/// What can happen before the next message from a sender.
 #[derive(Default)]
-struct Outlook {
+struct Lookahead {
     /// That message may be the one in question.
     matches: bool,
     /// The machine may end first.
@@ -64,8 +64,8 @@ impl Races<'_> {
             for act in acts {
                 let key = (act.kind, act.peer, self.projector.global.messages.label(act.message));
                 let elsewhere = |other: &Move<Symbol>| {
-                    let outlook = self.outlook(machine, &[*other], act);
-                    outlook.matches || outlook.ends && is_lane
+                    let lookahead = self.lookahead(machine, &[*other], act);
+                    lookahead.matches || lookahead.ends && is_lane
                 };
                 let misleads = match act.kind {
                     // The role would act before it knows the branch.
@@ -81,32 +81,32 @@ impl Races<'_> {
     }
 
     /// Follows the moves `first` up to the next message from the peer of `wanted`.
-    fn outlook(&self, machine: &Machine, first: &[Move<Symbol>], wanted: Act) -> Outlook {
+    fn lookahead(&self, machine: &Machine, first: &[Move<Symbol>], wanted: Act) -> Lookahead {
         let label = |act: Act| self.projector.global.messages.label(act.message);
-        let (mut open, mut seen, mut outlook) = (first.to_vec(), HashSet::new(), Outlook::default());
+        let (mut open, mut seen, mut lookahead) = (first.to_vec(), HashSet::new(), Lookahead::default());
         while let Some(step) = open.pop() {
             let mut passes = true;
             match step.act {
                 Symbol::Act(act) if act.peer == wanted.peer && act.kind != ActKind::Send => {
-                    outlook.matches |= label(act) == label(wanted);
+                    lookahead.matches |= label(act) == label(wanted);
                     passes = false;
                 }
                 Symbol::Fork(fork) => {
                     let fork = &self.projector.forks[fork];
                     for lane in fork.peers.get(&wanted.peer).into_iter().flatten().map(|lane| &fork.lanes[*lane]) {
-                        let inner = self.outlook(lane, &lane.states[lane.initial as usize].moves, wanted);
-                        outlook.matches |= inner.matches;
+                        let inner = self.lookahead(lane, &lane.states[lane.initial as usize].moves, wanted);
+                        lookahead.matches |= inner.matches;
                         passes &= inner.ends;
                     }
                 }
-                Symbol::End => outlook.ends = true,
+                Symbol::End => lookahead.ends = true,
                 Symbol::Act(_) | Symbol::Head(_) | Symbol::Fallback(_) => {}
             }
             if passes && seen.insert(step.to) {
                 open.extend_from_slice(&machine.states[step.to as usize].moves);
             }
         }
-        outlook
+        lookahead
     }
 
     fn ambiguous(&self, steps: &[Move<Symbol>], act: Act) -> Diagnostic {

@@ -8,19 +8,19 @@ use super::{SourceFile, Span};
 /// Lines that have more characters are cut.
 const MAX_LINE: usize = 200;
 
-/// How many characters before the caret are kept of a line that is cut.
-const BEFORE: usize = 60;
+/// Characters kept before the caret when a line is truncated.
+const CHARS_BEFORE_CARET: usize = 60;
 
-/// Characters are counted up to each multiple of so many bytes.
-const BLOCK: usize = 1_024;
+/// Character counts are indexed at each multiple of this many bytes.
+const BLOCK_BYTES: usize = 1_024;
 
 /// The indexes of all sources of a report.
-pub(super) struct Places<'a> {
-    sources: Vec<Indexed<'a>>,
+pub(super) struct SourceMap<'a> {
+    sources: Vec<IndexedSource<'a>>,
 }
 
 /// One source with its lines and characters counted.
-struct Indexed<'a> {
+struct IndexedSource<'a> {
     path: &'a str,
     text: &'a str,
     /// Where each line begins.
@@ -29,8 +29,8 @@ struct Indexed<'a> {
     characters: Vec<usize>,
 }
 
-/// Where a finding is, and what to show of it.
-pub(super) struct Place<'a> {
+/// The location of a finding, and the source excerpt to show.
+pub(super) struct Location<'a> {
     pub(super) path: &'a str,
     /// From 1.
     pub(super) line: u32,
@@ -44,37 +44,37 @@ pub(super) struct Place<'a> {
     pub(super) width: usize,
 }
 
-impl<'a> Places<'a> {
+impl<'a> SourceMap<'a> {
     pub(super) fn of(sources: &'a [SourceFile]) -> Self {
-        Places { sources: sources.iter().map(Indexed::of).collect() }
+        SourceMap { sources: sources.iter().map(IndexedSource::of).collect() }
     }
 
-    pub(super) fn place(&self, span: Span) -> Place<'a> {
+    pub(super) fn place(&self, span: Span) -> Location<'a> {
         match self.sources.get(span.file as usize) {
             Some(source) => source.place(span),
-            None => Place { path: "?", line: 1, column: 1, text: String::new(), indent: 0, width: 1 },
+            None => Location { path: "?", line: 1, column: 1, text: String::new(), indent: 0, width: 1 },
         }
     }
 }
 
-impl<'a> Indexed<'a> {
+impl<'a> IndexedSource<'a> {
     fn of(source: &'a SourceFile) -> Self {
         let text = source.text.as_str();
         let breaks = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n').map(|(at, _)| at + 1);
         let mut characters = vec![0];
-        for block in text.as_bytes().chunks(BLOCK) {
+        for block in text.as_bytes().chunks(BLOCK_BYTES) {
             characters.push(characters[characters.len() - 1] + begin(block));
         }
-        Indexed { path: &source.path, text, lines: std::iter::once(0).chain(breaks).collect(), characters }
+        IndexedSource { path: &source.path, text, lines: std::iter::once(0).chain(breaks).collect(), characters }
     }
 
     /// How many characters begin before a byte.
     fn characters_before(&self, at: usize) -> usize {
-        let block = at / BLOCK;
-        self.characters[block] + begin(&self.text.as_bytes()[block * BLOCK..at])
+        let block = at / BLOCK_BYTES;
+        self.characters[block] + begin(&self.text.as_bytes()[block * BLOCK_BYTES..at])
     }
 
-    fn place(&self, span: Span) -> Place<'a> {
+    fn place(&self, span: Span) -> Location<'a> {
         let start = floor_boundary(self.text, span.start as usize);
         let end = floor_boundary(self.text, span.end as usize).max(start);
         let line = self.lines.partition_point(|begin| *begin <= start);
@@ -86,7 +86,7 @@ impl<'a> Indexed<'a> {
         let caret = visible(self.text[start..end.clamp(start, to)].trim_end());
         let left = if from > line_start { "… " } else { "" };
         let right = if to < line_end { " …" } else { "" };
-        Place {
+        Location {
             path: self.path,
             line: narrow(line),
             column: narrow(column + 1),
@@ -101,7 +101,7 @@ impl<'a> Indexed<'a> {
         if self.characters_before(line_end) - self.characters_before(line_start) <= MAX_LINE {
             return (line_start, line_end);
         }
-        let kept = self.text[line_start..start].char_indices().rev().take(BEFORE).last();
+        let kept = self.text[line_start..start].char_indices().rev().take(CHARS_BEFORE_CARET).last();
         let from = kept.map_or(start, |(at, _)| line_start + at);
         let to = self.text[from..line_end].char_indices().nth(MAX_LINE).map_or(line_end, |(at, _)| from + at);
         (from, to)

@@ -33,7 +33,7 @@ pub(crate) struct Automaton {
 
 impl Event {
     /// Whether a role sends or receives here.
-    pub(crate) fn is_of(&self, role: Role) -> bool {
+    pub(crate) fn involves(&self, role: Role) -> bool {
         self.from == role || self.to == role
     }
 }
@@ -54,7 +54,7 @@ impl Automaton {
         let mut order = vec![Flow::START];
         numbers[Flow::START as usize] = 0;
         let mut automaton = Automaton { states: Vec::new(), borders: Vec::new() };
-        let mut silent = Silent { seen: vec![u32::MAX; flow.steps.len()], stack: Vec::new() };
+        let mut silent = SilentClosure { seen: vec![u32::MAX; flow.steps.len()], stack: Vec::new() };
         let mut total = 0;
         while let Some(&point) = order.get(automaton.states.len()) {
             let mut events = silent.events(global, flow, point)?;
@@ -87,13 +87,13 @@ fn decided(events: &mut Vec<Event>) -> bool {
     })
 }
 
-struct Silent {
+struct SilentClosure {
     /// The last point from which each point was reached.
     seen: Vec<u32>,
     stack: Vec<u32>,
 }
 
-impl Silent {
+impl SilentClosure {
     /// The events after silent steps from a point; `None` if it may also be over there.
     fn events(&mut self, global: &Global, flow: &Flow, from: u32) -> Option<Vec<Event>> {
         let mut events = Vec::new();

@@ -17,18 +17,17 @@ use spacing::Spacing;
 
 /// Between the picture and its edge.
 const MARGIN: i32 = 24;
-/// From a lifeline to the innermost frame around it: half of the widest number, and some air.
-const REACH: i32 = 24;
+/// From a lifeline to the innermost frame around it: half of the widest number, plus padding.
+const FRAME_OFFSET: i32 = 24;
 /// Between the edges of frames that begin at the same lifeline.
 const INSET: i32 = 8;
 /// Around text in a box.
 pub(super) const PADDING: i32 = 8;
-/// Height of heads.
-pub(super) const HEAD: i32 = 32;
+pub(super) const HEAD_HEIGHT: i32 = 32;
 /// Width of the head of a short name.
-const MIN_HEAD: i32 = 48;
+const MIN_HEAD_WIDTH: i32 = 48;
 /// Height of titles and tags.
-pub(super) const TAB: i32 = 20;
+pub(super) const TAB_HEIGHT: i32 = 20;
 /// From the left edge of a frame to a tag in it.
 const TAG_INDENT: i32 = 12;
 /// Cells of labels, titles and names beyond which they are shortened.
@@ -121,10 +120,10 @@ impl Text {
 pub(super) fn picture(graph: &Graph) -> Picture {
     let everything = Columns { first: 0, last: u16::try_from(graph.roles.len().saturating_sub(1)).unwrap_or(u16::MAX) };
     let names: Vec<Text> = graph.roles.iter().map(|role| Text::new(role, MAX_NAME)).collect();
-    let heads: Vec<i32> = names.iter().map(|name| MIN_HEAD.max(name_width(&name.shown) + 2 * PADDING)).collect();
-    let mut measured = Measured { graph, spacing: Spacing::new(&heads), extents: Vec::new() };
+    let heads: Vec<i32> = names.iter().map(|name| MIN_HEAD_WIDTH.max(name_width(&name.shown) + 2 * PADDING)).collect();
+    let mut measured = Measurements { graph, spacing: Spacing::new(&heads), extents: Vec::new() };
     measured.steps(&graph.steps, everything);
-    let Measured { spacing, extents, .. } = measured;
+    let Measurements { spacing, extents, .. } = measured;
     let (places, right) = spacing.places();
     let lifelines = names.into_iter().zip(places).zip(heads).map(|((name, x), width)| Lifeline { x, name, width });
     rows::picture(graph, lifelines.collect(), right, &extents)
@@ -139,14 +138,14 @@ struct Extent {
     right: i32,
 }
 
-struct Measured<'a> {
+struct Measurements<'a> {
     graph: &'a Graph,
     spacing: Spacing,
     /// Of each frame, outer ones before inner ones, in the order of the steps.
     extents: Vec<Extent>,
 }
 
-impl Measured<'_> {
+impl Measurements<'_> {
     /// Measures steps; gives the index of each frame among them.
     fn steps(&mut self, steps: &[Step], outer: Columns) -> Vec<usize> {
         let mut frames = Vec::new();
@@ -167,9 +166,9 @@ impl Measured<'_> {
     fn frame(&mut self, frame: &Frame, outer: Columns) -> usize {
         let columns = frame.columns.unwrap_or(outer);
         let index = self.extents.len();
-        self.extents.push(Extent { columns, left: REACH, right: REACH });
+        self.extents.push(Extent { columns, left: FRAME_OFFSET, right: FRAME_OFFSET });
         let mut width = tab_width(self.graph, frame.kind) + INSET;
-        let (mut left, mut right) = (REACH, REACH);
+        let (mut left, mut right) = (FRAME_OFFSET, FRAME_OFFSET);
         for branch in &frame.branches {
             for inner in self.steps(branch, columns) {
                 let inner = self.extents[inner];

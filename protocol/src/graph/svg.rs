@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use super::layout::{ArrowLine, FrameBox, HEAD, Jump, PADDING, Picture, TAB, Text};
+use super::layout::{ArrowLine, FrameBox, HEAD_HEIGHT, Jump, PADDING, Picture, TAB_HEIGHT, Text};
 use super::{ArrowKind, FrameKind};
 
 const STYLE: &str = include_str!("style.css");
@@ -54,11 +54,11 @@ fn lifelines(out: &mut String, picture: &Picture) {
         for y in &picture.heads {
             let _ = writeln!(
                 out,
-                "<g class=\"role\"><rect x=\"{}\" y=\"{y}\" width=\"{}\" height=\"{HEAD}\" rx=\"5\"/>\
+                "<g class=\"role\"><rect x=\"{}\" y=\"{y}\" width=\"{}\" height=\"{HEAD_HEIGHT}\" rx=\"5\"/>\
                  <text x=\"{x}\" y=\"{}\">{}</text></g>",
                 x - line.width / 2,
                 line.width,
-                y + HEAD / 2 + 5,
+                y + HEAD_HEIGHT / 2 + 5,
                 shown(&line.name)
             );
         }
@@ -90,7 +90,7 @@ fn outline(out: &mut String, frame: &FrameBox) {
     let subject = if frame.subject.full.is_empty() { String::new() } else { format!(" {}", shown(&frame.subject)) };
     let _ = writeln!(
         out,
-        "<rect class=\"tab\" x=\"{x}\" y=\"{y}\" width=\"{tab}\" height=\"{TAB}\" rx=\"4\"/>\
+        "<rect class=\"tab\" x=\"{x}\" y=\"{y}\" width=\"{tab}\" height=\"{TAB_HEIGHT}\" rx=\"4\"/>\
          <text class=\"title\" x=\"{}\" y=\"{}\"><tspan class=\"keyword\">{keyword}</tspan>{subject}</text></g>",
         x + PADDING,
         y + 14,
@@ -102,9 +102,9 @@ fn tag(out: &mut String, jump: &Jump) {
     let _ = writeln!(
         out,
         "<g class=\"jump\"><path class=\"line\" d=\"M{x} {}H{edge}\" marker-end=\"url(#jump)\"/>\
-         <rect x=\"{x}\" y=\"{y}\" width=\"{width}\" height=\"{TAB}\" rx=\"10\"/>\
+         <rect x=\"{x}\" y=\"{y}\" width=\"{width}\" height=\"{TAB_HEIGHT}\" rx=\"10\"/>\
          <text x=\"{}\" y=\"{}\">↺ {}</text></g>",
-        y + TAB / 2,
+        y + TAB_HEIGHT / 2,
         x + PADDING,
         y + 14,
         shown(&jump.text)

@@ -106,7 +106,7 @@ impl<'a> Presence<'a> {
 
 /// Projects a protocol to one role.
 pub(crate) fn project(presence: &Presence<'_>) -> Result<Local, TooManyStates> {
-    let mut builder = Builder::new(presence, Place::Outside);
+    let mut builder = Builder::new(presence, Nesting::Outside);
     let (initial, end) = (builder.state(), builder.state());
     if presence.any(&presence.global.root) {
         builder.sequence(&presence.global.root, initial, end)?;
@@ -114,9 +114,9 @@ pub(crate) fn project(presence: &Presence<'_>) -> Result<Local, TooManyStates> {
     Ok(builder.close(initial, end).into_local())
 }
 
-/// Where the constructs stand that are being projected: this says which of their states are borders.
+/// Where the constructs being projected are nested, which determines which of their states are borders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Nesting {
     /// In the sequence that is the protocol: each state between two statements is a border.
     Outside,
     /// In a choice or a loop: the heads of loops are borders.
@@ -128,7 +128,7 @@ enum Place {
 /// A machine with silent moves.
 struct Builder<'a> {
     presence: &'a Presence<'a>,
-    place: Place,
+    place: Nesting,
     moves: Vec<Vec<Step>>,
     /// Per state: where it may go silently.
     silent: Vec<Vec<u32>>,
@@ -141,7 +141,7 @@ struct Builder<'a> {
 }
 
 impl<'a> Builder<'a> {
-    fn new(presence: &'a Presence<'a>, place: Place) -> Self {
+    fn new(presence: &'a Presence<'a>, place: Nesting) -> Self {
         Builder {
             presence,
             place,
@@ -155,10 +155,10 @@ impl<'a> Builder<'a> {
 
     /// A state between two statements of the sequence that is being projected.
     fn state(&mut self) -> u32 {
-        self.state_that(self.place == Place::Outside)
+        self.new_state(self.place == Nesting::Outside)
     }
 
-    fn state_that(&mut self, is_border: bool) -> u32 {
+    fn new_state(&mut self, is_border: bool) -> u32 {
         self.moves.push(Vec::new());
         self.silent.push(Vec::new());
         self.borders.push(is_border);
@@ -168,8 +168,8 @@ impl<'a> Builder<'a> {
     /// Projects a sequence inside a choice or a loop.
     fn inner(&mut self, nodes: &[NodeId], entry: u32, exit: u32) -> Result<(), TooManyStates> {
         let place = self.place;
-        if place == Place::Outside {
-            self.place = Place::Inside;
+        if place == Nesting::Outside {
+            self.place = Nesting::Inside;
         }
         let done = self.sequence(nodes, entry, exit);
         self.place = place;
@@ -233,7 +233,7 @@ impl<'a> Builder<'a> {
             }
             NodeKind::Par { blocks } => self.par(blocks, entry, exit)?,
             NodeKind::Rec { body } => {
-                let state = self.state_that(self.place != Place::Part);
+                let state = self.new_state(self.place != Nesting::Part);
                 self.silent[entry as usize].push(state);
                 self.entries.insert(id, state);
                 self.inner(body, state, exit)?;
@@ -257,7 +257,7 @@ impl<'a> Builder<'a> {
         let presence = self.presence;
         let mut parts = Vec::new();
         for block in blocks.iter().filter(|block| presence.any(block)) {
-            let mut part = Builder::new(presence, Place::Part);
+            let mut part = Builder::new(presence, Nesting::Part);
             let (initial, end) = (part.state(), part.state());
             part.sequence(block, initial, end)?;
             parts.push(part.close(initial, end));
@@ -270,7 +270,7 @@ impl<'a> Builder<'a> {
         }
         let mut known: HashMap<Vec<u32>, u32> = HashMap::new();
         let mut todo = vec![vec![0; parts.len()]];
-        let start = self.state_that(false);
+        let start = self.new_state(false);
         self.silent[entry as usize].push(start);
         known.insert(todo[0].clone(), start);
         let mut size = 0;
@@ -287,7 +287,7 @@ impl<'a> Builder<'a> {
                     after[index] = step.to;
                     let to = *known.entry(after).or_insert_with_key(|after| {
                         todo.push(after.clone());
-                        self.state_that(false)
+                        self.new_state(false)
                     });
                     let choice = step.choice.map_or(first_choices[index] + places[index], |inner| own + inner);
                     self.moves[state as usize].push(Step { to, choice: Some(choice), ..*step });

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::stranded::{IsSilent, Path};
+use super::stranded::{CrashPath, IsSilent};
 use super::{Fallback, Fork, Participant};
 use crate::image::{Direction, Edge, RoleId, StateId};
 
@@ -78,7 +78,7 @@ impl Cursor {
             return role.is_stranded_at(self.node, is_silent);
         };
         role.crash_paths(&open.lanes, is_silent)
-            .is_some_and(|lanes| lanes == Path::Loops || role.is_stranded_at(fork.join, is_silent))
+            .is_some_and(|lanes| lanes == CrashPath::Loops || role.is_stranded_at(fork.join, is_silent))
     }
 
     pub fn fallbacks<'a>(&self, role: &'a Participant) -> &'a [Fallback] {

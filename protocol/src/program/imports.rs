@@ -81,7 +81,8 @@ impl<'a> Loader<'a> {
         let Some(name) = &self.loaded.modules[module].name else { return };
         let parts: Vec<&str> = name.parts.iter().map(|part| self.loaded.names.text(part.name)).collect();
         let path = self.loaded.sources[module].path.as_str();
-        let (file, wanted) = (plain(path), format!("{}.scr", parts.last().copied().unwrap_or_default()));
+        let (file, wanted) =
+            (normalized_components(path), format!("{}.scr", parts.last().copied().unwrap_or_default()));
         if file.last().is_some_and(|file| *file == wanted) {
             let known_as = if base.is_empty() {
                 parts.join("/")
@@ -131,7 +132,7 @@ impl<'a> Loader<'a> {
     fn bases(&self, module: usize) -> Vec<String> {
         let path = self.loaded.sources[module].path.as_str();
         let above = self.loaded.modules[module].name.as_ref().map_or(1, |name| name.parts.len());
-        let mut places = plain(path);
+        let mut places = normalized_components(path);
         for _ in 0..above {
             match places.last() {
                 Some(&place) if place != ".." => drop(places.pop()),
@@ -145,8 +146,8 @@ impl<'a> Loader<'a> {
     }
 }
 
-/// The folders and the file of a path, without detours.
-fn plain(path: &str) -> Vec<&str> {
+/// The directories and file name of a normalized path.
+fn normalized_components(path: &str) -> Vec<&str> {
     let mut places: Vec<&str> = Vec::new();
     for place in path.split('/').filter(|place| !matches!(*place, "" | ".")) {
         if place == ".." && places.last().is_some_and(|last| *last != "..") {

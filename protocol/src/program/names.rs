@@ -263,7 +263,7 @@ impl<'a> Checker<'a> {
     /// A type without declaration is one all the same, unless its module is there and does not have it.
     fn undeclared_type(&mut self, name: &'a QName, message: String, hint: String) {
         let scope = &self.program.scopes[self.module];
-        if scope.is_of_failed_import(name) {
+        if scope.belongs_to_failed_import(name) {
             return;
         }
         let severity =
@@ -377,7 +377,7 @@ impl<'a> Checker<'a> {
         let headerless = self.program.modules[self.module].name.is_none();
         match (kind, wanted) {
             (None, Some(ParameterKind::Type)) if headerless => {}
-            (None, _) if scopes[self.module].is_of_failed_import(given) => {}
+            (None, _) if scopes[self.module].belongs_to_failed_import(given) => {}
             (None, Some(ParameterKind::Type)) => {
                 let hint = format!("declare it: `type <schema> \"name\" from \"file\" as {text};`");
                 self.undeclared_type(given, format!("no type `{text}`"), hint);
@@ -400,7 +400,7 @@ impl<'a> Checker<'a> {
     }
 
     fn no_protocol(&mut self, name: &'a QName) {
-        if self.program.scopes[self.module].is_of_failed_import(name) {
+        if self.program.scopes[self.module].belongs_to_failed_import(name) {
             return;
         }
         let text = self.qualified(name);

@@ -140,8 +140,8 @@ impl Scope {
         Some((DeclarationId { module, index }, kind))
     }
 
-    /// Whether a name belongs to a module that was not found: that has been said.
-    pub(super) fn is_of_failed_import(&self, name: &QName) -> bool {
+    /// Whether a name belongs to a module that was not found, which has already been reported.
+    pub(super) fn belongs_to_failed_import(&self, name: &QName) -> bool {
         let prefix = name.parts.split_last().map(|(_, prefix)| prefix).unwrap_or_default();
         !self.failed.is_empty() && self.failed.contains(&prefix.iter().map(|part| part.name).collect::<Vec<_>>())
     }

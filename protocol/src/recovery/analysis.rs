@@ -8,7 +8,7 @@
 //!
 //! Invariants
 //! * the same deployment gives the same figures;
-//! * the work is bounded, however large the protocol is: see [`EVENTS_LOOKED_AT`].
+//! * the work is bounded, however large the protocol is: see [`EVENT_BUDGET`].
 
 mod advice;
 mod heat;
@@ -27,20 +27,19 @@ use crate::recovery::stable::stable_line;
 pub use self::advice::{Advice, Change, advise};
 pub use self::heat::heat_map;
 pub use self::named::{NamedAdvice, NamedAnalysis, NamedCost, NamedCrash, NamedEffect, NamedRole, named_analysis};
-use self::play::Play;
+use self::play::Simulation;
 pub use self::text::analysis_text;
 
-/// Each crash looks at every event of its run. So many are looked at in all.
-const EVENTS_LOOKED_AT: u64 = 40_000_000;
+/// Total number of events examined. Each crash examines every event of its run.
+const EVENT_BUDGET: u64 = 40_000_000;
 /// Each role adds as much to the cost of a crash as so many events.
 const EVENTS_PER_ROLE: u64 = 20;
-/// Plays of a protocol.
-const RUNS: u64 = 24;
+const SIMULATED_RUNS: u64 = 24;
 /// A protocol that has no end is played for as many events as would pass through each state of each role so often, …
 const ROUNDS: usize = 6;
 /// … within these bounds.
-const FEWEST_EVENTS: usize = 300;
-const MOST_EVENTS: usize = 100_000;
+const MIN_EVENTS: usize = 300;
+const MAX_EVENTS: usize = 100_000;
 
 /// How a protocol is deployed, as far as recovery depends on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,9 +76,9 @@ pub struct Cost {
     pub all: u64,
 }
 
-/// How far a role goes back.
+/// How far a role rolls back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Back {
+pub enum RollbackDepth {
     /// It is started anew and does nothing again.
     Nowhere,
     /// To an earlier place of a protocol that has no rounds.
@@ -98,7 +97,7 @@ pub struct Effect {
     /// How many of the crashes restart it.
     pub restarted: u64,
     /// How far it goes back at worst; `None` if it is never restarted.
-    pub worst: Option<Back>,
+    pub worst: Option<RollbackDepth>,
 }
 
 /// Crashes of one role in one state.
@@ -193,18 +192,18 @@ struct Sampling {
 impl Sampling {
     /// Every role crashes in some run.
     fn full(image: &Image) -> Self {
-        let sampling = Sampling::of(image, EVENTS_LOOKED_AT, |_| RUNS);
-        Sampling { thinning: sampling.thinning.min(RUNS), ..sampling }
+        let sampling = Sampling::of(image, EVENT_BUDGET, |_| SIMULATED_RUNS);
+        Sampling { thinning: sampling.thinning.min(SIMULATED_RUNS), ..sampling }
     }
 
     /// Enough to compare two deployments. Playing an event costs about as much as looking at ten.
     fn rough(image: &Image, budget: u64) -> Self {
-        Sampling::of(image, budget, |most| (budget / 10 / most).clamp(2, RUNS))
+        Sampling::of(image, budget, |most| (budget / 10 / most).clamp(2, SIMULATED_RUNS))
     }
 
     fn of(image: &Image, budget: u64, runs: impl Fn(u64) -> u64) -> Self {
         let states: usize = image.machines.iter().map(|machine| machine.states.len()).sum();
-        let most = (states * ROUNDS).clamp(FEWEST_EVENTS, MOST_EVENTS) as u64;
+        let most = (states * ROUNDS).clamp(MIN_EVENTS, MAX_EVENTS) as u64;
         let (runs, roles) = (runs(most), image.roles.len() as u64);
         // A crash looks at the run up to its moment, which is half of it on average, and has a fixed cost for each role.
         let crashes = (budget / runs / (most / 2 + roles * EVENTS_PER_ROLE)).max(1);
@@ -217,13 +216,13 @@ fn within(image: &Image, deployment: &Deployment, sampling: Sampling) -> Analysi
     let Sampling { runs, most, mut stride, thinning } = sampling;
     if stride > runs && !image.machines.iter().any(crate::image::Machine::has_loop) {
         // The moments are spread over the events that a run really has, which may be far fewer.
-        let mut play = Play::new(image, deployment, 0);
+        let mut play = Simulation::new(image, deployment, 0);
         let length = (0..most).take_while(|_| play.step()).count() as u64;
         stride = (stride * length).div_ceil(most).max(1);
     }
     let (mut crashes, mut longest) = (BTreeMap::new(), 0);
     for seed in 0..runs {
-        let mut play = Play::new(image, deployment, seed);
+        let mut play = Simulation::new(image, deployment, seed);
         let mut next = if stride > runs { stride * (2 * seed + 1) / (2 * runs) } else { seed % stride };
         for done in 0..most {
             if done == next {
@@ -242,7 +241,7 @@ fn within(image: &Image, deployment: &Deployment, sampling: Sampling) -> Analysi
 /// Lets each of the chosen roles crash, one instead of the other.
 fn crash_roles(
     image: &Image,
-    play: &Play<'_>,
+    play: &Simulation<'_>,
     chosen: impl Fn(RoleId) -> bool,
     crashes: &mut BTreeMap<(RoleId, StateId), Crash>,
 ) {
@@ -260,11 +259,11 @@ fn crash_roles(
         let new = || Crash { role, state, cost: Cost::default(), effects: vec![Effect::default(); image.roles.len()] };
         let crash = crashes.entry((role, state)).or_insert_with(new);
         crash.cost.add(&cost);
-        take_back(&mut run, play, role, &positions, crash);
+        record_rollback(&mut run, play, role, &positions, crash);
     }
 }
 
-fn take_back(run: &mut Run<'_>, play: &Play<'_>, role: RoleId, positions: &[u64], crash: &mut Crash) {
+fn record_rollback(run: &mut Run<'_>, play: &Simulation<'_>, role: RoleId, positions: &[u64], crash: &mut Crash) {
     let fails = |run: &mut Run<'_>, kind| {
         if let Some(Some(role)) = run.roles.get_mut(role.index()) {
             role.failed = kind;

@@ -1,7 +1,7 @@
 //! Which messages can be delivered once more.
 
 use crate::counts::Counts;
-use crate::recovery::channels::{Asked, Ledger, role_id};
+use crate::recovery::channels::{Ledger, QueriedRole, role_id};
 use crate::recovery::policy::{FailureKind, Retention};
 use crate::recovery::run::{Lost, RoleRun, Run};
 
@@ -9,8 +9,8 @@ use crate::recovery::run::{Lost, RoleRun, Run};
 pub(super) fn kept(run: &Run<'_>, from: usize, to: usize, index: usize) -> bool {
     let (sender, receiver) = (run.roles[from].as_ref(), run.roles[to].as_ref());
     let at_receiver =
-        |gone| index as u64 > gone_until(receiver, from, |lost| &lost.received) && !failed(receiver, gone);
-    let at_sender = |gone| index as u64 > gone_until(sender, to, |lost| &lost.sent) && !failed(sender, gone);
+        |gone| index as u64 > lost_through(receiver, from, |lost| &lost.received) && !failed(receiver, gone);
+    let at_sender = |gone| index as u64 > lost_through(sender, to, |lost| &lost.sent) && !failed(sender, gone);
     match run.retention {
         Retention::Volatile => false,
         Retention::Retained => at_receiver(FailureKind::Supervisor),
@@ -20,7 +20,7 @@ pub(super) fn kept(run: &Run<'_>, from: usize, to: usize, index: usize) -> bool 
 
 /// Whether an earlier failure took message `index` of the channel from its receiver's store.
 pub(super) fn lost_earlier(run: &Run<'_>, from: usize, to: usize, index: usize) -> bool {
-    index as u64 <= gone_until(run.roles[to].as_ref(), from, |lost| &lost.received)
+    index as u64 <= lost_through(run.roles[to].as_ref(), from, |lost| &lost.received)
 }
 
 /// Whether message `index` of the channel, in transit at the ledger's cut, can be delivered there.
@@ -34,9 +34,9 @@ pub(super) fn available(run: &Run<'_>, ledger: &Ledger<'_>, from: usize, to: usi
 }
 
 /// What a role's supervisor does not hold any more once the session resumes at the ledger's cut.
-pub(super) fn lost_after(run: &Run<'_>, ledger: &Ledger<'_>, asked: &Asked<'_>) -> Lost {
-    let at = (&ledger.sent(asked), &ledger.received(asked));
-    asked.run.lost.after(run.retention, asked.run.failed, at).since(&asked.run.history.base)
+pub(super) fn lost_after(run: &Run<'_>, ledger: &Ledger<'_>, queried: &QueriedRole<'_>) -> Lost {
+    let at = (&ledger.sent(queried), &ledger.received(queried));
+    queried.run.lost.after(run.retention, queried.run.failed, at).since(&queried.run.history.base)
 }
 
 impl Lost {
@@ -71,6 +71,6 @@ fn failed(role: Option<&RoleRun>, kind: FailureKind) -> bool {
     role.and_then(|role| role.failed).is_some_and(|failure| failure >= kind)
 }
 
-fn gone_until(role: Option<&RoleRun>, peer: usize, list: impl Fn(&Lost) -> &Counts) -> u64 {
+fn lost_through(role: Option<&RoleRun>, peer: usize, list: impl Fn(&Lost) -> &Counts) -> u64 {
     role.map_or(0, |role| list(&role.lost).get(role_id(peer)))
 }

@@ -18,12 +18,12 @@ use crate::recovery::run::{InTransit, RoleRun, Run, RunError};
 /// Every asked role and every channel that an event of one names.
 pub(super) struct Ledger<'a> {
     image: &'a Image,
-    roles: Vec<Option<Asked<'a>>>,
+    roles: Vec<Option<QueriedRole<'a>>>,
     channels: Vec<Channel>,
 }
 
-/// A role that was asked, with its history spelt out.
-pub(super) struct Asked<'a> {
+/// A role whose position was queried, with its history expanded into events.
+pub(super) struct QueriedRole<'a> {
     pub(super) role: usize,
     pub(super) run: &'a RoleRun,
     pub(super) events: Vec<Event>,
@@ -56,7 +56,7 @@ pub(super) struct Channel {
     pub(super) received: usize,
 }
 
-impl Asked<'_> {
+impl QueriedRole<'_> {
     /// A position as the session counts it.
     pub(super) fn absolute(&self, position: usize) -> u64 {
         self.run.history.base.position + position as u64
@@ -93,12 +93,12 @@ impl<'a> Ledger<'a> {
         check_bases(run)?;
         let mut ledger = Ledger { image: run.image, roles: Vec::with_capacity(run.roles.len()), channels: Vec::new() };
         let mut numbers = BTreeMap::new();
-        for (role, asked) in run.image.role_ids().zip(&run.roles) {
-            let asked = match asked {
-                Some(asked) => Some(ledger.spell_out(run, role, asked, &mut numbers)?),
+        for (role, queried) in run.image.role_ids().zip(&run.roles) {
+            let queried = match queried {
+                Some(queried) => Some(ledger.expand_history(run, role, queried, &mut numbers)?),
                 None => None,
             };
-            ledger.roles.push(asked);
+            ledger.roles.push(queried);
         }
         for (number, channel) in ledger.channels.iter().enumerate() {
             if let Some(sender) = &mut ledger.roles[channel.from] {
@@ -113,25 +113,25 @@ impl<'a> Ledger<'a> {
 
     /// From now on the channels of a role come by their other ends, and not as they were first used.
     pub(super) fn sort_by_role(&mut self) {
-        for asked in self.roles.iter_mut().flatten() {
-            asked.outgoing.sort_unstable_by_key(|number| self.channels[*number].to);
-            asked.incoming.sort_unstable_by_key(|number| self.channels[*number].from);
+        for queried in self.roles.iter_mut().flatten() {
+            queried.outgoing.sort_unstable_by_key(|number| self.channels[*number].to);
+            queried.incoming.sort_unstable_by_key(|number| self.channels[*number].from);
         }
     }
 
-    fn spell_out(
+    fn expand_history(
         &mut self,
         run: &'a Run<'_>,
         role: RoleId,
-        asked: &'a RoleRun,
+        queried: &'a RoleRun,
         numbers: &mut BTreeMap<(usize, usize), usize>,
-    ) -> Result<Asked<'a>, RunError> {
+    ) -> Result<QueriedRole<'a>, RunError> {
         let Some(machine) = run.image.machine(role) else {
             return Err(RunError::RoleCount { expected: run.image.machines.len(), found: run.roles.len() });
         };
-        let mut events = Vec::with_capacity(asked.history.steps.len());
-        for (position, step) in asked.history.walk(machine).enumerate() {
-            let broken = RunError::NotAPath { role, position: asked.history.base.position + position as u64 };
+        let mut events = Vec::with_capacity(queried.history.steps.len());
+        for (position, step) in queried.history.walk(machine).enumerate() {
+            let broken = RunError::NotAPath { role, position: queried.history.base.position + position as u64 };
             let (action, after) = step.map_err(|_| broken)?;
             let (me, peer) = (role.index(), action.peer.index());
             if peer >= run.roles.len() {
@@ -139,24 +139,24 @@ impl<'a> Ledger<'a> {
             }
             let ends = if action.direction == Direction::Send { (me, peer) } else { (peer, me) };
             let number = *numbers.entry(ends).or_insert_with(|| {
-                self.channels.push(Channel::between(ends, before_base(asked, action)));
+                self.channels.push(Channel::between(ends, before_base(queried, action)));
                 self.channels.len() - 1
             });
             self.channels[number].extend(action.direction, small(position));
             events.push(Event { after, channel: small(number) });
         }
-        Ok(Asked {
+        Ok(QueriedRole {
             role: role.index(),
-            run: asked,
+            run: queried,
             position: events.len(),
             events,
-            initial: asked.history.base.state.unwrap_or(machine.initial),
+            initial: queried.history.base.state.unwrap_or(machine.initial),
             outgoing: Vec::new(),
             incoming: Vec::new(),
         })
     }
 
-    pub(super) fn role(&self, role: usize) -> Option<&Asked<'a>> {
+    pub(super) fn role(&self, role: usize) -> Option<&QueriedRole<'a>> {
         self.roles.get(role)?.as_ref()
     }
 
@@ -166,26 +166,26 @@ impl<'a> Ledger<'a> {
 
     /// The channels from a role to roles that were asked.
     pub(super) fn outgoing(&self, role: usize) -> Vec<usize> {
-        self.role(role).map_or_else(Vec::new, |asked| self.inside(&asked.outgoing))
+        self.role(role).map_or_else(Vec::new, |queried| self.inside(&queried.outgoing))
     }
 
     /// The channels to a role from roles that were asked.
     pub(super) fn incoming(&self, role: usize) -> Vec<usize> {
-        self.role(role).map_or_else(Vec::new, |asked| self.inside(&asked.incoming))
+        self.role(role).map_or_else(Vec::new, |queried| self.inside(&queried.incoming))
     }
 
     fn inside(&self, numbers: &[usize]) -> Vec<usize> {
-        let asked = |role: usize| self.role(role).is_some();
-        let both = |number: &usize| asked(self.channels[*number].from) && asked(self.channels[*number].to);
+        let queried = |role: usize| self.role(role).is_some();
+        let both = |number: &usize| queried(self.channels[*number].from) && queried(self.channels[*number].to);
         numbers.iter().copied().filter(both).collect()
     }
 
     /// Undoes a role's events past `position`.
     pub(super) fn move_back(&mut self, role: usize, position: usize) {
-        let Some(asked) = &mut self.roles[role] else {
+        let Some(queried) = &mut self.roles[role] else {
             return;
         };
-        for event in &asked.events[position..asked.position] {
+        for event in &queried.events[position..queried.position] {
             let channel = &mut self.channels[event.channel as usize];
             if channel.from == role {
                 channel.sent -= 1;
@@ -193,7 +193,7 @@ impl<'a> Ledger<'a> {
                 channel.received -= 1;
             }
         }
-        asked.position = position;
+        queried.position = position;
     }
 
     /// The label of message `index`; its sender, or else its receiver, has it in its history.
@@ -206,18 +206,18 @@ impl<'a> Ledger<'a> {
     }
 
     /// Per peer, how many sends of this role precede the cut.
-    pub(super) fn sent(&self, asked: &Asked<'_>) -> Counts {
-        let mut counts = asked.run.history.base.sent.clone();
-        for channel in asked.outgoing.iter().map(|number| &self.channels[*number]) {
+    pub(super) fn sent(&self, queried: &QueriedRole<'_>) -> Counts {
+        let mut counts = queried.run.history.base.sent.clone();
+        for channel in queried.outgoing.iter().map(|number| &self.channels[*number]) {
             counts.set(role_id(channel.to), channel.sent as u64);
         }
         counts
     }
 
     /// Per peer, how many receives of this role precede the cut.
-    pub(super) fn received(&self, asked: &Asked<'_>) -> Counts {
-        let mut counts = asked.run.history.base.received.clone();
-        for channel in asked.incoming.iter().map(|number| &self.channels[*number]) {
+    pub(super) fn received(&self, queried: &QueriedRole<'_>) -> Counts {
+        let mut counts = queried.run.history.base.received.clone();
+        for channel in queried.incoming.iter().map(|number| &self.channels[*number]) {
             counts.set(role_id(channel.from), channel.received as u64);
         }
         counts
@@ -252,10 +252,10 @@ pub(super) fn role_id(role: usize) -> RoleId {
 }
 
 /// Messages that a role had exchanged on the channel of an event before its history begins.
-fn before_base(asked: &RoleRun, event: &Action) -> usize {
+fn before_base(queried: &RoleRun, event: &Action) -> usize {
     let counts = match event.direction {
-        Direction::Send => &asked.history.base.sent,
-        Direction::Receive => &asked.history.base.received,
+        Direction::Send => &queried.history.base.sent,
+        Direction::Receive => &queried.history.base.received,
     };
     usize::try_from(counts.get(event.peer)).unwrap_or(usize::MAX)
 }

@@ -8,18 +8,18 @@ use crate::image::{Image, RoleId};
 use crate::recovery::policy::Mode;
 use crate::recovery::table::groups;
 
-/// A role because of which everything since the start is kept.
+/// A role that prevents garbage collection, so that everything since the start is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Anchor {
+pub struct GcBlocker {
     /// Who.
     pub role: RoleId,
     /// Why.
-    pub hold: Hold,
+    pub hold: GcBlockReason,
 }
 
-/// What holds the past.
+/// Why a role prevents garbage collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hold {
+pub enum GcBlockReason {
     /// The role can only start over.
     StartsOver,
     /// Its worker has to run again from its start, unless it saves its state.
@@ -28,28 +28,29 @@ pub enum Hold {
     NoBorder,
 }
 
-impl Hold {
+impl GcBlockReason {
     /// Every one.
-    pub const ALL: [Hold; 3] = [Hold::StartsOver, Hold::RunsAgain, Hold::NoBorder];
+    pub const ALL: [GcBlockReason; 3] = [GcBlockReason::StartsOver, GcBlockReason::RunsAgain, GcBlockReason::NoBorder];
 }
 
 /// The roles that hold the stable line at the start of a session that has a loop, or where the loop began.
 ///
 /// `policy` gives the mode of each role, and whether it has no state that matters at borders. A role in mode `checkpoint` is
 /// believed to save its state at borders.
-pub fn anchors(image: &Image, policy: &[(Mode, bool)]) -> Vec<Anchor> {
+pub fn gc_blockers(image: &Image, policy: &[(Mode, bool)]) -> Vec<GcBlocker> {
     let holds = |role: usize| match policy.get(role) {
-        Some((Mode::Restart, _)) | None => Some(Hold::StartsOver),
-        Some((Mode::Replay, false)) => Some(Hold::RunsAgain),
+        Some((Mode::Restart, _)) | None => Some(GcBlockReason::StartsOver),
+        Some((Mode::Replay, false)) => Some(GcBlockReason::RunsAgain),
         Some((Mode::Replay | Mode::Checkpoint, _)) => {
-            image.machines[role].has_loop_without_border().then_some(Hold::NoBorder)
+            image.machines[role].has_loop_without_border().then_some(GcBlockReason::NoBorder)
         }
         Some((Mode::Stateless, _)) => None,
     };
     let endless = groups(image).into_iter().filter(|group| group.iter().any(|&role| image.machines[role].has_loop()));
-    let anchors = endless.flatten().filter_map(|role| Some((role, holds(role)?)));
-    let mut anchors: Vec<Anchor> =
-        anchors.filter_map(|(role, hold)| Some(Anchor { role: RoleId(u16::try_from(role).ok()?), hold })).collect();
-    anchors.sort_by_key(|anchor| anchor.role);
-    anchors
+    let gc_blockers = endless.flatten().filter_map(|role| Some((role, holds(role)?)));
+    let mut gc_blockers: Vec<GcBlocker> = gc_blockers
+        .filter_map(|(role, hold)| Some(GcBlocker { role: RoleId(u16::try_from(role).ok()?), hold }))
+        .collect();
+    gc_blockers.sort_by_key(|anchor| anchor.role);
+    gc_blockers
 }

@@ -8,7 +8,7 @@ use crate::recovery::channels::{Ledger, role_id};
 use crate::recovery::points::Points;
 use crate::recovery::run::{Cause, Run};
 
-struct Settling<'r, 'a> {
+struct Fixpoint<'r, 'a> {
     run: &'r Run<'r>,
     ledger: &'r mut Ledger<'a>,
     points: &'r [Option<Points>],
@@ -28,18 +28,18 @@ pub(super) fn settle(run: &Run<'_>, ledger: &mut Ledger<'_>, points: &[Option<Po
     });
     let roles = run.roles.len();
     let causes = causes.collect();
-    let mut settling = Settling { run, ledger, points, causes, queue: (0..roles).collect(), queued: vec![true; roles] };
-    settling.start();
-    while let Some(role) = settling.queue.pop_front() {
-        settling.queued[role] = false;
-        settling.undo_orphans(role);
-        settling.undo_lost(role);
+    let mut fixpoint = Fixpoint { run, ledger, points, causes, queue: (0..roles).collect(), queued: vec![true; roles] };
+    fixpoint.start();
+    while let Some(role) = fixpoint.queue.pop_front() {
+        fixpoint.queued[role] = false;
+        fixpoint.undo_orphans(role);
+        fixpoint.undo_lost(role);
     }
-    settling.name_senders();
-    settling.causes
+    fixpoint.name_senders();
+    fixpoint.causes
 }
 
-impl Settling<'_, '_> {
+impl Fixpoint<'_, '_> {
     /// Every role to its latest recovery point.
     fn start(&mut self) {
         for (role, points) in self.points.iter().enumerate() {
@@ -53,7 +53,7 @@ impl Settling<'_, '_> {
     fn undo_orphans(&mut self, role: usize) {
         for number in self.ledger.outgoing(role) {
             let channel = self.ledger.channel(number);
-            let (to, index) = (channel.to, channel.sent + 1 + usize::from(Mutant::LineOffByOne.is_in()));
+            let (to, index) = (channel.to, channel.sent + 1 + usize::from(Mutant::LineOffByOne.is_injected()));
             let Some(bound) = channel.receive(index).filter(|_| channel.received >= index) else { continue };
             let label = self.ledger.label(channel, index);
             let cause = Cause::Orphan { from: role_id(role), index: index as u64, label, sender_at: 0 };

@@ -10,7 +10,7 @@
 
 use crate::counts::Counts;
 use crate::recovery::availability::lost_after;
-use crate::recovery::channels::{Asked, Ledger};
+use crate::recovery::channels::{Ledger, QueriedRole};
 use crate::recovery::fixpoint::settle;
 use crate::recovery::points::{Points, latest_base};
 use crate::recovery::policy::Mode;
@@ -22,12 +22,12 @@ pub use crate::recovery::run::{Cause, InTransit, Lost, RecoveryLine, RoleLine, R
 /// Deterministic: the same run gives the same answer, reasons included. Linear in the length of the histories, but for
 /// a logarithm.
 pub fn recovery_line(run: &Run<'_>) -> Result<RecoveryLine, RunError> {
-    recovery_line_with(run, Reasons::ByRole)
+    recovery_line_with(run, ReasonOrder::ByRole)
 }
 
-/// In which order a role's channels are looked at. That decides which is told of several reasons that each suffice, and nothing else.
+/// The order in which a role's channels are examined. It only decides which of several sufficient reasons is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reasons {
+pub enum ReasonOrder {
     /// By the roles at their other ends.
     ByRole,
     /// As they were first used, which may be forgotten: for logs that were applied so.
@@ -35,10 +35,10 @@ pub enum Reasons {
 }
 
 /// See [`recovery_line`].
-pub fn recovery_line_with(run: &Run<'_>, reasons: Reasons) -> Result<RecoveryLine, RunError> {
+pub fn recovery_line_with(run: &Run<'_>, reasons: ReasonOrder) -> Result<RecoveryLine, RunError> {
     check_shape(run)?;
     let mut ledger = Ledger::of(run)?;
-    if reasons == Reasons::ByRole {
+    if reasons == ReasonOrder::ByRole {
         ledger.sort_by_role();
     }
     let points: Vec<Option<Points>> =
@@ -49,7 +49,7 @@ pub fn recovery_line_with(run: &Run<'_>, reasons: Reasons) -> Result<RecoveryLin
         .role_ids()
         .zip(causes)
         .map(|(role, cause)| match ledger.role(role.index()) {
-            Some(asked) => asked_line(run, &ledger, asked, cause),
+            Some(queried) => queried_line(run, &ledger, queried, cause),
             None => outside_line(),
         })
         .collect();
@@ -61,28 +61,29 @@ fn check_shape(run: &Run<'_>) -> Result<(), RunError> {
     if run.roles.len() != expected {
         return Err(RunError::RoleCount { expected, found: run.roles.len() });
     }
-    for (role, asked) in run.image.role_ids().zip(&run.roles) {
-        let Some(asked) = asked else { continue };
-        let position = asked.history.position();
-        if let Some(&checkpoint) = asked.checkpoints.last().filter(|&&last| last > position) {
+    for (role, queried) in run.image.role_ids().zip(&run.roles) {
+        let Some(queried) = queried else { continue };
+        let position = queried.history.position();
+        if let Some(&checkpoint) = queried.checkpoints.last().filter(|&&last| last > position) {
             return Err(RunError::CheckpointPastEnd { role, checkpoint, position });
         }
     }
     Ok(())
 }
 
-/// The line of a role that was asked, once the ledger stands at the line.
-fn asked_line(run: &Run<'_>, ledger: &Ledger<'_>, asked: &Asked<'_>, cause: Cause) -> RoleLine {
-    let restarted = asked.run.failed.is_some() || asked.position < asked.events.len();
-    let base = if restarted && asked.run.mode == Mode::Replay { latest_base(run.image, asked) } else { asked.position };
+/// The line of a queried role, once the ledger is at the recovery line.
+fn queried_line(run: &Run<'_>, ledger: &Ledger<'_>, queried: &QueriedRole<'_>, cause: Cause) -> RoleLine {
+    let restarted = queried.run.failed.is_some() || queried.position < queried.events.len();
+    let base =
+        if restarted && queried.run.mode == Mode::Replay { latest_base(run.image, queried) } else { queried.position };
     RoleLine {
-        position: Some(asked.absolute(asked.position)),
-        state: Some(asked.state()),
+        position: Some(queried.absolute(queried.position)),
+        state: Some(queried.state()),
         restarted,
-        base: asked.absolute(base),
-        sent: ledger.sent(asked),
-        received: ledger.received(asked),
-        lost: lost_after(run, ledger, asked),
+        base: queried.absolute(base),
+        sent: ledger.sent(queried),
+        received: ledger.received(queried),
+        lost: lost_after(run, ledger, queried),
         cause,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::image::{Direction, Image};
 use crate::recovery::availability::kept;
-use crate::recovery::channels::Asked;
+use crate::recovery::channels::QueriedRole;
 use crate::recovery::policy::Mode;
 use crate::recovery::run::Run;
 
@@ -16,34 +16,34 @@ pub(super) struct Points {
 
 impl Points {
     /// The recovery points of a role in this run.
-    pub(super) fn of(run: &Run<'_>, asked: &Asked<'_>) -> Self {
-        let end = asked.events.len();
+    pub(super) fn of(run: &Run<'_>, queried: &QueriedRole<'_>) -> Self {
+        let end = queried.events.len();
         let mut points = Points { ranges: Vec::new() };
-        match asked.run.mode {
+        match queried.run.mode {
             Mode::Restart => points.add(0, 0),
-            Mode::Checkpoint => bases(run.image, asked).for_each(|base| points.add(base, base)),
+            Mode::Checkpoint => bases(run.image, queried).for_each(|base| points.add(base, base)),
             Mode::Stateless => points.add(0, end),
             Mode::Replay => {
-                let stops = unkept_receives(run, asked);
-                for base in bases(run.image, asked) {
+                let stops = unkept_receives(run, queried);
+                for base in bases(run.image, queried) {
                     let next = stops.partition_point(|&stop| stop < base);
                     points.add(base, stops.get(next).copied().unwrap_or(end));
                 }
             }
         }
-        if asked.run.failed.is_none() {
+        if queried.run.failed.is_none() {
             points.add(end, end);
         }
         points
     }
 
     /// Those of them that survive the loss of every host.
-    pub(super) fn stable(run: &Run<'_>, asked: &Asked<'_>) -> Self {
+    pub(super) fn stable(run: &Run<'_>, queried: &QueriedRole<'_>) -> Self {
         let mut points = Points { ranges: Vec::new() };
-        match asked.run.mode {
+        match queried.run.mode {
             Mode::Restart => points.add(0, 0),
-            Mode::Checkpoint | Mode::Replay => bases(run.image, asked).for_each(|base| points.add(base, base)),
-            Mode::Stateless => points.add(0, asked.events.len()),
+            Mode::Checkpoint | Mode::Replay => bases(run.image, queried).for_each(|base| points.add(base, base)),
+            Mode::Stateless => points.add(0, queried.events.len()),
         }
         points
     }
@@ -66,30 +66,30 @@ impl Points {
 /// The greatest base from which a role in mode `replay` can run again up to its place in the cut, a recovery point.
 ///
 /// If any base reaches it, the latest one does: it has the fewest messages to be fed.
-pub(super) fn latest_base(image: &Image, asked: &Asked<'_>) -> usize {
-    bases(image, asked).take_while(|&base| base <= asked.position).last().unwrap_or(0)
+pub(super) fn latest_base(image: &Image, queried: &QueriedRole<'_>) -> usize {
+    bases(image, queried).take_while(|&base| base <= queried.position).last().unwrap_or(0)
 }
 
 /// The base of the history, each checkpoint and, for a role without state there, each border: ascending.
-fn bases(image: &Image, asked: &Asked<'_>) -> impl Iterator<Item = usize> {
-    let saved = asked.run.checkpoints.iter().filter_map(|&checkpoint| asked.relative(checkpoint));
+fn bases(image: &Image, queried: &QueriedRole<'_>) -> impl Iterator<Item = usize> {
+    let saved = queried.run.checkpoints.iter().filter_map(|&checkpoint| queried.relative(checkpoint));
     let mut bases: BTreeSet<usize> = std::iter::once(0).chain(saved).collect();
-    if let Some(machine) = image.machines.get(asked.role).filter(|_| asked.run.fresh_at_borders) {
-        bases.extend((1..).zip(&asked.events).filter(|(_, event)| machine.is_border(event.after)).map(|(at, _)| at));
+    if let Some(machine) = image.machines.get(queried.role).filter(|_| queried.run.fresh_at_borders) {
+        bases.extend((1..).zip(&queried.events).filter(|(_, event)| machine.is_border(event.after)).map(|(at, _)| at));
     }
     bases.into_iter()
 }
 
 /// The positions just before each receive whose message is not kept: replay cannot get past them.
-fn unkept_receives(run: &Run<'_>, asked: &Asked<'_>) -> Vec<usize> {
-    let history = &asked.run.history;
-    let Some(machine) = run.image.machines.get(asked.role) else { return Vec::new() };
+fn unkept_receives(run: &Run<'_>, queried: &QueriedRole<'_>) -> Vec<usize> {
+    let history = &queried.run.history;
+    let Some(machine) = run.image.machines.get(queried.role) else { return Vec::new() };
     let mut received = history.base.received.clone();
     let mut stuck = Vec::new();
     for (position, (action, _)) in history.walk(machine).map_while(Result::ok).enumerate() {
         if action.direction == Direction::Receive {
             let index = usize::try_from(received.add(action.peer)).unwrap_or(usize::MAX);
-            if !kept(run, action.peer.index(), asked.role, index) {
+            if !kept(run, action.peer.index(), queried.role, index) {
                 stuck.push(position);
             }
         }

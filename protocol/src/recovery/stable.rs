@@ -9,7 +9,7 @@
 //! they reach or skip a multiple of `checkpoint_every`. Roles without state report their position periodically instead.
 
 use crate::mutants::Mutant;
-use crate::recovery::channels::{Asked, Ledger};
+use crate::recovery::channels::{Ledger, QueriedRole};
 use crate::recovery::fixpoint::settle;
 use crate::recovery::points::Points;
 use crate::recovery::policy::FailureKind;
@@ -24,7 +24,7 @@ pub fn stable_line(mut lost: Run<'_>) -> Result<Vec<u64>, RunError> {
     let points: Vec<Option<Points>> =
         (0..lost.roles.len()).map(|role| Some(Points::stable(&lost, ledger.role(role)?))).collect();
     settle(&lost, &mut ledger, &points);
-    let higher = usize::from(Mutant::StableLineTooHigh.is_in());
-    let position = |asked: &Asked<'_>| asked.absolute((asked.position + higher).min(asked.events.len()));
+    let higher = usize::from(Mutant::StableLineTooHigh.is_injected());
+    let position = |queried: &QueriedRole<'_>| queried.absolute((queried.position + higher).min(queried.events.len()));
     Ok((0..lost.roles.len()).map(|role| ledger.role(role).map_or(0, position)).collect())
 }

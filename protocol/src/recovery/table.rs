@@ -18,9 +18,9 @@ use std::collections::BTreeSet;
 
 use crate::image::{Image, StateId};
 use crate::recovery::policy::{Mode, Retention};
-use crate::recovery::table::coarse::Reach;
+use crate::recovery::table::coarse::SendGraph;
 use crate::recovery::table::space::Space;
-use crate::recovery::table::undo::{Grain, Undo};
+use crate::recovery::table::undo::{Granularity, Undo};
 
 pub use crate::recovery::table::rows::{Policy, RecoveryTable, Row};
 
@@ -33,67 +33,67 @@ mod undo;
 /// Entries of a table at most: for each row, one for each role and one for each state in which it may resume.
 pub const MAX_ENTRIES: usize = 1 << 17;
 
-/// How much work a table may take.
+/// Limits on the work of computing a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Effort {
+pub struct TableBudget {
     /// Configurations of one group of roles, at most.
     pub configurations: usize,
     /// Nodes visited backwards for one group of roles, at most.
     pub visits: usize,
 }
 
-impl Default for Effort {
+impl Default for TableBudget {
     /// Enough for a loop of some fifteen interactions between six roles, in a small part of a second.
     fn default() -> Self {
-        Effort { configurations: 20_000, visits: 80_000 }
+        TableBudget { configurations: 20_000, visits: 80_000 }
     }
 }
 
-/// The recovery table of a protocol, with the default [`Effort`].
+/// The recovery table of a protocol, with the default [`TableBudget`].
 pub fn recovery_table(image: &Image, policy: &Policy) -> RecoveryTable {
-    recovery_table_within(image, policy, Effort::default())
+    recovery_table_within(image, policy, TableBudget::default())
 }
 
 /// The recovery table of a protocol: exact as far as the effort goes, sound beyond it.
 ///
 /// Inexact too is mode `replay` under `volatile`, which counts as `checkpoint`. The same arguments always give the
 /// same table.
-pub fn recovery_table_within(image: &Image, policy: &Policy, effort: Effort) -> RecoveryTable {
-    let grains: Vec<Grain> = (0..image.machines.len()).map(|role| grain(policy, role)).collect();
-    let drawing = Drawing { image, policy, reach: Reach::of(image), grains };
+pub fn recovery_table_within(image: &Image, policy: &Policy, effort: TableBudget) -> RecoveryTable {
+    let granularities: Vec<Granularity> = (0..image.machines.len()).map(|role| granularity(policy, role)).collect();
+    let builder = TableBuilder { image, policy, send_graph: SendGraph::of(image), granularities };
     let mut rows = vec![Vec::new(); image.machines.len()];
     let mut room = MAX_ENTRIES;
     for group in groups(image) {
-        drawing.draw(&group, effort, &mut rows, &mut room);
+        builder.fill_rows(&group, effort, &mut rows, &mut room);
     }
     RecoveryTable { rows }
 }
 
-/// A table in the making.
-struct Drawing<'a> {
+struct TableBuilder<'a> {
     image: &'a Image,
     policy: &'a Policy,
-    grains: Vec<Grain>,
-    reach: Reach,
+    granularities: Vec<Granularity>,
+    send_graph: SendGraph,
 }
 
-impl Drawing<'_> {
-    /// All rows for failures of a group's roles, as far as there is room for all of a role's rows.
-    fn draw(&self, group: &[usize], effort: Effort, rows: &mut [Vec<Row>], room: &mut usize) {
-        let wanted = group.len() <= MAX_GROUP && group.iter().any(|&role| !self.goes_on_alone(role));
+impl TableBuilder<'_> {
+    /// Computes the rows for failures of a group's roles, as long as all of a role's rows fit in the remaining
+    /// capacity.
+    fn fill_rows(&self, group: &[usize], effort: TableBudget, rows: &mut [Vec<Row>], room: &mut usize) {
+        let wanted = group.len() <= MAX_GROUP && group.iter().any(|&role| !self.recovers_alone(role));
         let space = wanted.then(|| Space::explore(self.image, self.policy, group, effort.configurations)).flatten();
-        let grains = group.iter().map(|&role| self.grains[role]).collect();
+        let granularities = group.iter().map(|&role| self.granularities[role]).collect();
         let volatile = self.policy.retention == Retention::Volatile;
-        let mut undo = space.as_ref().map(|space| Undo::new(space, grains, volatile));
+        let mut undo = space.as_ref().map(|space| Undo::new(space, granularities, volatile));
         let mut budget = effort.visits;
         for (place, &role) in group.iter().enumerate() {
             let mut left = Some(*room);
             for state in (0u32..).zip(&self.image.machines[role].states).map(|(state, _)| StateId(state)) {
                 let explored = undo.as_mut().and_then(|undo| undo.row(place, state, &mut budget));
                 let row = match explored {
-                    _ if self.goes_on_alone(role) => self.spread(&[], &[], role, state),
+                    _ if self.recovers_alone(role) => self.spread(&[], &[], role, state),
                     Some(resumes) => self.spread(group, &resumes, role, state),
-                    None => self.reach.row(self.image, self.policy, &self.grains, role, state),
+                    None => self.send_graph.row(self.image, self.policy, &self.granularities, role, state),
                 };
                 left = left.and_then(|left| left.checked_sub(row.entries()));
                 if left.is_none() {
@@ -108,14 +108,15 @@ impl Drawing<'_> {
         }
     }
 
-    /// Whether every message for a failed role is kept and it can go on where it stood: then nobody else is concerned.
-    fn goes_on_alone(&self, role: usize) -> bool {
-        self.grains[role] == Grain::Fine && self.policy.retention != Retention::Volatile
+    /// Whether every message for a failed role is kept and it can resume where it was, so that no other role is
+    /// affected.
+    fn recovers_alone(&self, role: usize) -> bool {
+        self.granularities[role] == Granularity::Fine && self.policy.retention != Retention::Volatile
     }
 
     /// A group's result as a row over all roles. The failed role is always named, also in a state that no run reaches.
     fn spread(&self, group: &[usize], resumes: &[BTreeSet<StateId>], role: usize, state: StateId) -> Row {
-        let mut roles = vec![BTreeSet::new(); self.grains.len()];
+        let mut roles = vec![BTreeSet::new(); self.granularities.len()];
         for (&role, states) in group.iter().zip(resumes) {
             roles[role].clone_from(states);
         }
@@ -129,13 +130,13 @@ impl Drawing<'_> {
 /// Roles of a group that fit one set of bits.
 const MAX_GROUP: usize = 64;
 
-/// Where a role may resume after somebody's `worker` failure.
-fn grain(policy: &Policy, role: usize) -> Grain {
+/// Where a role may resume after any role's `worker` failure.
+fn granularity(policy: &Policy, role: usize) -> Granularity {
     match policy.modes.get(role).copied().unwrap_or_default() {
-        Mode::Restart => Grain::Start,
-        Mode::Stateless => Grain::Fine,
-        Mode::Replay if policy.retention != Retention::Volatile => Grain::Fine,
-        Mode::Replay | Mode::Checkpoint => Grain::Saved,
+        Mode::Restart => Granularity::Start,
+        Mode::Stateless => Granularity::Fine,
+        Mode::Replay if policy.retention != Retention::Volatile => Granularity::Fine,
+        Mode::Replay | Mode::Checkpoint => Granularity::Saved,
     }
 }
 

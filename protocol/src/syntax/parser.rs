@@ -36,7 +36,7 @@ pub(crate) fn parse(file: u32, text: &str, names: &mut Names, findings: &mut Vec
     };
     let mut module = parser.module();
     module.annotations = std::mem::take(&mut parser.annotations);
-    parser.forgive(first);
+    parser.drop_skipped_findings(first);
     module
 }
 
@@ -53,16 +53,16 @@ struct Parser<'a> {
     annotations: Vec<Span>,
 }
 
-/// A finding has been reported and the parser stands somewhere inside the broken construct.
+/// A finding has been reported, and the parser is somewhere inside the invalid construct.
 #[derive(Debug)]
-enum Broken {
+enum ParseFailure {
     /// It is not in the grammar.
     Syntax,
     /// It is known and not supported, so what follows is in a language of its own.
     Refused,
 }
 
-type Parsed<T> = Result<T, Broken>;
+type Parsed<T> = Result<T, ParseFailure>;
 
 impl Parser<'_> {
     fn token(&self) -> Token {
@@ -147,7 +147,7 @@ impl Parser<'_> {
     }
 
     /// Reports that `what` was expected here, and says what is here instead.
-    fn expected(&mut self, what: &str, after: &str) -> Broken {
+    fn expected(&mut self, what: &str, after: &str) -> ParseFailure {
         let token = self.token();
         if let Some(feature) = self.stray_feature() {
             return self.unsupported(token.span, feature);
@@ -160,12 +160,12 @@ impl Parser<'_> {
         self.report(Diagnostic::new(Code::Syntax, token.span, format!("expected {what}{after}, found {found}")))
     }
 
-    fn report(&mut self, finding: Diagnostic) -> Broken {
+    fn report(&mut self, finding: Diagnostic) -> ParseFailure {
         if self.last_error != Some(self.at) {
             self.last_error = Some(self.at);
             self.findings.push(finding);
         }
-        Broken::Syntax
+        ParseFailure::Syntax
     }
 
     /// Skips one bracketed group, the opening mark being next.

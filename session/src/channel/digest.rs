@@ -10,11 +10,11 @@ use serde_json::value::RawValue;
 use rekindle_statemachine::printable;
 
 /// Newest messages of a channel whose outlines are kept.
-const OUTLINES: usize = 256;
+const MAX_OUTLINES: usize = 256;
 /// Values of one payload that its outline holds.
-const LEAVES: usize = 64;
-/// Most of a path that is told.
-const PATH_CHARS: usize = 200;
+const MAX_LEAVES: usize = 64;
+/// Maximum length of a path in an error message.
+const MAX_PATH_CHARS: usize = 200;
 
 /// Says whether two payloads are the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,9 +24,9 @@ struct Digest([u8; 16]);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Outline(Vec<(u32, u32)>);
 
-/// How a repeated send compares with what was sent.
+/// How a replayed send compares with the original.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Repeated {
+pub(crate) enum ReplayMatch {
     /// The payload is the same.
     Same,
     /// It was sent elsewhere: nothing is known of it here.
@@ -57,7 +57,7 @@ impl Digests {
     pub(crate) fn push(&mut self, payload: &RawValue) {
         let value = serde_json::from_str(payload.get()).ok();
         self.known.push_back(Digest::of(payload, value.as_ref()));
-        if self.outlines.len() == OUTLINES {
+        if self.outlines.len() == MAX_OUTLINES {
             self.outlines.pop_front();
         }
         self.outlines.push_back(value.as_ref().map(Outline::of).unwrap_or_default());
@@ -72,16 +72,16 @@ impl Digests {
     }
 
     /// Message `index` is sent again.
-    pub(crate) fn compare(&self, index: u64, payload: &RawValue) -> Repeated {
+    pub(crate) fn compare(&self, index: u64, payload: &RawValue) -> ReplayMatch {
         let at = index.checked_sub(self.skipped + 1).and_then(|at| usize::try_from(at).ok());
-        let Some((at, before)) = at.and_then(|at| Some((at, self.known.get(at)?))) else { return Repeated::Unknown };
+        let Some((at, before)) = at.and_then(|at| Some((at, self.known.get(at)?))) else { return ReplayMatch::Unknown };
         let value: Option<Value> = serde_json::from_str(payload.get()).ok();
         if *before == Digest::of(payload, value.as_ref()) {
-            return Repeated::Same;
+            return ReplayMatch::Same;
         }
         let first = self.known.len() - self.outlines.len();
         let outline = at.checked_sub(first).and_then(|at| self.outlines.get(at));
-        Repeated::Differs(match (outline, value) {
+        ReplayMatch::Differs(match (outline, value) {
             (Some(outline), Some(value)) => outline.difference(&value),
             _ => "the difference can no longer be located".to_owned(),
         })
@@ -130,18 +130,20 @@ impl Outline {
         let leaves = leaves(now);
         for (path, value) in &leaves {
             let before = self.0.iter().find(|(known, _)| *known == short(path)).map(|(_, value)| *value);
-            let place = printable::excerpt(path, PATH_CHARS);
+            let place = printable::excerpt(path, MAX_PATH_CHARS);
             match before {
                 Some(before) if before == short(&value.to_string()) => {}
                 Some(_) if path.is_empty() => return "it differs as a whole".to_owned(),
                 Some(_) => return format!("it differs at `{place}`"),
-                None if leaves.len() < LEAVES || self.0.len() < LEAVES => return format!("it has `{place}` now"),
+                None if leaves.len() < MAX_LEAVES || self.0.len() < MAX_LEAVES => {
+                    return format!("it has `{place}` now");
+                }
                 None => {}
             }
         }
         match self.0.len().checked_sub(leaves.len()) {
             Some(fewer) if fewer > 0 => format!("it has {fewer} values fewer"),
-            _ => format!("it differs past its first {LEAVES} values"),
+            _ => format!("it differs past its first {MAX_LEAVES} values"),
         }
     }
 }
@@ -151,18 +153,18 @@ fn leaves(value: &Value) -> Vec<(String, &Value)> {
     let mut found = Vec::new();
     let mut open = vec![(String::new(), value)];
     while let Some((path, value)) = open.pop() {
-        if found.len() == LEAVES {
+        if found.len() == MAX_LEAVES {
             break;
         }
         match value {
             Value::Array(parts) if !parts.is_empty() => {
-                let parts = parts.iter().take(LEAVES).enumerate();
+                let parts = parts.iter().take(MAX_LEAVES).enumerate();
                 let parts: Vec<_> = parts.map(|(index, part)| (format!("{path}[{index}]"), part)).collect();
                 open.extend(parts.into_iter().rev());
             }
             Value::Object(parts) if !parts.is_empty() => {
                 let parts: Vec<_> =
-                    parts.iter().take(LEAVES).map(|(name, part)| (format!("{path}.{name}"), part)).collect();
+                    parts.iter().take(MAX_LEAVES).map(|(name, part)| (format!("{path}.{name}"), part)).collect();
                 open.extend(parts.into_iter().rev());
             }
             _ => found.push((path, value)),
@@ -184,7 +186,7 @@ mod tests {
         RawValue::from_string(json.to_owned()).expect("JSON")
     }
 
-    fn compare(before: &str, now: &str) -> Repeated {
+    fn compare(before: &str, now: &str) -> ReplayMatch {
         let mut digests = Digests::default();
         digests.push(&raw(before));
         digests.compare(1, &raw(now))
@@ -192,15 +194,15 @@ mod tests {
 
     #[test]
     fn digests_see_values_not_spelling() {
-        assert_eq!(compare(r#"{"a":1,"b":[2, 3]}"#, r#"{ "b":[2,3],"a":1 }"#), Repeated::Same);
+        assert_eq!(compare(r#"{"a":1,"b":[2, 3]}"#, r#"{ "b":[2,3],"a":1 }"#), ReplayMatch::Same);
         let deep = format!("{}{}", "[".repeat(500), "]".repeat(500));
-        assert_eq!(compare(&deep, &deep), Repeated::Same);
-        assert!(matches!(compare("[1,2]", "[2,1]"), Repeated::Differs(_)));
+        assert_eq!(compare(&deep, &deep), ReplayMatch::Same);
+        assert!(matches!(compare("[1,2]", "[2,1]"), ReplayMatch::Differs(_)));
     }
 
     #[test]
     fn a_difference_is_told_by_its_place_and_never_by_a_value() {
-        let many = |last: u32| format!("[{}{last}]", "0,".repeat(LEAVES + 5));
+        let many = |last: u32| format!("[{}{last}]", "0,".repeat(MAX_LEAVES + 5));
         for (before, now, place) in [
             (
                 r#"{"id":7,"items":[{"price":111},{"price":222}]}"#,
@@ -213,7 +215,7 @@ mod tests {
             (&many(111), &many(222), "it differs past its first 64 values"),
             (r#"{"a":{"b":111}}"#, r#"{"a":222}"#, "it has `.a` now"),
         ] {
-            assert_eq!(compare(before, now), Repeated::Differs(place.to_owned()), "{before} {now}");
+            assert_eq!(compare(before, now), ReplayMatch::Differs(place.to_owned()), "{before} {now}");
         }
     }
 
@@ -222,28 +224,31 @@ mod tests {
         let mut digests = Digests::after(2);
         digests.push(&raw("3"));
         digests.push(&raw("4"));
-        assert_eq!(digests.compare(0, &raw("3")), Repeated::Unknown);
-        assert_eq!(digests.compare(2, &raw("3")), Repeated::Unknown);
-        assert_eq!(digests.compare(3, &raw("3")), Repeated::Same);
-        assert_eq!(digests.compare(5, &raw("3")), Repeated::Unknown);
+        assert_eq!(digests.compare(0, &raw("3")), ReplayMatch::Unknown);
+        assert_eq!(digests.compare(2, &raw("3")), ReplayMatch::Unknown);
+        assert_eq!(digests.compare(3, &raw("3")), ReplayMatch::Same);
+        assert_eq!(digests.compare(5, &raw("3")), ReplayMatch::Unknown);
         digests.truncate(3);
-        assert_eq!((digests.compare(3, &raw("3")), digests.compare(4, &raw("4"))), (Repeated::Same, Repeated::Unknown));
+        assert_eq!(
+            (digests.compare(3, &raw("3")), digests.compare(4, &raw("4"))),
+            (ReplayMatch::Same, ReplayMatch::Unknown)
+        );
         digests.truncate(1);
         digests.push(&raw("2"));
-        assert_eq!(digests.compare(2, &raw("2")), Repeated::Same);
+        assert_eq!(digests.compare(2, &raw("2")), ReplayMatch::Same);
     }
 
     #[test]
     fn outlines_are_kept_of_the_newest_messages_only() {
         let mut digests = Digests::default();
-        for number in 0..OUTLINES + 10 {
+        for number in 0..MAX_OUTLINES + 10 {
             digests.push(&raw(&format!(r#"{{"n":{number}}}"#)));
         }
-        assert_eq!(digests.outlines.len(), OUTLINES);
+        assert_eq!(digests.outlines.len(), MAX_OUTLINES);
         let old = digests.compare(1, &raw(r#"{"n":-1}"#));
-        assert_eq!(old, Repeated::Differs("the difference can no longer be located".to_owned()));
+        assert_eq!(old, ReplayMatch::Differs("the difference can no longer be located".to_owned()));
         let newest = digests.known.len() as u64;
-        let place = Repeated::Differs("it differs at `.n`".to_owned());
+        let place = ReplayMatch::Differs("it differs at `.n`".to_owned());
         assert_eq!(digests.compare(newest, &raw(r#"{"n":-1}"#)), place);
         digests.truncate(newest - 5);
         assert_eq!(digests.compare(newest - 5, &raw(r#"{"n":-1}"#)), place);

@@ -28,7 +28,7 @@ impl Fence {
     /// Whether message `index` of `incarnation` is undone.
     pub(crate) fn undone(&self, incarnation: Incarnation, index: u64) -> bool {
         let undoes = |&(started, floor): &(Incarnation, u64)| started > incarnation && index > floor;
-        !Mutant::FencingOff.is_in() && self.floors.iter().any(undoes)
+        !Mutant::FencingOff.is_injected() && self.floors.iter().any(undoes)
     }
 
     /// Learns a sender's incarnation and floors, all that still matter.

@@ -16,7 +16,6 @@ use rekindle_statemachine::ids::Incarnation;
 use super::fence::Fence;
 use super::message::Message;
 
-/// See the head of the file.
 #[derive(Clone, Debug)]
 pub(crate) struct Inbox {
     fence: Fence,
@@ -25,13 +24,13 @@ pub(crate) struct Inbox {
     held: u64,
     received: u64,
     first: u64,
-    store: VecDeque<Arrived>,
+    store: VecDeque<InboxEntry>,
     unreceived_bytes: usize,
     stored_bytes: usize,
 }
 
 #[derive(Clone, Debug)]
-struct Arrived {
+struct InboxEntry {
     /// Place in the order in which messages of all peers came.
     order: u64,
     message: Arc<Message>,
@@ -127,7 +126,7 @@ impl Inbox {
             self.unreceived_bytes += message.size();
         }
         self.stored_bytes += message.size();
-        self.store.push_back(Arrived { order, message });
+        self.store.push_back(InboxEntry { order, message });
         Arrival::Accepted
     }
 
@@ -178,7 +177,7 @@ impl Inbox {
             self.held = if self.keep { base } else { received };
             self.first = self.held + 1;
         }
-        if Mutant::MessageForgotten.is_in() && self.held > received {
+        if Mutant::MessageForgotten.is_injected() && self.held > received {
             self.store.pop_back();
         }
         self.measure();
@@ -192,12 +191,12 @@ impl Inbox {
         });
         while let Some(message) = stored.remove(&(self.first - 1)) {
             self.first -= 1;
-            self.store.push_front(Arrived { order: 0, message });
+            self.store.push_front(InboxEntry { order: 0, message });
         }
         while let Some(message) = stored.remove(&(self.held + 1)) {
             self.held += 1;
             *order += 1;
-            self.store.push_back(Arrived { order: *order, message });
+            self.store.push_back(InboxEntry { order: *order, message });
         }
         self.measure();
     }
@@ -212,7 +211,7 @@ impl Inbox {
         }
     }
 
-    fn stored(&self, index: u64) -> Option<&Arrived> {
+    fn stored(&self, index: u64) -> Option<&InboxEntry> {
         self.store.get(usize::try_from(index.checked_sub(self.first)?).ok()?)
     }
 

@@ -7,7 +7,7 @@ use rekindle_statemachine::ids::Incarnation;
 use serde_json::value::RawValue;
 
 /// Memory that a message takes besides its texts.
-const OVERHEAD: usize = 64;
+const OVERHEAD_BYTES: usize = 64;
 
 /// A message of one channel.
 #[derive(Clone, Debug)]
@@ -27,13 +27,13 @@ pub struct Message {
 impl Message {
     /// What it counts against limits, in bytes.
     pub fn size(&self) -> usize {
-        OVERHEAD + self.label.len() + self.payload.get().len()
+        OVERHEAD_BYTES + self.label.len() + self.payload.get().len()
     }
 }
 
-/// A message on its way to another agent.
+/// A message in transit to another agent.
 #[derive(Clone, Debug)]
-pub struct Parcel {
+pub struct RoutedMessage {
     /// The role that sent it.
     pub from: RoleId,
     /// The role that it is for.

@@ -17,8 +17,8 @@ use serde_json::value::RawValue;
 use super::fence::Fence;
 use super::message::Message;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
+const MAX_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Which connection messages go over: 0 for a receiver on the same agent, else the number of a carrier's connection.
 pub type Route = u64;
@@ -26,7 +26,6 @@ pub type Route = u64;
 /// The route to a role of the same agent.
 pub const LOCAL: Route = 0;
 
-/// See the head of the file.
 #[derive(Clone, Debug)]
 pub(crate) struct Outbox {
     incarnation: Incarnation,
@@ -41,7 +40,7 @@ pub(crate) struct Outbox {
     /// Of all that are here.
     stored_bytes: usize,
     next: u64,
-    under_way: usize,
+    in_flight_bytes: usize,
     /// The receiver's supervisor took nothing when it was last asked: one message alone asks again, so that the others do not take
     /// the way of those to roles that have room.
     refused: bool,
@@ -70,11 +69,11 @@ impl Outbox {
             bytes: 0,
             stored_bytes: 0,
             next: sent + 1,
-            under_way: 0,
+            in_flight_bytes: 0,
             refused: false,
             route: None,
             retry_at: None,
-            pause: Exponential::new(FIRST_PAUSE, LONGEST_PAUSE),
+            pause: Exponential::new(INITIAL_BACKOFF, MAX_BACKOFF),
         }
     }
 
@@ -94,7 +93,7 @@ impl Outbox {
     }
 
     /// Whether one more message may be sent.
-    pub(crate) fn has_room(&self, limit: usize) -> bool {
+    pub(crate) fn has_capacity(&self, limit: usize) -> bool {
         self.bytes < limit
     }
 
@@ -160,7 +159,7 @@ impl Outbox {
 
     /// The next message to put on its way, unless `window` bytes are under way unanswered, or a pause is on.
     pub(crate) fn peek(&self, window: usize) -> Option<&Arc<Message>> {
-        if self.retry_at.is_some() || self.under_way >= window || (self.refused && self.under_way > 0) {
+        if self.retry_at.is_some() || self.in_flight_bytes >= window || (self.refused && self.in_flight_bytes > 0) {
             return None;
         }
         Some(&self.upcoming()?.message)
@@ -178,7 +177,7 @@ impl Outbox {
     /// The message that [`Outbox::peek`] gave is on its way.
     pub(crate) fn advance(&mut self) {
         if let Some(size) = self.peek(usize::MAX).map(|message| message.size()) {
-            self.under_way += size;
+            self.in_flight_bytes += size;
             self.next += 1;
         }
     }
@@ -199,7 +198,7 @@ impl Outbox {
                 self.drop_oldest();
             }
             if self.next > self.acked {
-                self.under_way -= size;
+                self.in_flight_bytes -= size;
             } else {
                 self.next = self.acked + 1;
             }
@@ -279,7 +278,7 @@ impl Outbox {
 
     fn start_over(&mut self) {
         self.next = self.acked + 1;
-        self.under_way = 0;
+        self.in_flight_bytes = 0;
     }
 
     fn measure(&mut self) {
@@ -394,7 +393,7 @@ mod tests {
         outbox.rewind(0);
         assert_eq!((outbox.acked(), send_all(&mut outbox)), (2, vec![3, 4, 5]));
         outbox.held(5, ONE);
-        assert!(outbox.has_room(1), "what is held takes no room");
+        assert!(outbox.has_capacity(1), "what is held takes no room");
         let kept: usize = outbox.messages().map(|message| message.size()).sum();
         assert!(kept > 0 && outbox.stored_bytes() == kept, "but it takes memory");
 
@@ -511,7 +510,7 @@ mod tests {
                     self.inbox.take();
                 }
                 Step::Wait => {
-                    self.now += LONGEST_PAUSE;
+                    self.now += MAX_BACKOFF;
                     self.outbox.resume(self.now);
                 }
                 Step::Restart(share) => self.restart(*share),

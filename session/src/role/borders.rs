@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 
 use super::monitor::Monitor;
 
-/// Reports of a role without state come no faster than this, …
-const SHORTEST: Duration = Duration::from_millis(200);
-/// … unless it has done so many events or been sent so many bytes that are kept until then.
-const EVENTS: u64 = 16_384;
-const BYTES: usize = 8 << 20;
+/// Minimum interval between the progress reports of a role without state.
+const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(200);
+/// Such a role reports earlier after this many events.
+const EARLY_REPORT_EVENTS: u64 = 16_384;
+/// It also reports earlier when this many bytes of messages are retained for it.
+const EARLY_REPORT_BYTES: usize = 8 << 20;
 
-/// See the head of the file.
 #[derive(Clone, Debug)]
 pub(crate) struct Borders {
     /// Roles save at multiples of this.
@@ -86,13 +86,16 @@ impl Borders {
         let (last, done) = self.reported;
         let waited = now.saturating_duration_since(last);
         // The longer the last report is ago, the more borders will do.
-        let eased = u32::try_from(waited.as_millis() / SHORTEST.as_millis()).unwrap_or(u32::MAX).saturating_sub(1);
+        let eased =
+            u32::try_from(waited.as_millis() / MIN_REPORT_INTERVAL.as_millis()).unwrap_or(u32::MAX).saturating_sub(1);
         let shift = self.shift.saturating_sub(eased);
         let step = self.every.saturating_mul(1 << shift);
         if number / step <= before / step {
             return false;
         }
-        let is_time = waited >= SHORTEST || position.saturating_sub(done) >= EVENTS || bytes >= BYTES;
+        let is_time = waited >= MIN_REPORT_INTERVAL
+            || position.saturating_sub(done) >= EARLY_REPORT_EVENTS
+            || bytes >= EARLY_REPORT_BYTES;
         if is_time {
             self.shift = shift;
             self.reported = (now, position);
@@ -182,6 +185,6 @@ mod tests {
         let slow = |at: &u64| borders.reports_at(*at, *at, 0, start + Duration::from_secs(*at));
         let reported: Vec<u64> = (2_001..2_100).filter(slow).collect();
         assert!(reported.ends_with(&[2_096, 2_097, 2_098, 2_099]), "{reported:?}");
-        assert!(borders.reports_at(2_100, 2_100, BYTES, start), "much is kept");
+        assert!(borders.reports_at(2_100, 2_100, EARLY_REPORT_BYTES, start), "much is kept");
     }
 }

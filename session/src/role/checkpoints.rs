@@ -16,13 +16,12 @@ use rekindle_statemachine::backoff::Exponential;
 use rekindle_statemachine::command::Rejection;
 use rekindle_statemachine::saved::{Blob, BlobName, SavedState};
 
-/// States of one role that may be on their way to the blob store.
-const SAVED_AT_ONCE: usize = 4;
-/// Before the cluster is asked again that had no room; twice as long each time.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// Maximum number of a role's checkpoints in flight to the blob store.
+const MAX_CONCURRENT_SAVES: usize = 4;
+/// Delay before the first retry when the cluster has no capacity; it doubles each time.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// See the head of the file.
 #[derive(Clone, Debug)]
 pub(crate) struct Checkpoints {
     known: u64,
@@ -37,8 +36,9 @@ pub(crate) struct Checkpoints {
     pub(crate) unbounded: bool,
     /// The pending ones have waited so long for receivers that new ones displace some of them, until one is stored.
     pub(crate) thinning: bool,
-    /// How many of those that were asked for the cluster had no room for. Once that is known of all, …
-    turned_away: usize,
+    /// The number of sent checkpoints that the cluster rejected for lack of capacity. Once all are rejected, the first
+    /// is retried.
+    rejected_full: usize,
     /// … the first one is asked for again at this time.
     retry_at: Option<Instant>,
     /// After which the next pause is this long.
@@ -82,9 +82,9 @@ impl Checkpoints {
             ahead: ahead.iter().copied().collect(),
             unbounded: false,
             thinning: false,
-            turned_away: 0,
+            rejected_full: 0,
             retry_at: None,
-            pause: Exponential::new(FIRST_PAUSE, LONGEST_PAUSE),
+            pause: Exponential::new(INITIAL_BACKOFF, MAX_BACKOFF),
         }
     }
 
@@ -134,12 +134,12 @@ impl Checkpoints {
     /// under way.
     pub(crate) fn are_full(&self, most: usize) -> bool {
         let saving = self.pending.iter().filter(|checkpoint| checkpoint.is_being_saved()).count();
-        self.pending.len() >= most || saving >= SAVED_AT_ONCE
+        self.pending.len() >= most || saving >= MAX_CONCURRENT_SAVES
     }
 
     /// Whether a checkpoint waits for the cluster or the blob store. Any other pending one waits for a receiver.
     pub(crate) fn are_being_stored(&self) -> bool {
-        self.asked > 0 || self.lack_room() || self.pending.iter().any(Checkpoint::is_being_saved)
+        self.asked > 0 || self.cluster_is_full() || self.pending.iter().any(Checkpoint::is_being_saved)
     }
 
     /// Whether a pending checkpoint has not been sent to the cluster yet.
@@ -168,7 +168,7 @@ impl Checkpoints {
 
     /// The next one to send, if `is_ready` accepts it, and the position that the cluster knows by then.
     pub(crate) fn ask(&mut self, is_ready: impl Fn(&Checkpoint) -> bool) -> Option<(u64, &Checkpoint)> {
-        let waits = self.turned_away > 0 || self.retry_at.is_some() || (self.lack_room() && self.asked > 0);
+        let waits = self.rejected_full > 0 || self.retry_at.is_some() || (self.cluster_is_full() && self.asked > 0);
         if waits {
             return None;
         }
@@ -203,29 +203,29 @@ impl Checkpoints {
         Some(checkpoint)
     }
 
-    /// Whether this refusal says that there is no room now, or comes of another one that did.
-    pub(crate) fn is_turned_away(&self, rejection: &Rejection) -> bool {
-        let follows = self.turned_away > 0 && !rejection.is_stale();
+    /// Whether this rejection is for lack of capacity, or follows from an earlier one that was.
+    pub(crate) fn is_capacity_rejection(&self, rejection: &Rejection) -> bool {
+        let follows = self.rejected_full > 0 && !rejection.is_stale();
         self.asked > 0 && (follows || matches!(rejection, Rejection::Limit { .. }))
     }
 
-    /// One of those that were asked for is.
-    pub(crate) fn turn_away(&mut self, now: Instant) {
-        self.turned_away += 1;
+    /// Counts a sent checkpoint that was rejected for lack of capacity.
+    pub(crate) fn note_capacity_rejection(&mut self, now: Instant) {
+        self.rejected_full += 1;
         self.pause(now);
     }
 
     /// Once every answer is there, what was turned away waits.
     pub(crate) fn pause(&mut self, now: Instant) {
-        if self.turned_away > 0 && self.turned_away >= self.asked {
-            (self.asked, self.turned_away) = (0, 0);
+        if self.rejected_full > 0 && self.rejected_full >= self.asked {
+            (self.asked, self.rejected_full) = (0, 0);
             self.retry_at = Some(now + self.pause.advance());
         }
     }
 
-    /// Whether the cluster had no room when it was last asked.
-    pub(crate) fn lack_room(&self) -> bool {
-        self.turned_away > 0 || self.pause.has_grown()
+    /// Whether the cluster had no capacity at the last attempt.
+    pub(crate) fn cluster_is_full(&self) -> bool {
+        self.rejected_full > 0 || self.pause.has_grown()
     }
 
     /// When it is asked again, if it had no room.

@@ -9,10 +9,10 @@ use rekindle_statemachine::limits::history_of;
 use rekindle_statemachine::printable;
 
 use super::load::Load;
-use super::recent::{Recent, RoleEvent};
+use super::recent::{RecentEvents, RoleEvent};
 
-/// Characters of what a worker did that are reported; a label may be of any length.
-const LONGEST_GOT: usize = 500;
+/// Maximum length of the worker's action in a violation report. A label may be of any length.
+const MAX_VIOLATION_CHARS: usize = 500;
 
 /// The events of a role, and the state that they lead to.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub(crate) struct Monitor {
     image: Arc<Image>,
     role: RoleId,
     history: History,
-    recent: Recent,
+    recent: RecentEvents,
     state: StateId,
     /// Number of the last border passed.
     border: u64,
@@ -41,7 +41,7 @@ impl Monitor {
     pub(crate) fn new(image: Arc<Image>, role: RoleId, history: History) -> Option<Self> {
         let reached = history.at(image.machine(role)?, u64::MAX).ok()?;
         let state = history.state(image.machine(role)?).ok()?;
-        let recent = Recent::of(&history, image.machine(role)?)?;
+        let recent = RecentEvents::of(&history, image.machine(role)?)?;
         let most = history_of(&image, role);
         Some(Monitor { image, role, history, recent, state, border: reached.border, most, received_last: false })
     }
@@ -193,7 +193,7 @@ impl Monitor {
 
     /// The worker did something else than it was to.
     pub(crate) fn violation_of(&self, state: StateId, expected: Vec<String>, got: &str) -> FailureCause {
-        let got = printable::excerpt(got, LONGEST_GOT);
+        let got = printable::excerpt(got, MAX_VIOLATION_CHARS);
         FailureCause::Violation { state: self.state_name(state).to_owned(), expected, got }
     }
 

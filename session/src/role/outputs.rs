@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use rekindle_statemachine::effect::Given;
+use rekindle_statemachine::effect::RestartOutputs;
 use rekindle_statemachine::limits::{OUTPUTS, OUTPUTS_BYTES};
 
 use super::load::Load;
@@ -11,9 +11,9 @@ use super::load::Load;
 #[derive(Debug)]
 pub(crate) struct Outputs {
     /// Number of the last output of this process, counting those from before its base.
-    given: u64,
+    emitted: u64,
     /// Number of the last output that stands. A process that replays repeats some of them.
-    standing: u64,
+    surviving: u64,
     /// Number of the last output that is committed in the cluster's log.
     committed: u64,
     /// Number of the last output that a checkpoint of this process includes.
@@ -41,13 +41,13 @@ struct Waiting {
 
 impl Outputs {
     /// For a process that starts at `base`.
-    pub(crate) fn new(given: Given, base: u64) -> Self {
-        let (count, bytes) = given.waiting;
+    pub(crate) fn new(emitted: RestartOutputs, base: u64) -> Self {
+        let (count, bytes) = emitted.waiting;
         Outputs {
-            given: given.before,
-            standing: given.standing,
-            committed: given.standing,
-            saved: given.before,
+            emitted: emitted.before,
+            surviving: emitted.surviving,
+            committed: emitted.surviving,
+            saved: emitted.before,
             waiting: VecDeque::from([Waiting { number: 0, stands_from: base, count, bytes }]),
             count,
             bytes,
@@ -63,7 +63,7 @@ impl Outputs {
 
     /// Whether there is such an output that no checkpoint includes yet.
     pub(crate) fn are_unsaved(&self, position: u64) -> bool {
-        self.come_after(position) && self.saved < self.given
+        self.come_after(position) && self.saved < self.emitted
     }
 
     /// The process has asked at a border, or offered a checkpoint, at this position.
@@ -73,12 +73,12 @@ impl Outputs {
 
     /// The process has saved a state that includes all its outputs so far.
     pub(crate) fn save(&mut self, position: u64) {
-        (self.mark, self.saved) = (position, self.given);
+        (self.mark, self.saved) = (position, self.emitted);
     }
 
     /// Number of the last output of the process.
-    pub(crate) fn given(&self) -> u64 {
-        self.given
+    pub(crate) fn emitted(&self) -> u64 {
+        self.emitted
     }
 
     /// Number of the last output that the cluster has committed.
@@ -93,7 +93,7 @@ impl Outputs {
 
     /// Whether the next output of the process repeats one that stands. If so, it is counted.
     pub(crate) fn repeats(&mut self, position: u64, bytes: usize) -> bool {
-        if self.given >= self.standing {
+        if self.emitted >= self.surviving {
             return false;
         }
         // Its position is known now, so it gets an entry of its own.
@@ -115,11 +115,11 @@ impl Outputs {
     pub(crate) fn push(&mut self, position: u64, bytes: usize) -> (u64, u64) {
         let stands_from = position + u64::from(self.mark == position);
         self.last = stands_from;
-        self.given += 1;
-        self.standing = self.standing.max(self.given);
-        self.waiting.push_back(Waiting { number: self.given, stands_from, count: 1, bytes: bytes as u64 });
+        self.emitted += 1;
+        self.surviving = self.surviving.max(self.emitted);
+        self.waiting.push_back(Waiting { number: self.emitted, stands_from, count: 1, bytes: bytes as u64 });
         (self.count, self.bytes) = (self.count + 1, self.bytes + bytes as u64);
-        (self.given, stands_from)
+        (self.emitted, stands_from)
     }
 
     /// A checkpoint at `position` that includes the outputs up to number `last` is stored.

@@ -8,12 +8,12 @@ use rekindle_statemachine::printable;
 
 /// Events that are kept.
 const MAX_EVENTS: usize = 256;
-/// Characters of a label that are told.
-const LONGEST_LABEL: usize = 100;
+/// Maximum length of a reported label.
+const MAX_LABEL_CHARS: usize = 100;
 
-/// See the head of the file.
+/// The most recent events of a role, including those before the stable line.
 #[derive(Clone, Debug)]
-pub(crate) struct Recent {
+pub(crate) struct RecentEvents {
     /// Where the events begin.
     base: Base,
     steps: VecDeque<u16>,
@@ -34,12 +34,12 @@ pub struct RoleEvent {
     pub message: u64,
 }
 
-impl Recent {
+impl RecentEvents {
     /// The end of a history; `None` if that is no path of the machine.
     pub(crate) fn of(history: &History, machine: &Machine) -> Option<Self> {
         let first = history.steps.len().saturating_sub(MAX_EVENTS);
         let base = history.at(machine, history.base.position + first as u64).ok()?;
-        Some(Recent { base, steps: history.steps[first..].iter().copied().collect() })
+        Some(RecentEvents { base, steps: history.steps[first..].iter().copied().collect() })
     }
 
     /// One more event.
@@ -48,7 +48,7 @@ impl Recent {
         if self.steps.len() > MAX_EVENTS
             && let Some(oldest) = self.steps.pop_front()
         {
-            let passed = self.base.go_on(machine, &[oldest], &[]);
+            let passed = self.base.append_steps(machine, &[oldest], &[]);
             debug_assert_eq!(passed, Ok(()), "the events of a role are a path of its machine");
         }
     }
@@ -61,7 +61,7 @@ impl Recent {
             let state = machine.state(place.state.unwrap_or(machine.initial));
             let edge = state.and_then(|state| state.edges.get(usize::from(*step)));
             let Some(action) = edge.map(|edge| &edge.action) else { break };
-            if place.go_on(machine, &[*step], &[]).is_err() {
+            if place.append_steps(machine, &[*step], &[]).is_err() {
                 break;
             }
             let counts = if action.direction == Direction::Send { &place.sent } else { &place.received };
@@ -69,7 +69,7 @@ impl Recent {
                 position: place.position,
                 direction: action.direction,
                 peer: action.peer,
-                label: printable::excerpt(&action.label, LONGEST_LABEL),
+                label: printable::excerpt(&action.label, MAX_LABEL_CHARS),
                 message: counts.get(action.peer),
             });
         }
@@ -88,7 +88,7 @@ mod tests {
         let machine = &image.machines[0];
         // A sends ping and receives pong, again and again.
         let mut history = History::of(vec![0; 3]);
-        let mut recent = Recent::of(&history, machine).expect("a path");
+        let mut recent = RecentEvents::of(&history, machine).expect("a path");
         let event = |position, direction, label: &str, message| {
             let (peer, label) = (RoleId(1), label.to_owned());
             RoleEvent { position, direction, peer, label, message }
@@ -96,7 +96,7 @@ mod tests {
         let third = event(3, Direction::Send, "ping", 2);
         assert_eq!(recent.events(machine, 2), [event(2, Direction::Receive, "pong", 1), third.clone()]);
         history.forget_before(machine, 2).expect("a path");
-        assert_eq!(Recent::of(&history, machine).expect("a path").events(machine, 9), [third]);
+        assert_eq!(RecentEvents::of(&history, machine).expect("a path").events(machine, 9), [third]);
         for _ in 0..2 * MAX_EVENTS {
             recent.push(0, machine);
         }

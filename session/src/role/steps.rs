@@ -16,8 +16,8 @@ pub(crate) type Guarded = BTreeMap<String, Option<u64>>;
 pub(crate) struct Steps {
     /// How many questions the process has asked.
     pub(crate) questions: u64,
-    /// What its front line has asked.
-    pub(crate) inquiry: Inquiry,
+    /// The cluster request of the front line.
+    pub(crate) request: ClusterRequest,
     /// Steps that it was told to run and that have no result yet, each with the position at which it began.
     pub(crate) open: BTreeMap<String, u64>,
     /// It was told to run a step and has written nothing since.
@@ -32,7 +32,7 @@ pub(crate) struct Steps {
 impl Steps {
     /// Whether the process is in the middle of one.
     pub(crate) fn are_busy(&self) -> bool {
-        self.acts || self.inquiry != Inquiry::None || self.guarded.values().any(Option::is_some)
+        self.acts || self.request != ClusterRequest::None || self.guarded.values().any(Option::is_some)
     }
 
     /// The process has left a step, with or without a result.
@@ -58,7 +58,7 @@ impl Steps {
 
     /// How close the steps since the stable line are to their limits.
     pub(crate) fn load(&self) -> Load {
-        if self.inquiry == Inquiry::Full {
+        if self.request == ClusterRequest::Full {
             return Load::Full;
         }
         Load::of(self.recent.len() as u64, STEPS).max(Load::of(self.recent_bytes, STEPS_BYTES))
@@ -76,9 +76,9 @@ impl Steps {
     }
 }
 
-/// A question to the cluster.
+/// The state of a process's request to the cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) enum Inquiry {
+pub(crate) enum ClusterRequest {
     /// There is none.
     #[default]
     None,

@@ -10,18 +10,18 @@ use rekindle_statemachine::ids::Incarnation;
 
 use super::Session;
 use super::config::Config;
-use super::effects::{Effect, Wanted};
-use super::migrations::{self, Lacking};
+use super::effects::{Effect, ReplyHandling};
+use super::migrations::{self, ArrivingRole};
 use super::processes::Processes;
 use super::restart::{Restart, floors_for};
 use super::rules::{Scope, checkpoints, reports, waits};
-use crate::role::steps::Inquiry;
+use crate::role::steps::ClusterRequest;
 use crate::role::{Departure, Stage, Wait};
-use crate::store::KeptRole;
+use crate::store::StoredRole;
 
 impl Session {
-    /// Carries out an order of the leader.
-    pub fn obey(&mut self, order: Order, now: Instant) {
+    /// Applies an order from the leader.
+    pub fn apply_order(&mut self, order: Order, now: Instant) {
         let config = &mut self.config;
         if order.generation != config.generation || order.revision < config.revision {
             return;
@@ -58,11 +58,11 @@ impl Session {
         }
         for (id, known) in order.blobs {
             if let Some(mut scope) = self.scope(id) {
-                checkpoints::tidy_blobs(&mut scope, known);
+                checkpoints::clean_up_blobs(&mut scope, known);
             }
         }
         if moved {
-            self.router().stir_everything();
+            self.router().mark_all_dirty();
         }
         self.settle(now);
         if self.config.runs && is_new {
@@ -81,13 +81,13 @@ impl Session {
         let is_elsewhere = |place: &Place| !place.agent.0.is_empty() && place.agent != setup.me;
         self.disk.delete_moved(|id| places.get(id.index()).is_some_and(is_elsewhere));
         if std::mem::take(&mut self.config.transferring) {
-            self.router().stir_everything();
+            self.router().mark_all_dirty();
         }
         self.router().release_outlived();
         // A role that has asked to leave waits for the answer, because this order may be older than the request.
         for (&id, role) in self.roles.iter_mut().filter(|(_, role)| role.departure != Departure::Asked) {
             if std::mem::take(&mut role.held) {
-                (role.idle_since, role.waits_since, role.patience) = (now, now, waits::REPORT_DELAY);
+                (role.idle_since, role.waits_since, role.report_delay) = (now, now, waits::REPORT_DELAY);
             }
             self.ready.insert(id);
         }
@@ -102,13 +102,13 @@ impl Session {
             }
             has_risen = true;
             self.disk.forget(id, role);
-            if role.steps.inquiry == Inquiry::Full {
-                role.steps.inquiry = Inquiry::None;
+            if role.steps.request == ClusterRequest::Full {
+                role.steps.request = ClusterRequest::None;
             }
             Scope { id, role, config: &self.config, effects: &mut self.effects }.release(Hold::is_at_limit);
         }
         if has_risen {
-            self.router().stir_everything();
+            self.router().mark_all_dirty();
         }
     }
 
@@ -130,8 +130,8 @@ impl Session {
                 continue;
             }
             // A role that comes back before another agent has had its messages finds them here.
-            if let Some(belongings) = self.migrations.take_back(id).filter(|_| was_here) {
-                self.bring(id, belongings);
+            if let Some(role_data) = self.migrations.take_back(id).filter(|_| was_here) {
+                self.accept_handover(id, role_data);
             }
             if restore.paused {
                 self.pause(id, order, now);
@@ -153,23 +153,28 @@ impl Session {
         if !restore.paused {
             self.miss_lost_messages(&restore.roles);
         }
-        self.router().stir_everything();
+        self.router().mark_all_dirty();
     }
 
     /// The order places the role on another agent.
     fn hand_off(&mut self, id: RoleId, order: &RoleOrder, was_here: bool) {
         self.depart(id, was_here.then_some(order.incarnation));
         self.migrations.confirm(id);
-        if order.let_go {
+        if order.confirm_release {
             // The next agent waits for the end of this process, so it gets no grace period.
             self.processes.stop(&mut self.effects, id, false);
             let (agent, revision) = (self.config.setup.me.clone(), self.config.revision);
-            let command =
-                |session, generation, role, _| AgentReport::LetGo { session, generation, role, agent, revision };
+            let command = |session, generation, role, _| AgentReport::ConfirmRelease {
+                session,
+                generation,
+                role,
+                agent,
+                revision,
+            };
             self.effects.push(Effect::ReportOnceGone(self.effects.draft(
                 id,
                 order.incarnation,
-                Wanted::Never,
+                ReplyHandling::Never,
                 command,
             )));
         }
@@ -277,17 +282,17 @@ impl Session {
     }
 
     /// The cluster's answer to the start or the result of a step.
-    pub fn stepped(&mut self, id: RoleId, incarnation: Incarnation, reply: Reply, now: Instant) {
+    pub fn step_answered(&mut self, id: RoleId, incarnation: Incarnation, reply: Reply, now: Instant) {
         if self.processes.finishing(id) == Some(incarnation) {
             return self.processes.last_answer(&mut self.effects, id, &reply);
         }
         let Some(mut scope) = self.current(id, incarnation) else { return };
-        scope.role.steps.inquiry = match reply {
+        scope.role.steps.request = match reply {
             // The process is about to be replaced.
             Reply::Rejected(rejection) if rejection.is_stale() => return,
-            Reply::Rejected(Rejection::Limit { .. }) => Inquiry::Full,
+            Reply::Rejected(Rejection::Limit { .. }) => ClusterRequest::Full,
             Reply::Rejected(rejection) => return reports::refused(&mut scope, &rejection, now),
-            reply => Inquiry::Answered(reply),
+            reply => ClusterRequest::Answered(reply),
         };
         self.wake(id, now);
     }
@@ -309,7 +314,7 @@ impl Session {
         let role = self.roles.get_mut(&id).filter(|role| role.incarnation == incarnation);
         let (Some(role), Reply::Rejected(rejection)) = (role, reply) else { return };
         role.departure = Departure::Possible;
-        if matches!(rejection, Rejection::NowhereElse { .. }) {
+        if matches!(rejection, Rejection::NoOtherAgent { .. }) {
             role.departure = Departure::Impossible;
             self.migrations.stay(id);
         }
@@ -321,32 +326,33 @@ impl Session {
     }
 
     /// The messages that incarnation `next` of a role needs on another agent. The role accepts no more messages here.
-    pub fn part_with(&mut self, id: RoleId, next: Incarnation) -> Option<KeptRole> {
+    pub fn start_handover(&mut self, id: RoleId, next: Incarnation) -> Option<StoredRole> {
         if self.roles.get(&id).is_some_and(|role| role.incarnation < next) {
             self.depart(id, Some(next));
         }
-        self.migrations.belongings(id).cloned()
+        self.migrations.role_data(id).cloned()
     }
 
-    /// The roles that an order moves here. The owner must [bring](Self::bring) their messages before it passes the order on.
-    pub fn lacks(&self, order: &Order) -> Vec<Lacking> {
-        migrations::lacking(&self.config, &self.roles, order)
+    /// The roles that an order moves here. The owner must pass their messages to [`Self::accept_handover`] before it
+    /// applies the order.
+    pub fn arriving_roles(&self, order: &Order) -> Vec<ArrivingRole> {
+        migrations::arriving(&self.config, &self.roles, order)
     }
 
     /// Takes the messages of a role that is about to move here.
-    pub fn bring(&mut self, id: RoleId, belongings: KeptRole) {
-        self.disk.kept.roles.insert(id, belongings);
+    pub fn accept_handover(&mut self, id: RoleId, role_data: StoredRole) {
+        self.disk.kept.roles.insert(id, role_data);
     }
 
     /// The messages of a role that moves here cannot be fetched. They count as lost with their agent.
-    pub fn bereft(&mut self, lacking: Lacking) {
-        let Lacking { role, incarnation, history, former } = lacking;
+    pub fn handover_failed(&mut self, arriving: ArrivingRole) {
+        let ArrivingRole { role, incarnation, history, former } = arriving;
         self.effects.warn(
             role,
             format!("was moved from agent `{}`, and its messages cannot be fetched from there", former.agent),
         );
-        let (kind, cause, last_words) = (FailureKind::Supervisor, FailureCause::SupervisorLost, String::new());
-        self.effects.report(role, incarnation, Wanted::Never, |session, generation, role, incarnation| {
+        let (kind, cause, stderr_tail) = (FailureKind::Supervisor, FailureCause::SupervisorLost, String::new());
+        self.effects.report(role, incarnation, ReplyHandling::Never, |session, generation, role, incarnation| {
             AgentReport::ReportFailure {
                 session,
                 generation,
@@ -356,7 +362,7 @@ impl Session {
                 cause,
                 history,
                 age_ms: 0,
-                last_words,
+                stderr_tail,
             }
         });
     }
@@ -367,7 +373,7 @@ impl Session {
         self.processes.stop(&mut self.effects, id, next.is_some());
         if self.config.durable {
             // This disk may still be the role's home: if the transfer is aborted, the role restarts here.
-            self.disk.kept.roles.insert(id, migrations::belongings(&role));
+            self.disk.kept.roles.insert(id, migrations::role_data(&role));
         }
         if let Some(next) = next {
             self.migrations.keep(id, &role, next);

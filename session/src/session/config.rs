@@ -87,7 +87,7 @@ impl Config {
     }
 
     pub(super) fn is_external(&self, id: RoleId) -> bool {
-        self.role(id).is_some_and(RoleSpec::is_outside)
+        self.role(id).is_some_and(RoleSpec::is_external)
     }
 
     /// Whether a role can resume at a border without a checkpoint.

@@ -7,11 +7,11 @@ use rekindle_statemachine::ids::Incarnation;
 
 use super::config::Config;
 use super::rules::waits::awaits;
-use crate::role::{Departure, Role, Said, Stage, Wait};
+use crate::role::{Departure, Role, Stage, StdoutState, Wait};
 
-/// How a role is getting on.
+/// The current status of a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RoleNow {
+pub struct RoleStatus {
     /// Which.
     pub role: RoleId,
     /// Its process.
@@ -38,14 +38,14 @@ pub struct RoleNow {
     pub remembered: usize,
     /// Number of the last border that it passed.
     pub border: u64,
-    /// Whether its process runs and has written nothing yet.
-    pub mute: bool,
+    /// Whether its process is running and has not written a line yet.
+    pub has_written_nothing: bool,
 }
 
 /// `interruption` replaces the role's own reason to wait.
-pub(super) fn role(config: &Config, id: RoleId, role: &Role, interruption: Option<&str>, now: Instant) -> RoleNow {
+pub(super) fn role(config: &Config, id: RoleId, role: &Role, interruption: Option<&str>, now: Instant) -> RoleStatus {
     let state = role.state();
-    RoleNow {
+    RoleStatus {
         role: id,
         incarnation: role.incarnation,
         position: role.monitor.position(),
@@ -56,13 +56,13 @@ pub(super) fn role(config: &Config, id: RoleId, role: &Role, interruption: Optio
         waits: now.saturating_duration_since(if role.wait.is_some() { role.waits_since } else { role.idle_since }),
         awaits: awaits(config, id, role)
             .filter(|awaits| awaits.limit().is_none())
-            .map(|awaits| awaits.whom().to_vec())
+            .map(|awaits| awaits.peers().to_vec())
             .unwrap_or_default(),
         idle: now.saturating_duration_since(role.idle_since),
         kept_bytes: role.kept_bytes(),
         remembered: role.monitor.history().steps.len(),
         border: role.monitor.border(),
-        mute: role.stage == Stage::Alive && role.said == Said::Nothing,
+        has_written_nothing: role.stage == Stage::Alive && role.stdout == StdoutState::Empty,
     }
 }
 
@@ -73,8 +73,10 @@ fn waits_for(config: &Config, id: RoleId, role: &Role) -> String {
         (Stage::Alive, _) if role.departure == Departure::Asked => "is about to continue in another process",
         (Stage::Alive, _) if role.held && config.recovery.0 == 0 => "waits for the others to start",
         (Stage::Alive, _) if role.held => "waits for a recovery",
-        (Stage::Alive, None) if role.is_through() => "has finished its last event, but its process has not exited",
-        (Stage::Alive | Stage::Exited(_), Some(Wait::Message | Wait::Room)) => {
+        (Stage::Alive, None) if role.has_finished_events() => {
+            "has finished its last event, but its process has not exited"
+        }
+        (Stage::Alive | Stage::Exited(_), Some(Wait::Message | Wait::Capacity)) => {
             return awaits(config, id, role).map_or_else(
                 || "waits for a message to be redelivered".to_owned(),
                 |awaits| awaits.sentence(&config.image),
@@ -85,7 +87,7 @@ fn waits_for(config: &Config, id: RoleId, role: &Role) -> String {
         (Stage::Alive, Some(Wait::Stored)) => "waits for its checkpoints to be stored",
         (Stage::Alive, Some(Wait::Others)) => "waits for other roles to checkpoint (`max_rollback`)",
         (Stage::Alive, Some(Wait::Reader)) => "is not reading its input",
-        (Stage::Alive, Some(Wait::Stable | Wait::Kept | Wait::Outside)) => match awaits(config, id, role) {
+        (Stage::Alive, Some(Wait::Stable | Wait::StoredSession | Wait::Outside)) => match awaits(config, id, role) {
             Some(awaits) => return awaits.sentence(&config.image),
             None => "waits for the stable line to rise",
         },

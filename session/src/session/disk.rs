@@ -7,20 +7,20 @@ use rekindle_protocol::image::{Direction, RoleId};
 use crate::channel::message::Message;
 use crate::channel::outbox::Outbox;
 use crate::role::Role;
-use crate::store::ledger::Ledger;
-use crate::store::{Change, Kept};
+use crate::store::ledger::ChangeTracker;
+use crate::store::{Change, StoredSession};
 
 #[derive(Debug)]
 pub(super) struct Disk {
     /// The requested and the synced changes. Nothing that depends on a change leaves this agent before it is synced.
-    pub(super) ledger: Ledger,
+    pub(super) ledger: ChangeTracker,
     /// Messages of roles that do not run in this process: from disk, from their former agent, or of a transfer that may be aborted.
-    pub(super) kept: Kept,
+    pub(super) kept: StoredSession,
 }
 
 impl Disk {
     pub(super) fn new(durable: bool) -> Self {
-        Disk { ledger: Ledger::new(durable), kept: Kept::default() }
+        Disk { ledger: ChangeTracker::new(durable), kept: StoredSession::default() }
     }
 
     /// Whether a send has to wait for the disk. Each channel may have one unsynced message, however large the backlog is.

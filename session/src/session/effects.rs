@@ -9,9 +9,9 @@ use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::{Blob, BlobName};
 use rekindle_statemachine::spec::ProcessSpec;
 
-use crate::blobs::{Source, Tidy};
-use crate::store::ledger::Ledger;
-use crate::store::{Change, Withheld};
+use crate::blobs::{BlobCleanup, Source};
+use crate::store::ledger::ChangeTracker;
+use crate::store::{Change, PendingSync};
 use crate::worker_api::Start;
 
 /// What the owner of a session has to do.
@@ -63,11 +63,11 @@ pub enum Effect {
         source: Source,
     },
     /// Remove blobs of a role that nobody needs.
-    Tidy {
+    BlobCleanup {
         /// Whose.
         role: RoleId,
-        /// Which are needed.
-        tidy: Tidy,
+        /// Which blobs are still needed.
+        blob_cleanup: BlobCleanup,
     },
     /// For the log of the workers.
     Log {
@@ -152,12 +152,12 @@ pub struct Report {
     /// When the failure was seen, for `ReportFailure`.
     pub since: Option<Instant>,
     /// What is done with the answer.
-    pub answer: Wanted,
+    pub answer: ReplyHandling,
 }
 
-/// Who wants to know the answer to a report.
+/// How the cluster's reply to a report is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ReplyHandling {
     /// The session, whatever it is: it is that of the checkpoint at this position.
     Stored(u64),
     /// The session, if the cluster rejects the report permanently: the role cannot continue.
@@ -178,7 +178,7 @@ pub(super) struct Effects {
     session: SessionId,
     generation: Generation,
     queue: Vec<Effect>,
-    withheld: Withheld<Box<Report>>,
+    withheld: PendingSync<Box<Report>>,
     /// Outputs that were reported and not answered, by role, process and number.
     outputs_in_flight: BTreeSet<(RoleId, Incarnation, u64)>,
 }
@@ -208,7 +208,7 @@ impl Effects {
         &self,
         role: RoleId,
         incarnation: Incarnation,
-        answer: Wanted,
+        answer: ReplyHandling,
         command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport,
     ) -> Box<Report> {
         let (session, generation) = (self.session.clone(), self.generation);
@@ -220,7 +220,7 @@ impl Effects {
         &mut self,
         role: RoleId,
         incarnation: Incarnation,
-        answer: Wanted,
+        answer: ReplyHandling,
         command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport,
     ) {
         self.push(Effect::Report(self.draft(role, incarnation, answer, command)));
@@ -231,7 +231,7 @@ impl Effects {
     }
 
     /// The effects since the last call, in order. A report waits for the changes before it, and a position for the outputs.
-    pub(super) fn take(&mut self, ledger: &mut Ledger) -> Vec<Effect> {
+    pub(super) fn take(&mut self, ledger: &mut ChangeTracker) -> Vec<Effect> {
         let mut effects = Vec::new();
         for effect in std::mem::take(&mut self.queue) {
             match effect {
@@ -244,7 +244,7 @@ impl Effects {
             .withheld
             .release_if(ledger.synced(), |report| self.outputs_in_flight.is_empty() || !names_position(&report.command))
         {
-            if let Wanted::Output(number) = report.answer {
+            if let ReplyHandling::Output(number) = report.answer {
                 self.outputs_in_flight.insert((report.role, report.incarnation, number));
             }
             effects.push(Effect::Report(report));

@@ -11,7 +11,7 @@ use rekindle_statemachine::ids::Incarnation;
 use super::config::Config;
 use super::rules::Roles;
 use crate::role::{Departure, Role, Stage};
-use crate::store::KeptRole;
+use crate::store::StoredRole;
 
 #[derive(Debug, Default)]
 pub(super) struct Migrations {
@@ -19,22 +19,22 @@ pub(super) struct Migrations {
     draining: bool,
     /// Roles that are to leave even if it is not draining.
     moving: BTreeSet<RoleId>,
-    left: BTreeMap<RoleId, Left>,
+    left: BTreeMap<RoleId, DepartedRole>,
 }
 
 /// A role that has moved to another agent.
 #[derive(Debug)]
-struct Left {
+struct DepartedRole {
     /// Its first incarnation there.
     next: Incarnation,
-    belongings: KeptRole,
+    role_data: StoredRole,
     /// The order that moves it has arrived. Until then, only its next agent has asked for its messages.
     ordered: bool,
 }
 
 /// A role that moves here from another agent.
 #[derive(Clone, Debug)]
-pub struct Lacking {
+pub struct ArrivingRole {
     pub role: RoleId,
     /// Its process here.
     pub incarnation: Incarnation,
@@ -92,11 +92,11 @@ impl Migrations {
 
     /// Keeps the messages of a role for its incarnation `next` on another agent.
     pub(super) fn keep(&mut self, id: RoleId, role: &Role, next: Incarnation) {
-        self.left.insert(id, Left { next, belongings: belongings(role), ordered: false });
+        self.left.insert(id, DepartedRole { next, role_data: role_data(role), ordered: false });
     }
 
-    pub(super) fn belongings(&self, id: RoleId) -> Option<&KeptRole> {
-        self.left.get(&id).map(|left| &left.belongings)
+    pub(super) fn role_data(&self, id: RoleId) -> Option<&StoredRole> {
+        self.left.get(&id).map(|left| &left.role_data)
     }
 
     /// The order that moves the role has arrived.
@@ -110,8 +110,8 @@ impl Migrations {
     }
 
     /// The role comes back.
-    pub(super) fn take_back(&mut self, id: RoleId) -> Option<KeptRole> {
-        self.left.remove(&id).map(|left| left.belongings)
+    pub(super) fn take_back(&mut self, id: RoleId) -> Option<StoredRole> {
+        self.left.remove(&id).map(|left| left.role_data)
     }
 
     /// The session runs again, so the next agents have their messages.
@@ -131,31 +131,31 @@ fn allow_again(role: &mut Role, from: Departure) {
 }
 
 /// The roles that an order moves here.
-pub(super) fn lacking(config: &Config, roles: &Roles, order: &Order) -> Vec<Lacking> {
+pub(super) fn arriving(config: &Config, roles: &Roles, order: &Order) -> Vec<ArrivingRole> {
     let Goal::Restore(restore) = &order.goal else { return Vec::new() };
     if order.generation != config.generation || order.revision < config.revision || restore.paused {
         return Vec::new();
     }
-    let mut lacking = Vec::new();
+    let mut arriving = Vec::new();
     for ((id, role), place) in (0u16..).map(RoleId).zip(&restore.roles).zip(&order.places) {
         let Some(restart) = &role.restart else { continue };
         if place.agent == config.setup.me && comes_from_elsewhere(config, roles.get(&id), restart) {
             let (former, history) = (restart.former.clone(), restart.history.clone());
-            lacking.push(Lacking { role: id, incarnation: role.incarnation, former, history });
+            arriving.push(ArrivingRole { role: id, incarnation: role.incarnation, former, history });
         }
     }
-    lacking
+    arriving
 }
 
 /// Whether another agent has the messages of a role that is to be restarted here.
 pub(super) fn comes_from_elsewhere(config: &Config, known: Option<&Role>, restart: &RestartOrder) -> bool {
     let former = &restart.former.agent;
-    let came_before = known.is_some_and(|known| known.incarnation >= restart.arrived_as);
+    let came_before = known.is_some_and(|known| known.incarnation >= restart.arrival_incarnation);
     !former.0.is_empty() && *former != config.setup.me && !came_before
 }
 
-pub(super) fn belongings(role: &Role) -> KeptRole {
-    let mut kept = KeptRole { incarnation: role.incarnation, ..KeptRole::default() };
+pub(super) fn role_data(role: &Role) -> StoredRole {
+    let mut kept = StoredRole { incarnation: role.incarnation, ..StoredRole::default() };
     for (direction, peer, message) in role.messages() {
         kept.messages.entry((direction, peer)).or_default().insert(message.index, Arc::clone(message));
     }

@@ -16,15 +16,15 @@ use super::config::Config;
 use super::effects::{Effect, Effects, Launch};
 use super::rules::{Roles, Scope, steps};
 use crate::role::Stage;
-use crate::role::steps::{Guarded, Inquiry};
-use crate::worker_api::{StepState, SupervisorLine, WorkerLine};
+use crate::role::steps::{ClusterRequest, Guarded};
+use crate::worker_api::{AgentLine, StepState, WorkerLine};
 
 /// How long a recovery waits for a step, unless the role's `stall_timeout` is less.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A process that ends with its step.
+/// A process that is stopped as soon as its running steps have finished.
 #[derive(Debug)]
-struct Finishing {
+struct FinishingProcess {
     incarnation: Incarnation,
     /// The steps that it is running.
     steps: Guarded,
@@ -39,7 +39,7 @@ struct Finishing {
     next: Option<Box<Launch>>,
 }
 
-impl Finishing {
+impl FinishingProcess {
     /// A thread has asked something that will not be answered, so its steps cannot finish.
     fn block(&mut self, blocked: Option<u64>) {
         self.steps.retain(|_, thread| *thread != blocked);
@@ -52,7 +52,7 @@ impl Finishing {
 
 #[derive(Debug, Default)]
 pub(super) struct Processes {
-    finishing: BTreeMap<RoleId, Finishing>,
+    finishing: BTreeMap<RoleId, FinishingProcess>,
 }
 
 impl Processes {
@@ -110,11 +110,13 @@ impl Processes {
             return self.stop(effects, id, gently);
         };
         let mut lines = std::mem::take(&mut role.lines);
-        let inquiry = std::mem::take(&mut role.steps.inquiry);
+        let request = std::mem::take(&mut role.steps.request);
         let mut asking = None;
         // The cluster may have recorded that this step has begun.
-        if let (Some((WorkerLine::Step { key, idempotent: false, thread }, _)), Inquiry::Asked | Inquiry::Answered(_)) =
-            (lines.front(), &inquiry)
+        if let (
+            Some((WorkerLine::Step { key, idempotent: false, thread }, _)),
+            ClusterRequest::Asked | ClusterRequest::Answered(_),
+        ) = (lines.front(), &request)
         {
             asking = Some((key.clone(), *thread));
             lines.pop_front();
@@ -124,8 +126,8 @@ impl Processes {
             return self.stop(effects, id, gently);
         }
         let (incarnation, position) = (role.incarnation, role.done());
-        self.finishing.insert(id, Finishing { incarnation, steps, asking, position, until, gently, next: None });
-        if let Inquiry::Answered(reply) = inquiry {
+        self.finishing.insert(id, FinishingProcess { incarnation, steps, asking, position, until, gently, next: None });
+        if let ClusterRequest::Answered(reply) = request {
             self.last_answer(effects, id, &reply);
         }
         self.last_lines(effects, id, lines);
@@ -136,7 +138,7 @@ impl Processes {
         let Some(finishing) = self.finishing.get_mut(&id) else { return };
         let Some((key, thread)) = finishing.asking.take() else { return };
         if *reply == Reply::Step(Step::New) {
-            let line = SupervisorLine::Step { key: &key, state: StepState::New, result: None }.to_bytes();
+            let line = AgentLine::Step { key: &key, state: StepState::New, result: None }.to_bytes();
             effects.push(Effect::Write { role: id, incarnation: finishing.incarnation, line });
             finishing.steps.insert(key, thread);
         } else {
@@ -165,7 +167,7 @@ impl Processes {
                     finishing.steps.remove(&key);
                     finishing.asking.take_if(|(asked, _)| *asked == key);
                     if !finishing.is_over() {
-                        let line = SupervisorLine::Remembered { key: &key }.to_bytes();
+                        let line = AgentLine::Remembered { key: &key }.to_bytes();
                         effects.push(Effect::Write { role, incarnation, line });
                     }
                     steps::report_result(effects, role, incarnation, position, &key, &data);
@@ -176,9 +178,9 @@ impl Processes {
                 | WorkerLine::Receive { .. }
                 | WorkerLine::Border
                 | WorkerLine::Checkpoint { .. } => finishing.block(None),
-                WorkerLine::Garbage(_) | WorkerLine::TooLong { .. } => self.finished(effects, role),
+                WorkerLine::InvalidLine(_) | WorkerLine::TooLong { .. } => self.finished(effects, role),
             }
-            if self.finishing.get(&role).is_some_and(Finishing::is_over) {
+            if self.finishing.get(&role).is_some_and(FinishingProcess::is_over) {
                 self.finished(effects, role);
             }
         }
@@ -187,7 +189,7 @@ impl Processes {
     /// Kills the processes whose steps take too long.
     pub(super) fn cut_steps_short(&mut self, effects: &mut Effects, now: Instant) {
         let late = self.finishing.iter().filter(|(_, finishing)| finishing.until <= now);
-        let key = |finishing: &Finishing| {
+        let key = |finishing: &FinishingProcess| {
             finishing
                 .steps
                 .keys()
@@ -204,7 +206,7 @@ impl Processes {
 
     /// There is nothing more to wait for.
     pub(super) fn finished(&mut self, effects: &mut Effects, id: RoleId) {
-        if let Some(Finishing { gently, next, .. }) = self.finishing.remove(&id) {
+        if let Some(FinishingProcess { gently, next, .. }) = self.finishing.remove(&id) {
             self.stop(effects, id, gently);
             if let Some(launch) = next {
                 effects.push(Effect::Start(launch));

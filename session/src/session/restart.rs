@@ -28,8 +28,8 @@ use crate::role::monitor::Monitor;
 use crate::role::outputs::Outputs;
 use crate::role::replay::Replay;
 use crate::role::steps::Steps;
-use crate::role::{Departure, Migration, Pressure, Role, Said, Stage, Warned};
-use crate::store::{Kept, KeptRole};
+use crate::role::{Departure, Migration, Pressure, Role, Stage, StdoutState, Warned};
+use crate::store::{StoredRole, StoredSession};
 use crate::worker_api::{ACCEPTS, Start};
 
 pub(super) struct Restart<'a> {
@@ -46,7 +46,13 @@ pub(super) struct Restart<'a> {
 impl Restart<'_> {
     /// Takes the old role out of `roles`, and returns the new one with the surviving messages. `None` if the order's events do not
     /// fit the protocol.
-    pub(super) fn role(&self, roles: &mut Roles, kept: &mut Kept, links: &mut Links, now: Instant) -> Option<Role> {
+    pub(super) fn role(
+        &self,
+        roles: &mut Roles,
+        kept: &mut StoredSession,
+        links: &mut Links,
+        now: Instant,
+    ) -> Option<Role> {
         let Restart { config, id, incarnation, order, draining, .. } = *self;
         let mode = config.role(id)?.mode;
         let monitor = Monitor::new(Arc::clone(&config.image), id, order.history.clone())?;
@@ -57,7 +63,7 @@ impl Restart<'_> {
         let published = old.as_mut().and_then(|old| old.published.take());
         let base = config.base_of(id, order)?;
         let mut ends = if let Some(Role { inboxes, outboxes, digests, .. }) = old.filter(|_| !comes) {
-            Ends { inboxes, outboxes, digests }
+            ChannelEnds { inboxes, outboxes, digests }
         } else {
             let (mut ends, own) = (self.fresh_ends(monitor.machine(), &base), self.orders.get(id.index())?);
             if let Some(kept) = kept.roles.remove(&id) {
@@ -66,7 +72,7 @@ impl Restart<'_> {
             ends
         };
         ends.rewind(incarnation, order, &base);
-        let Ends { inboxes, outboxes, digests } = ends;
+        let ChannelEnds { inboxes, outboxes, digests } = ends;
         // A worker can checkpoint again at every border that its process repeats.
         let saved = if config.has_no_state(id) { monitor.position() } else { order.base };
         let passed = monitor.machine().and_then(|machine| monitor.history().at(machine, saved).ok());
@@ -86,7 +92,7 @@ impl Restart<'_> {
             outputs: Outputs::new(order.outputs, order.base),
             checkpoints: Checkpoints::new(monitor.position(), saved, &ahead),
             blobs: 0,
-            tidied: None,
+            last_cleanup: None,
             warned: Warned::default(),
             departure: if comes && draining { Departure::After(monitor.position()) } else { Departure::Possible },
             monitor,
@@ -95,15 +101,15 @@ impl Restart<'_> {
             stage: Stage::Starting,
             reached: false,
             lines: VecDeque::new(),
-            said: Said::Nothing,
+            stdout: StdoutState::Empty,
             wait: None,
-            last_words: String::new(),
+            stderr_tail: String::new(),
             unwritten: 1,
             stored: None,
             idle_since: now,
             waits_since: now,
-            patience: REPORT_DELAY,
-            told_full: Vec::new(),
+            report_delay: REPORT_DELAY,
+            reported_full: Vec::new(),
             rested: false,
             reported_at: now,
             asked_at: None,
@@ -117,7 +123,7 @@ impl Restart<'_> {
     }
 
     /// The channels of a role that is new on this agent. Only the messages from `base` on are delivered again.
-    fn fresh_ends(&self, machine: Option<&Machine>, base: &Base) -> Ends {
+    fn fresh_ends(&self, machine: Option<&Machine>, base: &Base) -> ChannelEnds {
         let (keep, durable) = (self.config.spec.retention != Retention::Volatile, self.config.durable);
         let inbox = |peer: RoleId| {
             let sender = self.orders.get(peer.index())?;
@@ -126,7 +132,7 @@ impl Restart<'_> {
         };
         let sent = |peer: RoleId| self.order.sent.get(peer);
         let (senders, receivers) = (peers(machine, Direction::Receive), peers(machine, Direction::Send));
-        Ends {
+        ChannelEnds {
             inboxes: senders.into_iter().filter_map(inbox).collect(),
             outboxes: receivers
                 .iter()
@@ -181,15 +187,15 @@ impl Restart<'_> {
 }
 
 /// A role's ends of its channels, by peer.
-struct Ends {
+struct ChannelEnds {
     inboxes: BTreeMap<RoleId, Inbox>,
     outboxes: BTreeMap<RoleId, Outbox>,
     digests: BTreeMap<RoleId, Digests>,
 }
 
-impl Ends {
+impl ChannelEnds {
     /// Adds the stored messages from the stable line on.
-    fn refill(&mut self, mut kept: KeptRole, links: &mut Links, order: &RoleOrder, stable: &Base, mode: Mode) {
+    fn refill(&mut self, mut kept: StoredRole, links: &mut Links, order: &RoleOrder, stable: &Base, mode: Mode) {
         for (&peer, inbox) in &mut self.inboxes {
             links.refill(inbox, kept.take(Direction::Receive, peer));
             inbox.forget(stable.received.get(peer));

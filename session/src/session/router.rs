@@ -14,7 +14,7 @@ use super::disk::Disk;
 use super::effects::Effects;
 use super::rules::{Roles, Scope, checkpoints, pressure, waits};
 use crate::channel::inbox::{Arrival, Inbox};
-use crate::channel::message::{Acknowledgement, Message, Parcel};
+use crate::channel::message::{Acknowledgement, Message, RoutedMessage};
 use crate::channel::outbox::{LOCAL, Outbox, Route};
 use crate::role::{Stage, Wait};
 use crate::store::Messages;
@@ -28,14 +28,14 @@ pub trait Wire {
     fn route(&mut self, address: &str) -> Option<Route>;
 
     /// Sends a message; `false` if the connection has no capacity now.
-    fn transmit(&mut self, address: &str, route: Route, parcel: Parcel) -> bool;
+    fn transmit(&mut self, address: &str, route: Route, parcel: RoutedMessage) -> bool;
 }
 
 /// The state of the channels that belongs to no role.
 #[derive(Debug, Default)]
 pub(super) struct Links {
     /// Channels that may have something to transmit.
-    stirred: BTreeSet<(RoleId, RoleId)>,
+    dirty: BTreeSet<(RoleId, RoleId)>,
     /// Channels to other agents with a message that is not on disk yet.
     unsynced: BTreeSet<(RoleId, RoleId)>,
     /// Counts the messages that have arrived, which orders them across channels.
@@ -47,13 +47,13 @@ pub(super) struct Links {
 }
 
 impl Links {
-    pub(super) fn next_stirred(&mut self) -> Option<(RoleId, RoleId)> {
-        self.stirred.pop_first()
+    pub(super) fn next_dirty(&mut self) -> Option<(RoleId, RoleId)> {
+        self.dirty.pop_first()
     }
 
     /// More messages are on disk.
     pub(super) fn synced(&mut self) {
-        self.stirred.append(&mut self.unsynced);
+        self.dirty.append(&mut self.unsynced);
     }
 
     /// Puts stored messages back into an inbox.
@@ -98,7 +98,7 @@ impl Router<'_> {
         if self.roles.contains_key(&to) {
             self.deliver(from, to);
         } else {
-            self.links.stirred.insert((from, to));
+            self.links.dirty.insert((from, to));
         }
     }
 
@@ -118,10 +118,10 @@ impl Router<'_> {
     }
 
     /// Examines every channel again, because routes or limits may have changed.
-    pub(super) fn stir_everything(&mut self) {
+    pub(super) fn mark_all_dirty(&mut self) {
         for (&id, role) in self.roles.iter_mut() {
             self.ready.insert(id);
-            self.links.stirred.extend(role.outboxes.keys().map(|&to| (id, to)));
+            self.links.dirty.extend(role.outboxes.keys().map(|&to| (id, to)));
             checkpoints::store(&mut Scope { id, role, config: self.config, effects: self.effects });
         }
     }
@@ -147,7 +147,7 @@ impl Router<'_> {
         };
         outbox.use_route(route);
         while let Some(message) = outbox.peek_synced(window, self.disk.ledger.synced()) {
-            let parcel = Parcel { from, to, message: Arc::clone(message) };
+            let parcel = RoutedMessage { from, to, message: Arc::clone(message) };
             if !wire.transmit(&place.address, route, parcel) {
                 outbox.pause_until(now);
                 return false;
@@ -222,7 +222,7 @@ impl Router<'_> {
         // A role that receives no more would otherwise keep its senders from finishing.
         let room = match full {
             true => 0,
-            false if scope.role.is_through() => usize::MAX,
+            false if scope.role.has_finished_events() => usize::MAX,
             false => self.config.setup.limits.channel_bytes,
         };
         let Some(inbox) = scope.role.inbox(from) else { return Arrival::Early };
@@ -237,7 +237,7 @@ impl Router<'_> {
                     pressure::relieve(&mut scope);
                 }
                 // If the receiver is blocked too, no later message of this channel will fit either.
-                if waits::is_reported(scope.role) && !scope.role.told_full.contains(&from) {
+                if waits::is_reported(scope.role) && !scope.role.reported_full.contains(&from) {
                     waits::report(&mut scope);
                 }
             }
@@ -250,16 +250,16 @@ impl Router<'_> {
     fn was_held(&mut self, from: RoleId) {
         let Some(mut scope) = self.scope(from) else { return };
         checkpoints::store(&mut scope);
-        if scope.role.wait == Some(Wait::Room) || matches!(scope.role.stage, Stage::Exited(_)) {
+        if scope.role.wait == Some(Wait::Capacity) || matches!(scope.role.stage, Stage::Exited(_)) {
             self.ready.insert(from);
         }
     }
 
     /// Accepts messages from another agent. Returns, by channel, whether a message must be sent again and whether the receiver is
     /// unknown here.
-    pub(super) fn incoming(&mut self, parcels: Vec<Parcel>) -> BTreeMap<(RoleId, RoleId), (bool, bool)> {
+    pub(super) fn incoming(&mut self, parcels: Vec<RoutedMessage>) -> BTreeMap<(RoleId, RoleId), (bool, bool)> {
         let mut channels = BTreeMap::new();
-        for Parcel { from, to, message } in parcels {
+        for RoutedMessage { from, to, message } in parcels {
             let (again, unknown) = channels.entry((from, to)).or_insert((false, false));
             match self.accept(from, to, message) {
                 Arrival::Accepted => _ = self.ready.insert(to),
@@ -288,7 +288,7 @@ impl Router<'_> {
         } else {
             outbox.held(answer.held, incarnation);
         }
-        self.links.stirred.insert((from, to));
+        self.links.dirty.insert((from, to));
         self.was_held(from);
     }
 
@@ -314,7 +314,7 @@ impl Router<'_> {
     pub(super) fn resume(&mut self, now: Instant) {
         for (&from, role) in self.roles.iter_mut() {
             let resumed = role.outboxes.iter_mut().filter_map(|(&to, outbox)| outbox.resume(now).then_some((from, to)));
-            self.links.stirred.extend(resumed);
+            self.links.dirty.extend(resumed);
         }
     }
 
@@ -341,7 +341,7 @@ impl Router<'_> {
             let mut scope = Scope { id, role, config: self.config, effects: self.effects };
             scope.release(|hold| matches!(hold, Hold::Unreachable { address: at, .. } if at == address));
             let there = (0u16..).map(RoleId).zip(&self.config.places).filter(|(_, place)| place.address == address);
-            self.links.stirred.extend(there.map(|(to, _)| (id, to)));
+            self.links.dirty.extend(there.map(|(to, _)| (id, to)));
         }
     }
 }

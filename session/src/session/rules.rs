@@ -19,7 +19,7 @@ use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Warning};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 
 use super::config::Config;
-use super::effects::{Effect, Effects, Wanted};
+use super::effects::{Effect, Effects, ReplyHandling};
 use crate::role::{Role, Wait};
 use crate::worker_api::WorkerLine;
 
@@ -70,14 +70,14 @@ impl<'a> Scope<'a> {
 
     pub(super) fn report(
         &mut self,
-        answer: Wanted,
+        answer: ReplyHandling,
         command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport,
     ) {
         self.effects.report(self.id, self.role.incarnation, answer, command);
     }
 
     pub(super) fn report_warning(&mut self, warning: Warning) {
-        self.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::Warn {
+        self.report(ReplyHandling::Never, |session, generation, role, incarnation| AgentReport::Warn {
             session,
             generation,
             role,
@@ -110,7 +110,7 @@ impl<'a> Scope<'a> {
     /// Reports the hold even if it has not changed.
     pub(super) fn set_hold(&mut self, hold: Option<Hold>) {
         self.role.hold.clone_from(&hold);
-        self.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::ReportHold {
+        self.report(ReplyHandling::Never, |session, generation, role, incarnation| AgentReport::ReportHold {
             session,
             generation,
             role,

@@ -6,7 +6,7 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_statemachine::effect::{Given, Goal, Order, Place, RestartOrder, Restore, RoleOrder};
+use rekindle_statemachine::effect::{Goal, Order, Place, RestartOrder, RestartOutputs, Restore, RoleOrder};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, Epoch, Generation, Incarnation, RecoveryNumber, SessionId, SessionSecret};
 use rekindle_statemachine::spec::{
@@ -58,7 +58,7 @@ pub(crate) fn ping_pong() -> Image {
 }
 
 /// Of the sessions of all plans.
-pub(crate) const BACKOFF: Backoff = Backoff { first_ms: 100, most_ms: 10_000 };
+pub(crate) const BACKOFF: Backoff = Backoff { initial_ms: 100, max_ms: 10_000 };
 
 /// Of the sessions of all plans.
 pub(crate) const GENERATION: Generation = Generation(5);
@@ -124,13 +124,13 @@ impl Plan {
                     delay_ms: 0,
                     gently: false,
                     former: Place::default(),
-                    arrived_as: Incarnation(1),
+                    arrival_incarnation: Incarnation(1),
                     version: None,
-                    outputs: Given::default(),
+                    outputs: RestartOutputs::default(),
                     saved: Vec::new(),
                 }),
                 floors: vec![],
-                let_go: false,
+                confirm_release: false,
                 lost: Counts::default(),
             })
             .collect();

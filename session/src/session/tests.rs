@@ -20,7 +20,7 @@ use rekindle_statemachine::ids::{AgentId, Generation, Incarnation};
 
 use super::testing::{GENERATION, Plan, image, session_id};
 use super::{Effect, Session, Setup, Wire};
-use crate::channel::message::{Acknowledgement, Parcel};
+use crate::channel::message::{Acknowledgement, RoutedMessage};
 use crate::channel::outbox::Route;
 use crate::limits::Limits;
 use crate::role::Exit;
@@ -46,11 +46,11 @@ pub(super) fn running(mut plan: Plan, limits: Limits, now: Instant) -> Session {
     let Goal::Restore(restore) = &order.goal else { panic!("no restore") };
     let setup = Setup { me: AgentId("here".to_owned()), limits, faults: vec![], blobs: false };
     let mut session = Session::new(setup, session_id(), GENERATION, restore);
-    session.obey(order, now);
+    session.apply_order(order, now);
     for role in plan.image.role_ids() {
         session.started(role, ONE, now);
     }
-    session.obey(plan.next(Goal::Run), now);
+    session.apply_order(plan.next(Goal::Run), now);
     session.take_effects();
     session
 }
@@ -70,15 +70,15 @@ pub(super) fn reports(session: &mut Session) -> Vec<AgentReport> {
         .collect()
 }
 
-/// Takes every message, and counts them.
-pub(super) struct Wires(pub(super) usize);
+/// Accepts every message, and counts them.
+pub(super) struct CountingWire(pub(super) usize);
 
-impl Wire for Wires {
+impl Wire for CountingWire {
     fn route(&mut self, _address: &str) -> Option<Route> {
         Some(1)
     }
 
-    fn transmit(&mut self, _address: &str, _route: Route, _parcel: Parcel) -> bool {
+    fn transmit(&mut self, _address: &str, _route: Route, _parcel: RoutedMessage) -> bool {
         self.0 += 1;
         true
     }
@@ -133,7 +133,7 @@ fn an_answer_from_before_its_receiver_was_sent_back_is_asked_for_again() {
     let mut session = running(plan.clone(), Limits::default(), now);
     write(&mut session, A, &[r#"{"type":"send","to":"C","label":"m"}"#], now);
     session.sync(u64::MAX, now);
-    let mut wire = Wires(0);
+    let mut wire = CountingWire(0);
     session.pump(&mut wire, now);
     assert_eq!(wire.0, 1);
     (plan.revision, plan.recovery) = (3, 1);
@@ -141,7 +141,7 @@ fn an_answer_from_before_its_receiver_was_sent_back_is_asked_for_again() {
         role.restart = None;
     }
     plan.roles[C.index()].incarnation = Incarnation(2);
-    session.obey(plan.order(), now);
+    session.apply_order(plan.order(), now);
     session.acknowledged(&[held(1)], now);
     let later = now + Duration::from_secs(1);
     session.on_time(later);
@@ -213,7 +213,7 @@ fn what_is_kept_is_limited_and_past_the_limit_senders_wait_for_the_stable_line()
         let done = first as u64;
         plan.revision = 3;
         let rise = Order { stable: vec![done, 0, done], ..plan.next(Goal::Run) };
-        session.obey(rise, now);
+        session.apply_order(rise, now);
         assert!(received(&mut session) > 0, "it goes on");
         assert!(reports(&mut session).iter().all(|report| !matches!(report, AgentReport::ReportFailure { .. })));
     }
@@ -298,13 +298,13 @@ fn only_a_worker_that_could_act_is_stuck() {
     // A has no room, B is frozen, C waits for a message of B.
     write(&mut session, A, &[r#"{"type":"send","to":"C","label":"m"}"#; 3], start);
     freeze.revision += 1;
-    session.obey(freeze.clone(), start);
+    session.apply_order(freeze.clone(), start);
     write(&mut session, C, &[r#"{"type":"receive","from":"B"}"#], start);
     // Nobody has to do anything now, and it is not yet time to say who waits for whom.
     assert!(session.next_deadline() > Some(start + Duration::from_secs(1)));
 
     let later = start + Duration::from_millis(60);
-    session.obey(Order { goal: Goal::Run, ..freeze }, later);
+    session.apply_order(Order { goal: Goal::Run, ..freeze }, later);
     assert_eq!(session.next_deadline(), Some(later + Duration::from_millis(100)), "B may act again");
     session.on_time(later + Duration::from_millis(99));
     assert_eq!(session.take_effects().iter().filter(|effect| matches!(effect, Effect::Stop { .. })).count(), 0);
@@ -339,11 +339,11 @@ fn old_orders_are_ignored() {
     let launch = plan.order();
     let freeze = plan.freeze(&[A]);
     let mut session = running(plan, Limits::default(), now);
-    session.obey(launch, now);
-    session.obey(freeze.clone(), now);
+    session.apply_order(launch, now);
+    session.apply_order(freeze.clone(), now);
     assert_eq!(reports(&mut session), [], "orders from before `Run`");
     // Not below that of the last order.
-    session.obey(Order { revision: freeze.revision + 1, ..freeze }, now);
+    session.apply_order(Order { revision: freeze.revision + 1, ..freeze }, now);
     let frozen = reports(&mut session);
     assert!(matches!(frozen.as_slice(), [AgentReport::ReportPosition { .. }]), "{frozen:?}");
 }
@@ -359,10 +359,10 @@ fn every_order_says_where_everybody_is() {
     for place in &mut plan.places[1..] {
         "elsewhere:2".clone_into(&mut place.address);
     }
-    session.obey(plan.next(Goal::Run), now);
+    session.apply_order(plan.next(Goal::Run), now);
     assert!(session.involves("elsewhere:2") && !session.involves("there:1"));
     let freeze = plan.freeze(&[]);
-    session.obey(Order { places: plan.places[..1].to_vec(), ..freeze }, now);
+    session.apply_order(Order { places: plan.places[..1].to_vec(), ..freeze }, now);
     assert!(!session.involves("elsewhere:2"));
 }
 
@@ -380,14 +380,14 @@ fn an_acknowledgement_names_the_order_that_was_carried_out_last() {
         };
         reports(session).into_iter().filter_map(revision).collect()
     };
-    session.obey(plan.order(), now);
+    session.apply_order(plan.order(), now);
     assert_eq!(acknowledged(&mut session), [0; 0], "its process is not started yet");
     plan.revision += 1;
-    session.obey(plan.order(), now);
+    session.apply_order(plan.order(), now);
     session.started(A, ONE, now);
     assert_eq!(acknowledged(&mut session), [2]);
     plan.revision += 1;
-    session.obey(plan.order(), now);
+    session.apply_order(plan.order(), now);
     assert_eq!(acknowledged(&mut session), [3], "the same for an order that says more");
 }
 
@@ -416,12 +416,12 @@ fn a_role_that_cannot_leave_stays_frozen_if_it_was_frozen_meanwhile() {
     session.drain(true, now);
     assert!(reports(&mut session).iter().any(|report| matches!(report, AgentReport::LeaveRole { role: A, .. })));
     plan.revision = 2;
-    session.obey(plan.freeze(&[A]), now);
-    let nowhere = Reply::Rejected(Rejection::NowhereElse { role: "A".to_owned() });
+    session.apply_order(plan.freeze(&[A]), now);
+    let nowhere = Reply::Rejected(Rejection::NoOtherAgent { role: "A".to_owned() });
     session.may_leave(A, ONE, &nowhere, now);
     write(&mut session, A, &[r#"{"type":"send","to":"C","label":"m"}"#], now);
     assert_eq!(session.describe(now)[0].position, 0);
-    session.obey(plan.next(Goal::Run), now);
+    session.apply_order(plan.next(Goal::Run), now);
     assert_eq!(session.describe(now)[0].position, 1);
 }
 
@@ -432,7 +432,7 @@ fn a_process_that_others_wait_for_has_no_time_to_end_any_more() {
     let mut plan = Plan::launch(fan_in(), Mode::Stateless, Retention::Retained, &["here"; 3]);
     let mut session = running(plan.clone(), Limits::default(), now);
     let mut stops = |plan: &Plan| {
-        session.obey(plan.order(), now);
+        session.apply_order(plan.order(), now);
         let stops = session.take_effects().into_iter().filter_map(|effect| match effect {
             Effect::Stop { role: A, gently } => Some(gently),
             _ => None,
@@ -448,7 +448,7 @@ fn a_process_that_others_wait_for_has_no_time_to_end_any_more() {
     );
     assert_eq!(stops(&plan), [true]);
     plan.revision = 4;
-    plan.roles[0].let_go = true;
+    plan.roles[0].confirm_release = true;
     assert_eq!(stops(&plan), [false]);
 }
 
@@ -458,13 +458,13 @@ fn a_role_that_has_nowhere_to_go_to_any_more_goes_on_here() {
     let mut plan = Plan::launch(fan_in(), Mode::Stateless, Retention::Retained, &["here"; 3]);
     let mut session = running(plan.clone(), Limits::default(), now);
     plan.revision += 1;
-    session.obey(Order { leaving: vec![A], ..plan.next(Goal::Run) }, now);
+    session.apply_order(Order { leaving: vec![A], ..plan.next(Goal::Run) }, now);
     assert!(reports(&mut session).iter().any(|report| matches!(report, AgentReport::LeaveRole { role: A, .. })));
     write(&mut session, A, &[r#"{"type":"send","to":"C","label":"m"}"#], now);
     assert_eq!(session.describe(now)[0].position, 0, "it waits for its answer");
     session.may_leave(A, ONE, &Reply::Done, now);
     plan.revision += 1;
-    session.obey(plan.next(Goal::Run), now);
+    session.apply_order(plan.next(Goal::Run), now);
     assert_eq!(session.describe(now)[0].position, 1);
 }
 
@@ -474,7 +474,7 @@ fn orders_to_another_session_of_the_name_are_ignored() {
     let mut plan = Plan::launch(fan_in(), Mode::Restart, Retention::Retained, &["here"; 3]);
     let mut session = running(plan.clone(), Limits::default(), now);
     plan.revision += 10;
-    session.obey(Order { generation: Generation(GENERATION.0 - 1), ..plan.freeze(&[A]) }, now);
+    session.apply_order(Order { generation: Generation(GENERATION.0 - 1), ..plan.freeze(&[A]) }, now);
     assert_eq!(reports(&mut session), []);
 }
 

@@ -24,8 +24,8 @@ impl Session {
             [
                 role.stalls_at(config.stall_timeout(id)),
                 waits::reported_at(config, role),
-                role.lingers_at(),
-                borders::rests_at(config, id, role),
+                role.exit_warning_at(),
+                borders::idle_checkpoint_at(config, id, role),
                 role.goes_ahead_at(GO_AHEAD_TIMEOUT),
                 role.migration.retry_at,
             ]
@@ -35,7 +35,7 @@ impl Session {
     }
 
     /// Restarts the workers' timeouts, because they or this agent were frozen.
-    pub fn excuse(&mut self, now: Instant) {
+    pub fn reset_timeouts(&mut self, now: Instant) {
         for role in self.roles.values_mut() {
             (role.idle_since, role.waits_since) = (now, now);
         }
@@ -45,7 +45,7 @@ impl Session {
     /// Sets whether the workers are frozen because the lease cannot be renewed.
     pub fn suspend(&mut self, suspended: bool, now: Instant) {
         self.suspended = suspended;
-        self.excuse(now);
+        self.reset_timeouts(now);
     }
 
     /// Ends backoffs, reports unreachable agents and long waits, and kills stalled workers.
@@ -72,7 +72,7 @@ impl Session {
 
     fn checkpoint_idle_roles(&mut self, now: Instant) {
         for (&id, role) in &mut self.roles {
-            let rests = is_due(borders::rests_at(&self.config, id, role), now);
+            let rests = is_due(borders::idle_checkpoint_at(&self.config, id, role), now);
             if role.migration.retry_at.take_if(|at| *at <= now).is_some() {
                 self.ready.insert(id);
             }
@@ -93,18 +93,18 @@ impl Session {
 
     fn stop_stalled_workers(&mut self, now: Instant) {
         for (&id, role) in &mut self.roles {
-            if is_due(role.lingers_at(), now) {
+            if is_due(role.exit_warning_at(), now) {
                 role.warned.lingers = true;
                 self.effects
                     .warn(id, "has finished its last event but has not exited: the session waits for its process");
             }
             let timeout = self.config.stall_timeout(id);
             let Some(timeout) = timeout.filter(|_| is_due(role.stalls_at(timeout), now)) else { continue };
-            if role.is_through() {
+            if role.has_finished_events() {
                 // A process that hangs after its last event has not failed.
                 role.idle_since = now;
             } else {
-                let timeout_ms = u64::try_from(role.patience(timeout).as_millis()).unwrap_or(u64::MAX);
+                let timeout_ms = u64::try_from(role.silence_timeout(timeout).as_millis()).unwrap_or(u64::MAX);
                 role.stage = Stage::Dying(FailureCause::Silent { timeout_ms, next: role.next() });
                 role.lines.clear();
             }

@@ -9,11 +9,11 @@ use rekindle_statemachine::printable;
 use rekindle_statemachine::saved::{Blob, BlobName};
 
 use super::Session;
-use super::effects::{Effect, Launch, Wanted};
+use super::effects::{Effect, Launch, ReplyHandling};
 use super::rules::messages::Event;
 use super::rules::{Halt, Scope, checkpoints, departure, lines, reports, steps};
-use crate::blobs::NotSaved;
-use crate::role::{Exit, Said, Stage, Wait};
+use crate::blobs::SaveError;
+use crate::role::{Exit, Stage, StdoutState, Wait};
 use crate::worker_api::WorkerLine;
 
 /// Failed starts after which a transient obstacle is reported.
@@ -60,7 +60,7 @@ impl Session {
     /// The process of a role runs other code than the one before, or the first that is known.
     pub fn runs_version(&mut self, id: RoleId, incarnation: Incarnation, version: Version) {
         let Some(mut scope) = self.current(id, incarnation) else { return };
-        scope.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::ReportVersion {
+        scope.report(ReplyHandling::Never, |session, generation, role, incarnation| AgentReport::ReportVersion {
             session,
             generation,
             role,
@@ -86,12 +86,12 @@ impl Session {
     /// The process of a role has closed its standard output, and all its lines have arrived.
     pub fn closed(&mut self, id: RoleId, incarnation: Incarnation, now: Instant) {
         let Some(scope) = self.current(id, incarnation) else { return };
-        scope.role.said = Said::All;
+        scope.role.stdout = StdoutState::Closed;
         self.wake(id, now);
     }
 
     /// The process of a role has made a request and closed its standard input, so no answer can reach it.
-    pub fn deaf(&mut self, id: RoleId, incarnation: Incarnation, now: Instant) {
+    pub fn stdin_closed(&mut self, id: RoleId, incarnation: Incarnation, now: Instant) {
         let Some(scope) = self.current(id, incarnation) else { return };
         let cause = scope.role.monitor.violation("end of input");
         self.fail(id, cause, now);
@@ -104,8 +104,8 @@ impl Session {
             return self.processes.last_lines(&mut self.effects, id, lines);
         }
         let Some(Scope { role, .. }) = self.current(id, incarnation) else { return };
-        if role.said == Said::Nothing {
-            role.said = Said::Something;
+        if role.stdout == StdoutState::Empty {
+            role.stdout = StdoutState::Open;
         }
         if matches!(role.stage, Stage::Starting | Stage::Alive) {
             role.lines.extend(lines);
@@ -117,21 +117,21 @@ impl Session {
     pub fn written(&mut self, id: RoleId, incarnation: Incarnation, lines: usize, now: Instant) {
         let Some(mut scope) = self.current(id, incarnation) else { return };
         scope.role.unwritten = scope.role.unwritten.saturating_sub(lines);
-        checkpoints::tell_stored(&mut scope, None);
+        checkpoints::notify_stored(&mut scope, None);
         if scope.role.wait == Some(Wait::Reader) {
             self.wake(id, now);
         }
     }
 
     /// The blob store has stored or rejected a checkpoint.
-    pub fn saved(&mut self, id: RoleId, name: BlobName, outcome: Result<Blob, NotSaved>, now: Instant) {
+    pub fn saved(&mut self, id: RoleId, name: BlobName, outcome: Result<Blob, SaveError>, now: Instant) {
         let Some(mut scope) = self.current(id, name.incarnation) else { return };
         checkpoints::saved(&mut scope, name, outcome);
         self.wake(id, now);
     }
 
     /// The process of a role has exited, and all its lines have arrived.
-    pub fn exited(&mut self, id: RoleId, incarnation: Incarnation, exit: Exit, last_words: &str, now: Instant) {
+    pub fn exited(&mut self, id: RoleId, incarnation: Incarnation, exit: Exit, stderr_tail: &str, now: Instant) {
         if let Some(mut scope) = self.scope(id) {
             scope.release(|hold| matches!(hold, Hold::Unkillable { .. }));
         }
@@ -139,7 +139,7 @@ impl Session {
             return self.processes.finished(&mut self.effects, id);
         }
         let Some(Scope { role, config, .. }) = self.current(id, incarnation) else { return };
-        last_words.clone_into(&mut role.last_words);
+        stderr_tail.clone_into(&mut role.stderr_tail);
         match &role.stage {
             Stage::Starting | Stage::Alive => {
                 role.stage = Stage::Exited(exit);
@@ -187,7 +187,7 @@ impl Session {
         let Some((line, bytes)) = scope.role.lines.pop_front() else {
             let role = scope.role;
             role.wait = None;
-            if role.said == Said::All && role.stage == Stage::Alive && !role.is_through() {
+            if role.stdout == StdoutState::Closed && role.stage == Stage::Alive && !role.has_finished_events() {
                 let cause = role.monitor.violation_of(role.state(), role.next(), "end of output");
                 self.fail(id, cause, now);
             }
@@ -225,7 +225,7 @@ impl Session {
         steps::salvage_results(&mut scope);
         let role = &mut *scope.role;
         let ended_well = exit.success() || (!scope.config.must_exit_with_0(id) && role.monitor.position() > 0);
-        if !ended_well || !role.is_through() {
+        if !ended_well || !role.has_finished_events() {
             let next = role.next();
             let early = exit.success() && !next.is_empty();
             self.fail(id, if early { FailureCause::EndedEarly { next } } else { exit.cause() }, now);
@@ -234,7 +234,7 @@ impl Session {
             role.stage = Stage::Over;
             reports::finish(&mut scope, (!exit.success()).then(|| exit.cause()));
         } else if role.wait.is_none() {
-            (role.wait, role.waits_since) = (Some(Wait::Room), now);
+            (role.wait, role.waits_since) = (Some(Wait::Capacity), now);
         }
     }
 

@@ -4,22 +4,23 @@ use std::collections::VecDeque;
 
 use super::Change;
 
-/// Changes are counted from 1. A session of another retention asks for none, so nothing of it ever waits.
+/// Tracks the requested and the synced changes, numbered from 1. Only a session with retention `durable` requests any,
+/// so no other session ever waits.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct ChangeTracker {
     durable: bool,
     changes: Vec<Change>,
     asked: u64,
     synced: u64,
     /// Sizes of the messages that are not on disk yet, and their sum.
-    unsynced: Withheld<usize>,
+    unsynced: PendingSync<usize>,
     unsynced_bytes: usize,
 }
 
-impl Ledger {
+impl ChangeTracker {
     /// For a session whose messages are on disk, or not.
     pub(crate) fn new(durable: bool) -> Self {
-        Ledger { durable, ..Ledger::default() }
+        ChangeTracker { durable, ..ChangeTracker::default() }
     }
 
     /// Asks for a change, if the session is one that is kept.
@@ -69,17 +70,17 @@ impl Ledger {
     }
 }
 
-/// Things that wait, in their order, for changes to be on disk.
+/// A queue of items that wait for changes to be synced to disk.
 #[derive(Debug)]
-pub struct Withheld<T>(VecDeque<(u64, T)>);
+pub struct PendingSync<T>(VecDeque<(u64, T)>);
 
-impl<T> Default for Withheld<T> {
+impl<T> Default for PendingSync<T> {
     fn default() -> Self {
-        Withheld(VecDeque::new())
+        PendingSync(VecDeque::new())
     }
 }
 
-impl<T> Withheld<T> {
+impl<T> PendingSync<T> {
     /// Withholds a thing until the changes up to `last` are on disk.
     pub fn push(&mut self, last: u64, thing: T) {
         self.0.push_back((last, thing));

@@ -2,9 +2,9 @@
 
 use rekindle_protocol::image::Direction;
 
-use super::{Change, Kept, events};
+use super::{Change, StoredSession, events};
 
-impl Kept {
+impl StoredSession {
     /// Makes a change.
     pub fn apply(&mut self, change: &Change) {
         match change {

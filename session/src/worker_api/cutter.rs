@@ -10,9 +10,9 @@ use super::{LARGE_LINE_BYTES, WorkerLine};
 /// Some programs begin their output with it. It is no part of the text.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Cuts a worker's standard output into lines.
+/// Splits a worker's standard output into lines.
 #[derive(Debug)]
-pub struct LineCutter {
+pub struct LineSplitter {
     partial: Vec<u8>,
     longest: usize,
     broken: bool,
@@ -22,10 +22,10 @@ pub struct LineCutter {
     begun: bool,
 }
 
-impl LineCutter {
+impl LineSplitter {
     /// For lines of at most `longest` bytes.
     pub fn new(longest: usize) -> Self {
-        LineCutter { partial: Vec::new(), longest, broken: false, looked_at: false, begun: false }
+        LineSplitter { partial: Vec::new(), longest, broken: false, looked_at: false, begun: false }
     }
 
     /// Takes bytes, adds every line that they complete to `lines`, each with its length.
@@ -60,7 +60,7 @@ impl LineCutter {
                 if length >= LARGE_LINE_BYTES
                     && object(&line).is_some_and(|length| line[length..].trim_ascii().is_empty())
                 {
-                    lines.push((WorkerLine::take_over(line), length + 1));
+                    lines.push((WorkerLine::parse_owned(line), length + 1));
                     self.begun = true;
                     continue;
                 }
@@ -71,7 +71,7 @@ impl LineCutter {
         }
     }
 
-    /// Whether a line has begun of which [`LineCutter::pause`] may make something.
+    /// Whether a line has begun of which [`LineSplitter::pause`] may make something.
     pub fn is_open(&self) -> bool {
         !self.looked_at && !self.partial.trim_ascii().is_empty()
     }
@@ -79,8 +79,8 @@ impl LineCutter {
     /// Nothing more came for a moment. What can never become an object is told: it may be a question that nobody here answers.
     pub fn pause(&mut self, lines: &mut Vec<(WorkerLine, usize)>) {
         self.finish(lines);
-        let is_hopeless = !self.partial.starts_with(b"{");
-        if is_hopeless {
+        let is_invalid = !self.partial.starts_with(b"{");
+        if is_invalid {
             let rest = std::mem::take(&mut self.partial);
             self.take(&rest, lines);
         }
@@ -105,7 +105,7 @@ impl LineCutter {
         let mut text = self.text(line);
         while !text.is_empty() {
             let (mut read, mut length) = (WorkerLine::parse(text), text.len());
-            if matches!(read, WorkerLine::Garbage(_))
+            if matches!(read, WorkerLine::InvalidLine(_))
                 && let Some(first) = object(text).filter(|first| *first < length)
             {
                 (read, length) = (WorkerLine::parse(&text[..first]), first);
@@ -145,7 +145,7 @@ mod tests {
             format!(r#"{{"type":"send","payload":"{long}"}}"#),
             format!("{long}{{"),
         ] {
-            let (mut lines, mut cutter) = (Vec::new(), LineCutter::new(2 * LARGE_LINE_BYTES));
+            let (mut lines, mut cutter) = (Vec::new(), LineSplitter::new(2 * LARGE_LINE_BYTES));
             cutter.push(&text.as_bytes()[..LARGE_LINE_BYTES], &mut lines);
             cutter.push(&text.as_bytes()[LARGE_LINE_BYTES..], &mut lines);
             cutter.push(b"\n", &mut lines);
@@ -160,7 +160,7 @@ mod tests {
         let text = b"{\"type\":\"receive\"}\n\n  \n{\"type\":\"log\",\"text\":\"a\"}\n{\"type\":\"rec";
         for cut in 0..text.len() {
             let mut lines = Vec::new();
-            let mut cutter = LineCutter::new(100);
+            let mut cutter = LineSplitter::new(100);
             cutter.push(&text[..cut], &mut lines);
             cutter.push(&text[cut..], &mut lines);
             assert_eq!(lines.len(), 2, "cut at {cut}: {lines:?}");
@@ -174,14 +174,14 @@ mod tests {
         let line = br#"{"type":"log","text":"abcdef"}"#;
         for chunk in [1, 7, 64] {
             let mut lines = Vec::new();
-            let mut cutter = LineCutter::new(line.len());
+            let mut cutter = LineSplitter::new(line.len());
             for piece in [line.as_slice(), b"\n"].concat().chunks(chunk) {
                 cutter.push(piece, &mut lines);
             }
             assert!(matches!(lines.as_slice(), [(WorkerLine::Log { .. }, _)]), "{lines:?}");
 
             let mut lines = Vec::new();
-            let mut cutter = LineCutter::new(line.len() - 1);
+            let mut cutter = LineSplitter::new(line.len() - 1);
             for piece in [line.as_slice(), b"\n", line.as_slice(), b"\n"].concat().chunks(chunk) {
                 cutter.push(piece, &mut lines);
             }
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn an_object_needs_no_line_break_if_nothing_follows() {
-        let mut cutter = LineCutter::new(100);
+        let mut cutter = LineSplitter::new(100);
         let mut lines = Vec::new();
         cutter.push(br#"{"type":"log","te"#, &mut lines);
         assert!(cutter.is_open());
@@ -215,21 +215,21 @@ mod tests {
         cutter.push(b"pe\":\"alive\"}{\"type\":\"receive\"}what\n", &mut lines);
         let rest = &lines[3..];
         assert!(
-            matches!(rest, [(WorkerLine::Alive, _), (WorkerLine::Receive { .. }, _), (WorkerLine::Garbage(_), _)]),
+            matches!(rest, [(WorkerLine::Alive, _), (WorkerLine::Receive { .. }, _), (WorkerLine::InvalidLine(_), _)]),
             "{rest:?}"
         );
     }
 
     #[test]
     fn a_question_that_ends_in_no_line_break_is_told_unless_it_is_the_end() {
-        let (mut cutter, mut lines) = (LineCutter::new(100), Vec::new());
+        let (mut cutter, mut lines) = (LineSplitter::new(100), Vec::new());
         cutter.push(b"Password: ", &mut lines);
         cutter.pause(&mut lines);
         assert!(
-            matches!(lines.as_slice(), [(WorkerLine::Garbage(garbage), _)] if garbage.said == "Password:"),
+            matches!(lines.as_slice(), [(WorkerLine::InvalidLine(garbage), _)] if garbage.stray_text == "Password:"),
             "{lines:?}"
         );
-        let (mut cutter, mut lines) = (LineCutter::new(100), Vec::new());
+        let (mut cutter, mut lines) = (LineSplitter::new(100), Vec::new());
         cutter.push(b"Bye", &mut lines);
         cutter.finish(&mut lines);
         cutter.push(br#"{"type":"rece"#, &mut lines);
@@ -239,8 +239,8 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_may_stand_at_the_start_only() {
-        let (mut cutter, mut lines) = (LineCutter::new(100), Vec::new());
+        let (mut cutter, mut lines) = (LineSplitter::new(100), Vec::new());
         cutter.push("\u{feff}{\"type\":\"alive\"}\n\u{feff}{\"type\":\"alive\"}\n".as_bytes(), &mut lines);
-        assert!(matches!(lines.as_slice(), [(WorkerLine::Alive, _), (WorkerLine::Garbage(_), _)]), "{lines:?}");
+        assert!(matches!(lines.as_slice(), [(WorkerLine::Alive, _), (WorkerLine::InvalidLine(_), _)]), "{lines:?}");
     }
 }

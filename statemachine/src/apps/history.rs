@@ -27,7 +27,7 @@ use crate::shared::{Shared, SharedMap};
 /// Of the values in the store, other than snapshots.
 const VERSION: u8 = 1;
 /// Sessions that one entry expires.
-const BATCH: usize = 256;
+const EXPIRY_BATCH_SIZE: usize = 256;
 const SUMMARIES: u8 = 0;
 const DETAILS: u8 = 1;
 const SNAPSHOTS: u8 = 2;
@@ -145,7 +145,7 @@ impl History {
             self.shards.insert([hash[0], hash[1]], Shared::new(vec![finished]));
         }
         let batches = self.expiry.iter_from(&(second, 0)).take_while(|((its, _), _)| *its == second);
-        let last = batches.last().map(|((_, number), batch)| (*number, batch.len() >= BATCH));
+        let last = batches.last().map(|((_, number), batch)| (*number, batch.len() >= EXPIRY_BATCH_SIZE));
         let key = (second, last.map_or(0, |(number, is_full)| number + u32::from(is_full)));
         match self.expiry.get_mut(&key) {
             Some(batch) => batch.to_mut().push(hash),
@@ -172,7 +172,7 @@ impl History {
     }
 
     pub(super) fn expire(&mut self, now: EntryTime, effects: &mut Vec<AppEffect>) {
-        let mut left = BATCH;
+        let mut left = EXPIRY_BATCH_SIZE;
         while left > 0
             && self.next_expiry().is_some_and(|next| next <= now)
             && let Some(((second, _), batch)) = self.expiry.pop_first()

@@ -165,7 +165,7 @@ fn append(session: &mut AppSession, id: RoleId, event: &Event) {
         }
         Event::Sent { .. } | Event::Received { .. } | Event::Output => {}
     }
-    if matches!(event, Event::Fired(_)) && Mutant::TimerFiresTwice.is_in() {
+    if matches!(event, Event::Fired(_)) && Mutant::TimerFiresTwice.is_injected() {
         return;
     }
     session.bytes += event.bytes() as u64;
@@ -182,8 +182,8 @@ fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpo
             fold(&mut session.past_steps, role, &outcome.attempt, Some(&outcome));
         }
     }
-    let received = |from| checkpoint.progress.received.get(from) + u64::from(Mutant::StoredDeletedEarly.is_in());
-    journal.stored.retain(|stored| stored.index > received(stored.from) || Mutant::StoredNeverDeleted.is_in());
+    let received = |from| checkpoint.progress.received.get(from) + u64::from(Mutant::StoredDeletedEarly.is_injected());
+    journal.stored.retain(|stored| stored.index > received(stored.from) || Mutant::StoredNeverDeleted.is_injected());
     journal.checkpoint = Some(Box::new(checkpoint.clone()));
 }
 

@@ -73,7 +73,7 @@ fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool>
     if let Some(session) = context.state.find(id) {
         return Some(context.state.spec_of(session).app == name);
     }
-    let finished = context.state.history.get(id).filter(|_| !Mutant::IdRunsTwice.is_in());
+    let finished = context.state.history.get(id).filter(|_| !Mutant::IdRunsTwice.is_injected());
     match finished.map(|finished| finished.kind) {
         Some(Kind::App { app, .. }) => Some(app == app_hash(name)),
         Some(Kind::Deployment { .. }) => Some(false),

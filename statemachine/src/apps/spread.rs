@@ -159,12 +159,12 @@ impl AppSession {
 
     /// Ends the delegations whose agents have lost their leases, and closes the others if the home agent was lost.
     pub(super) fn follow_leases(&mut self, cluster: &dyn Cluster, effects: &mut Vec<AppEffect>) {
-        let is_homeless = self.host().is_none();
+        let has_no_home = self.host().is_none();
         let Some(layout) = &mut self.layout else { return };
         for delegation in &mut layout.delegations {
             if !cluster.holds_lease(&delegation.share.host) {
                 delegation.stage = Stage::Ended;
-            } else if is_homeless {
+            } else if has_no_home {
                 delegation.stage = Stage::Closing;
                 // An upgrade may change the roles before the agent confirms.
                 delegation.share.seats.clear();
@@ -178,12 +178,12 @@ impl AppSession {
 
     /// Returns whether there were any.
     fn remove_ended(&mut self) -> bool {
-        let is_homeless = self.host().is_none();
+        let has_no_home = self.host().is_none();
         let Some(Layout { delegations, unplaced }) = self.layout.as_deref_mut() else { return false };
         let before = delegations.len();
         unplaced.extend(delegations.extract_if(.., |it| it.stage == Stage::Ended).flat_map(|it| it.share.seats));
         let has_changed = delegations.len() < before;
-        if is_homeless {
+        if has_no_home {
             unplaced.clear();
         }
         self.layout.take_if(|layout| **layout == Layout::default());

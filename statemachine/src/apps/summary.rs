@@ -14,7 +14,7 @@ use super::{limits, resources, spread};
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
 /// Errors that a step's summary keeps.
-const ERRORS: usize = 8;
+const MAX_ERRORS: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Status {
@@ -122,7 +122,7 @@ pub(super) fn fold(steps: &mut Vec<StepSummary>, role: RoleId, attempt: &Attempt
     let earlier = steps.iter().rposition(is_earlier_attempt).map(|at| steps.remove(at));
     let mut errors = earlier.map(|step| step.errors).unwrap_or_default();
     errors.extend(outcome.filter(|outcome| outcome.verdict != Verdict::Ok).map(|outcome| outcome.error.clone()));
-    errors.drain(..errors.len().saturating_sub(ERRORS));
+    errors.drain(..errors.len().saturating_sub(MAX_ERRORS));
     if steps.len() >= limits::SUMMARY_ENTRIES {
         steps.remove(0);
     }

@@ -108,7 +108,7 @@ impl From<Command> for v2::Command {
         match old {
             Command::RegisterProtocol { image } => New::RegisterProtocol { image },
             Command::StartSession { session, protocol, spec, table } => {
-                New::StartSession { session, protocol, spec, table, generation: Some(Generation::BEFORE) }
+                New::StartSession { session, protocol, spec, table, generation: Some(Generation::LEGACY) }
             }
             Command::CancelSession { session } => New::CancelSession { session },
             Command::RegisterAgent { agent, instance, address } => New::RegisterAgent { agent, instance, address },
@@ -157,7 +157,7 @@ struct Session {
     events: VecDeque<SessionEvent>,
     failures: Vec<EntryTime>,
     table: Option<RecoveryTable>,
-    orders: BTreeMap<AgentId, Standing>,
+    orders: BTreeMap<AgentId, IssuedOrder>,
 }
 
 #[derive(Deserialize)]
@@ -199,7 +199,7 @@ enum Stage {
 }
 
 #[derive(Deserialize)]
-struct Standing {
+struct IssuedOrder {
     revision: u64,
     epoch: Epoch,
     goal: Goal,
@@ -239,16 +239,16 @@ impl TryFrom<Session> for v2::Session {
             Phase::Running => v2::Phase::Running,
             Phase::Ended { outcome, reason, time } => v2::Phase::Ended { outcome, reason, time },
         };
-        let standing = |Standing { revision, epoch, goal }| {
+        let issued = |IssuedOrder { revision, epoch, goal }| {
             let asked = match goal {
                 Goal::Freeze(roles) => Some(roles),
                 Goal::Restore | Goal::Run | Goal::End => None,
             };
-            session::Standing { revision, epoch, asked }
+            session::IssuedOrder { revision, epoch, asked }
         };
         Ok(v2::Session {
             id: old.id,
-            generation: Generation::BEFORE,
+            generation: Generation::LEGACY,
             protocol: old.protocol,
             spec: old.spec,
             started: old.started,
@@ -260,7 +260,7 @@ impl TryFrom<Session> for v2::Session {
             failures: old.failures,
             past: past.into_iter().map(v2::Recovery::try_from).collect::<Result<_, _>>()?,
             table: old.table,
-            orders: old.orders.into_iter().map(|(agent, order)| (agent, standing(order))).collect(),
+            orders: old.orders.into_iter().map(|(agent, order)| (agent, issued(order))).collect(),
         })
     }
 }

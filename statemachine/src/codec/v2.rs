@@ -24,12 +24,12 @@ use crate::ids::{
     SessionId, StoreId,
 };
 use crate::recovery::{self, Acknowledged, Opening};
-use crate::session::{self, Standing};
+use crate::session::{self, IssuedOrder};
 use crate::shared::Shared;
 use crate::spec;
 use crate::state;
 use crate::tables::{table_id, tables_of};
-use crate::traits::Traits;
+use crate::traits::AgentProfile;
 
 use super::v3::{self, RestartBudget};
 
@@ -143,13 +143,13 @@ impl From<Command> for command::Command {
             },
             Command::CancelSession { session } => New::CancelSession { session, generation: unnamed },
             Command::RegisterAgent { agent, instance, address } => {
-                let (store, traits) = (StoreId::NONE, Traits::default());
+                let (store, traits) = (StoreId::NONE, AgentProfile::default());
                 New::RegisterAgent { agent, instance, address, store, traits }
             }
             Command::ExpireAgent { agent, instance } => New::ExpireAgent { agent, instance },
             Command::ReportFailure { session, generation, role, incarnation, kind, cause, history, age_ms } => {
                 let history = history.into();
-                let last_words = String::new();
+                let stderr_tail = String::new();
                 New::Report(AgentReport::ReportFailure {
                     session,
                     generation,
@@ -159,7 +159,7 @@ impl From<Command> for command::Command {
                     cause,
                     history,
                     age_ms,
-                    last_words,
+                    stderr_tail,
                 })
             }
             Command::ReportPosition { session, generation, role, incarnation, recovery, history } => {
@@ -329,7 +329,7 @@ pub(super) struct Session {
     pub(super) failures: Vec<EntryTime>,
     pub(super) past: VecDeque<Recovery>,
     pub(super) table: Option<RecoveryTable>,
-    pub(super) orders: BTreeMap<AgentId, Standing>,
+    pub(super) orders: BTreeMap<AgentId, IssuedOrder>,
 }
 
 #[derive(Deserialize)]
@@ -512,7 +512,7 @@ impl Role {
 impl From<Agent> for agents::Agent {
     fn from(old: Agent) -> Self {
         let Agent { id, instance, address, registered } = old;
-        let (store, traits) = (StoreId::NONE, Traits::default());
+        let (store, traits) = (StoreId::NONE, AgentProfile::default());
         agents::Agent { id, instance, address, registered, store, traits }
     }
 }
@@ -536,10 +536,10 @@ impl Session {
             past: self.past.into_iter().map(Into::into).collect(),
             table: self.table.as_ref().map(table_id),
             orders: self.orders,
-            unsettled: 0,
-            told_of_standstill: false,
+            events_since_scan: 0,
+            stall_reported: false,
             paused: None,
-            hurried: false,
+            checkpoint_requested: false,
         })
     }
 }

@@ -20,12 +20,12 @@ use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
     SessionId, SessionSecret, StoreId,
 };
-use crate::session::{self, Home, Standing};
+use crate::session::{self, Home, IssuedOrder};
 use crate::shared::{Shared, SharedMap};
 use crate::spec::{self, ProcessSpec};
 use crate::state;
 use crate::tables::{table_id, tables_of};
-use crate::traits::Traits;
+use crate::traits::AgentProfile;
 
 use super::v4::{self, Phase, Recovery};
 
@@ -156,11 +156,11 @@ impl From<Command> for command::Command {
             }
             Command::CancelSession { session, generation } => New::CancelSession { session, generation },
             Command::RegisterAgent { agent, instance, address, store } => {
-                New::RegisterAgent { agent, instance, address, store, traits: Traits::default() }
+                New::RegisterAgent { agent, instance, address, store, traits: AgentProfile::default() }
             }
             Command::ExpireAgent { agent, instance } => New::ExpireAgent { agent, instance },
             Command::ReportFailure { session, generation, role, incarnation, kind, cause, history, age_ms } => {
-                let last_words = String::new();
+                let stderr_tail = String::new();
                 New::Report(AgentReport::ReportFailure {
                     session,
                     generation,
@@ -170,7 +170,7 @@ impl From<Command> for command::Command {
                     cause,
                     history,
                     age_ms,
-                    last_words,
+                    stderr_tail,
                 })
             }
             Command::ReportPosition { session, generation, role, incarnation, recovery, history } => {
@@ -300,9 +300,9 @@ struct Session {
     failures: Vec<EntryTime>,
     past: VecDeque<Recovery>,
     table: Option<RecoveryTable>,
-    orders: BTreeMap<AgentId, Standing>,
-    unsettled: u64,
-    told_of_standstill: bool,
+    orders: BTreeMap<AgentId, IssuedOrder>,
+    events_since_scan: u64,
+    stall_reported: bool,
 }
 
 #[derive(Deserialize)]
@@ -359,10 +359,10 @@ impl From<Session> for session::Session {
             past: old.past.into_iter().map(Into::into).collect(),
             table: old.table.as_ref().map(table_id),
             orders: old.orders,
-            unsettled: old.unsettled,
-            told_of_standstill: old.told_of_standstill,
+            events_since_scan: old.events_since_scan,
+            stall_reported: old.stall_reported,
             paused: None,
-            hurried: false,
+            checkpoint_requested: false,
         }
     }
 }

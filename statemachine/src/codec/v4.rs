@@ -27,14 +27,14 @@ use crate::ids::{
 use crate::outputs::Outputs;
 use crate::recovery::{self, Acknowledged, Gathering, Opening};
 use crate::saved::SavedState;
-use crate::session::{self, Home, Pause, Standing, Trouble, Unfit};
+use crate::session::{self, CrashLoop, Home, IssuedOrder, Pause, UnsuitableAgent};
 use crate::shared::{Shared, SharedMap};
 use crate::spec::{self, ProcessLimits, RestartBudget, Secret, Sizes};
 use crate::state;
 use crate::steps::Steps;
 use crate::tables::{table_id, tables_of};
 use crate::tokens::Tokens;
-use crate::traits::Traits;
+use crate::traits::AgentProfile;
 
 /// The version byte of entries and of snapshots.
 pub(super) const VERSION: u8 = 4;
@@ -71,7 +71,7 @@ struct RegisterAgent {
 impl From<RegisterAgent> for Command {
     fn from(old: RegisterAgent) -> Self {
         let RegisterAgent { agent, instance, address, store } = old;
-        Command::RegisterAgent { agent, instance, address, store, traits: Traits::default() }
+        Command::RegisterAgent { agent, instance, address, store, traits: AgentProfile::default() }
     }
 }
 
@@ -203,7 +203,7 @@ pub(super) struct Agent {
 impl From<Agent> for agents::Agent {
     fn from(old: Agent) -> Self {
         let Agent { id, instance, address, registered, store } = old;
-        agents::Agent { id, instance, address, registered, store, traits: Traits::default() }
+        agents::Agent { id, instance, address, registered, store, traits: AgentProfile::default() }
     }
 }
 
@@ -236,9 +236,9 @@ struct Session {
     failures: Vec<EntryTime>,
     past: VecDeque<Recovery>,
     table: Option<RecoveryTable>,
-    orders: BTreeMap<AgentId, Standing>,
-    unsettled: u64,
-    told_of_standstill: bool,
+    orders: BTreeMap<AgentId, IssuedOrder>,
+    events_since_scan: u64,
+    stall_reported: bool,
     paused: Option<Pause>,
 }
 
@@ -324,12 +324,12 @@ struct Role {
     lost: Lost,
     hold: Option<Hold>,
     home: Option<Home>,
-    arrived: u64,
-    arrived_as: Incarnation,
+    arrival_position: u64,
+    arrival_incarnation: Incarnation,
     former: Option<AgentId>,
     delay_ms: u64,
-    trouble: Option<Trouble>,
-    unfit: BTreeMap<AgentId, Unfit>,
+    crash_loop: Option<CrashLoop>,
+    unsuitable: BTreeMap<AgentId, UnsuitableAgent>,
 }
 
 /// The same checkpoints as they are kept now.
@@ -352,16 +352,16 @@ impl From<Role> for session::Role {
             lost: old.lost,
             hold: old.hold,
             home: old.home,
-            arrived: old.arrived,
-            arrived_as: old.arrived_as,
+            arrival_position: old.arrival_position,
+            arrival_incarnation: old.arrival_incarnation,
             former: old.former,
             moving: None,
-            clinging: BTreeMap::new(),
-            astray: false,
+            pending_releases: BTreeMap::new(),
+            misplaced: false,
             delay_ms: old.delay_ms,
-            trouble: old.trouble,
-            unfit: old.unfit,
-            sayings: VecDeque::new(),
+            crash_loop: old.crash_loop,
+            unsuitable: old.unsuitable,
+            signals: VecDeque::new(),
             version: None,
             running: None,
             save_at: 0,
@@ -391,10 +391,10 @@ impl From<Session> for session::Session {
             past: old.past.into_iter().map(Into::into).collect(),
             table: old.table.as_ref().map(table_id),
             orders: old.orders,
-            unsettled: old.unsettled,
-            told_of_standstill: old.told_of_standstill,
+            events_since_scan: old.events_since_scan,
+            stall_reported: old.stall_reported,
             paused: old.paused,
-            hurried: false,
+            checkpoint_requested: false,
         }
     }
 }
@@ -419,7 +419,7 @@ impl From<State> for state::State {
             tables,
             last_node,
             tokens,
-            shown: SharedMap::default(),
+            credentials: SharedMap::default(),
             level: Level::FIRST,
             apps: crate::apps::Apps::default(),
         }

@@ -30,8 +30,8 @@ tagged! {
             history: History,
             /// How long ago the failure was seen, in milliseconds, when this was sent.
             age_ms: u64,
-            /// The end of what the process wrote to its standard error, at most 4 KiB.
-            last_words: String,
+            /// The end of the process's standard error, at most 4 KiB.
+            stderr_tail: String,
         } = 5,
         /// A frozen role answers where it stands.
         ReportPosition {
@@ -110,8 +110,9 @@ tagged! {
             incarnation: Incarnation,
             warning: Warning,
         } = 20,
-        /// An agent that a role has left has no process of it, and will start none of the orders so far.
-        LetGo {
+        /// An agent confirms that it has no process of a role that has left it, and will start none for the orders so
+        /// far.
+        ConfirmRelease {
             session: SessionId,
             generation: Generation,
             /// Whose processes are gone.
@@ -166,8 +167,8 @@ tagged! {
             /// How many events the process has done.
             position: u64,
         } = 31,
-        /// A worker gives something out to the world.
-        GiveOut {
+        /// A worker emits an output.
+        EmitOutput {
             session: SessionId,
             generation: Generation,
             role: RoleId,
@@ -232,10 +233,10 @@ impl AgentReport {
             | Self::ReportBlocked { session, generation, .. }
             | Self::Warn { session, generation, .. }
             | Self::ReportVersion { session, generation, .. }
-            | Self::LetGo { session, generation, .. }
+            | Self::ConfirmRelease { session, generation, .. }
             | Self::BeginStep { session, generation, .. }
             | Self::EndStep { session, generation, .. }
-            | Self::GiveOut { session, generation, .. }
+            | Self::EmitOutput { session, generation, .. }
             | Self::StoreCheckpointWithOutputs { session, generation, .. }
             | Self::RequestCheckpoints { session, generation, .. }
             | Self::RecordQuestion { session, generation, .. }
@@ -257,10 +258,10 @@ impl AgentReport {
             | Self::ReportHold { .. }
             | Self::Warn { .. }
             | Self::ReportVersion { .. }
-            | Self::LetGo { .. }
+            | Self::ConfirmRelease { .. }
             | Self::BeginStep { .. }
             | Self::EndStep { .. }
-            | Self::GiveOut { .. }
+            | Self::EmitOutput { .. }
             | Self::LeaveRole { .. } => None,
         }
     }

@@ -19,9 +19,9 @@ impl Version {
     }
 }
 
-/// What somebody outside has a role say.
+/// A signal: a message that a client sends as an external role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Saying {
+pub struct ExternalMessage {
     /// To whom.
     pub to: RoleId,
     /// The message's label.

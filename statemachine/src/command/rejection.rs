@@ -119,7 +119,7 @@ pub enum Rejection {
     },
     /// Only a session that has ended can be deleted.
     #[error("session `{0}` has not ended: cancel it first")]
-    SessionLives(SessionId),
+    SessionNotEnded(SessionId),
     /// Only a protocol that no session uses can be deleted.
     #[error("protocol `{protocol}` is used by session `{session}`: delete that first")]
     ProtocolInUse {
@@ -133,7 +133,7 @@ pub enum Rejection {
     NotPaused(SessionId),
     /// No other agent can take the role.
     #[error("no other agent can run role `{role}`")]
-    NowhereElse {
+    NoOtherAgent {
         /// Its name.
         role: String,
     },
@@ -180,7 +180,7 @@ impl Rejection {
             | Rejection::StaleOrder { .. }
             | Rejection::BeingReplaced { .. }
             | Rejection::Recovering(_)
-            | Rejection::NowhereElse { .. }
+            | Rejection::NoOtherAgent { .. }
             | Rejection::SessionEnded(_) => true,
             Rejection::SessionExists(_)
             | Rejection::UnknownProtocol(_)
@@ -188,7 +188,7 @@ impl Rejection {
             | Rejection::Invalid(_)
             | Rejection::Limit { .. }
             | Rejection::NameTaken { .. }
-            | Rejection::SessionLives(_)
+            | Rejection::SessionNotEnded(_)
             | Rejection::NotPaused(_)
             | Rejection::TokenExists(_)
             | Rejection::Early { .. }

@@ -19,8 +19,8 @@ pub enum Reply {
     AlreadyRunning,
     /// What is known of a step.
     Step(Step),
-    /// There is nothing to start: the session is paused, and has taken over how its workers are to be run now.
-    TakenOver,
+    /// Nothing was started: the session is paused, and has adopted the new settings for its workers.
+    SpecUpdated,
     App(AppReply),
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::AgentId;
 use crate::limits;
 use crate::spec::Rules;
-use crate::waiting::Awaits;
+use crate::waiting::WaitReason;
 
 /// What may become a failure, or make one cost more.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -76,7 +76,7 @@ pub enum Hold {
     /// For the stable line to rise: as much is remembered of what it did outside as there is room for.
     Outside,
     /// For other roles.
-    Others(Awaits),
+    Others(WaitReason),
     /// For the cluster to have room for its checkpoints.
     Checkpoints,
 }
@@ -175,8 +175,8 @@ impl FailureCause {
         }
     }
 
-    /// As a session remembers it that goes by these rules. Reads after the name of a role, like `Display`.
-    pub(crate) fn told(&self, rules: Rules) -> String {
+    /// The text that a session under these rules stores for the cause. Like `Display`, it follows the name of a role.
+    pub(crate) fn describe(&self, rules: Rules) -> String {
         match (self, rules) {
             (FailureCause::Signalled { signal }, Rules::Current) => {
                 let name = signal_name(*signal).map(|name| format!(" ({name})"));
@@ -225,7 +225,7 @@ impl Warning {
 impl Hold {
     /// Whether only a rise of the stable line ends it.
     pub fn is_at_limit(&self) -> bool {
-        matches!(self, Hold::Events | Hold::Messages | Hold::Outside | Hold::Others(Awaits::StableLine { .. }))
+        matches!(self, Hold::Events | Hold::Messages | Hold::Outside | Hold::Others(WaitReason::StableLine { .. }))
     }
 
     /// The same with texts cut to [`limits::MESSAGE_BYTES`].
@@ -251,8 +251,8 @@ fn cut(text: &str) -> String {
     text[..end.unwrap_or(0)].to_owned()
 }
 
-/// The end of a text, [`limits::MESSAGE_BYTES`] at most.
-pub fn cut_front(text: &str) -> String {
+/// The last [`limits::MESSAGE_BYTES`] of a text, at most.
+pub fn truncate_front(text: &str) -> String {
     let start = text.len().saturating_sub(limits::MESSAGE_BYTES);
     let start = (start..=text.len()).find(|&start| text.is_char_boundary(start));
     text[start.unwrap_or(text.len())..].to_owned()

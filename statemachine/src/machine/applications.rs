@@ -16,19 +16,19 @@ use crate::view::View;
 /// A history entry stores the index into this list.
 const OUTCOMES: [Outcome; 3] = [Outcome::Completed, Outcome::Failed, Outcome::Cancelled];
 
-struct Rest<'a> {
+struct ClusterView<'a> {
     agents: &'a SharedMap<AgentId, Agent>,
     duties: &'a SharedMap<AgentId, Duty>,
     sessions: &'a SharedMap<SessionId, Shared<Session>>,
 }
 
-impl Rest<'_> {
+impl ClusterView<'_> {
     fn agent(&self, host: &Host) -> Option<&Agent> {
         self.agents.get(&host.agent).filter(|agent| agent.holds_lease() && agent.instance == host.instance)
     }
 }
 
-impl Cluster for Rest<'_> {
+impl Cluster for ClusterView<'_> {
     fn holds_lease(&self, host: &Host) -> bool {
         self.agent(host).is_some()
     }
@@ -52,8 +52,8 @@ impl StateMachine {
         &self.app_index
     }
 
-    fn rest(&self) -> Rest<'_> {
-        Rest { agents: &self.state.agents, duties: &self.state.duties, sessions: &self.state.sessions }
+    fn rest(&self) -> ClusterView<'_> {
+        ClusterView { agents: &self.state.agents, duties: &self.state.duties, sessions: &self.state.sessions }
     }
 
     pub fn holds_lease(&self, host: &Host) -> bool {
@@ -67,7 +67,7 @@ impl StateMachine {
 
     pub(super) fn apply_to_apps(&mut self, entry: u64, command: &AppCommand) -> Result<Reply, Rejection> {
         let State { agents, duties, sessions, apps, time, .. } = &mut self.state;
-        let cluster = &Rest { agents, duties, sessions };
+        let cluster = &ClusterView { agents, duties, sessions };
         let (index, effects) = (&mut self.app_index, &mut self.app_effects);
         let mut context = ApplyContext { state: apps, index, effects, now: *time, entry, cluster };
         context.apply(command).map(Reply::App).map_err(Rejection::App)

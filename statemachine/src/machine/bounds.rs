@@ -54,5 +54,5 @@ fn whoever_wants_roles_to_save_their_states_has_the_line_looked_for_once_they_ha
     world.done(save(0, 0, 0, LONG));
     world.done(Command::SaveSession { session: session(0), generation: Generation::UNNAMED, border: 5, role: None });
     (0..3).for_each(|number| world.done(save(0, 0, LONG as u64 + 2 * number, 2)));
-    assert_eq!(world.machine.session(&session(0)).expect("it runs").unsettled, 6, "B has not come that far");
+    assert_eq!(world.machine.session(&session(0)).expect("it runs").events_since_scan, 6, "B has not come that far");
 }

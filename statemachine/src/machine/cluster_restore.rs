@@ -10,21 +10,21 @@ use crate::ids::{AgentId, NodeId, SessionSecret};
 use crate::machine::StateMachine;
 
 impl StateMachine {
-    /// Makes this the state of another cluster, which `by` begins. `key` is random, and known to nobody else.
-    pub fn go_on_elsewhere(&mut self, by: NodeId, key: &[u8; 32]) {
-        let moment = self.moment(by);
+    /// Makes this the state of a new cluster, which node `by` bootstraps. `key` must be random and secret.
+    pub fn restore_into_new_cluster(&mut self, by: NodeId, key: &[u8; 32]) {
+        let meta = self.meta(by);
         // First all, then their sessions: none is to go to somebody who is given up next.
         let old: BTreeSet<AgentId> = self.state.agents.keys().chain(self.index.homes.keys()).cloned().collect();
         for agent in &old {
-            self.give_up(moment, agent);
+            self.give_up(meta, agent);
         }
         while self.is_behind() {
             // Nobody is there to be told.
-            if let Err(rejection) = self.catch_up(moment, &mut Vec::new()) {
+            if let Err(rejection) = self.catch_up(meta, &mut Vec::new()) {
                 unreachable!("sessions of the state are known: {rejection}");
             }
         }
-        self.happened.clear();
+        self.emitted.clear();
         let sessions: Vec<_> = self.state.sessions.keys().cloned().collect();
         for id in sessions {
             let Some(session) = self.state.sessions.get_mut(&id) else { continue };

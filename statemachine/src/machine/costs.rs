@@ -13,7 +13,7 @@ use crate::cost;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, RequestId, SessionId, StoreId};
 use crate::protocols::protocol_id;
 use crate::spec::{Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy};
-use crate::traits::Traits;
+use crate::traits::AgentProfile;
 
 /// So many of everything: more than one entry deals with, and many times that.
 const FEW: u32 = 80;
@@ -43,7 +43,7 @@ fn register(number: u32, instance: u64) -> Command {
         instance: AgentInstance(instance),
         address: "host:1".to_owned(),
         store: StoreId(instance),
-        traits: Traits::default(),
+        traits: AgentProfile::default(),
     }
 }
 
@@ -114,9 +114,9 @@ impl World {
 
     /// What one more entry looks at.
     fn cost(&mut self, command: Command) -> u64 {
-        cost::looks();
+        cost::accesses();
         self.done(command);
-        cost::looks()
+        cost::accesses()
     }
 
     fn catch_up(&mut self) -> Vec<u64> {
@@ -202,7 +202,7 @@ fn one_session(size: u32) -> Vec<(&'static str, u64)> {
         cause,
         history,
         age_ms: 0,
-        last_words: String::new(),
+        stderr_tail: String::new(),
     });
     cost("report a failure", failure);
     cost("cancel a session", Command::CancelSession { session: at.clone(), generation });
@@ -262,24 +262,25 @@ fn old_answers_are_forgotten_some_at_a_time() {
 #[test]
 fn a_silent_agent_keeps_its_lease_while_nobody_else_can_have_its_roles() {
     let mut world = World::new(FEW, 1, 0);
-    let useless = |world: &World, silent: &[u32]| world.machine.silence(silent.iter().copied().map(agent)).useless();
-    assert!(useless(&world, &[0]).is_empty());
+    let expirable =
+        |world: &World, silent: &[u32]| world.machine.silence(silent.iter().copied().map(agent)).expirable();
+    assert!(expirable(&world, &[0]).is_empty());
     world.done(register(1, 1));
-    assert_eq!(useless(&world, &[0]), BTreeSet::from([agent(0)]));
-    assert_eq!(useless(&world, &[0, 1]), BTreeSet::from([agent(1)]), "one that runs nothing keeps nothing");
+    assert_eq!(expirable(&world, &[0]), BTreeSet::from([agent(0)]));
+    assert_eq!(expirable(&world, &[0, 1]), BTreeSet::from([agent(1)]), "one that runs nothing keeps nothing");
 }
 
 #[test]
 fn a_view_costs_the_same_however_much_there_is() {
     let cost = |size| {
         let world = World::new(size, 1, size);
-        cost::looks();
+        cost::accesses();
         let (view, outstanding) = (world.machine.view(), world.machine.outstanding(&agent(0)));
         let silence = world.machine.silence([agent(0)]);
-        let looks = cost::looks();
-        assert_eq!(silence.useless().len(), 1, "others can have its roles");
+        let accesses = cost::accesses();
+        assert_eq!(silence.expirable().len(), 1, "others can have its roles");
         assert_eq!((view.sessions().count(), outstanding.len()), (size as usize, size as usize));
-        looks
+        accesses
     };
     assert!(cost(MANY) <= cost(FEW) * 2);
     assert!(cost(MANY) < 20);

@@ -4,7 +4,7 @@ use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::Generation;
 use crate::machine::StateMachine;
-use crate::rules::context::Moment;
+use crate::rules::context::EntryMeta;
 use crate::rules::start::Launch;
 use crate::saved::SavedStep;
 use crate::steps::Steps;
@@ -13,7 +13,7 @@ impl StateMachine {
     /// Handles [`Command::StartSessionWithSteps`](crate::command::Command::StartSessionWithSteps).
     pub(super) fn start_session_with_steps(
         &mut self,
-        moment: Moment,
+        meta: EntryMeta,
         generation: Generation,
         launch: &Launch<'_>,
         steps: &[Vec<SavedStep>],
@@ -23,8 +23,8 @@ impl StateMachine {
             return Err(Rejection::invalid("the snapshot must list the steps of each of its roles"));
         }
         let steps: Vec<Steps> = steps.iter().map(|saved| Steps::inherit(saved)).collect::<Result<_, _>>()?;
-        match self.start_session(moment, generation, launch, effects)? {
-            Reply::Done => self.on(moment, launch.session, |_, session| {
+        match self.start_session(meta, generation, launch, effects)? {
+            Reply::Done => self.on(meta, launch.session, |_, session| {
                 session.roles.iter_mut().zip(steps).for_each(|(role, steps)| role.steps = steps);
                 Ok(Reply::Done)
             }),

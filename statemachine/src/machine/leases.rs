@@ -5,18 +5,18 @@ use std::collections::VecDeque;
 use rekindle_protocol::image::RoleId;
 
 use crate::access::TokenDigest;
-use crate::agents::{Agent, OnDisk, Reached, Shown, check_agent, check_name};
+use crate::agents::{Agent, AgentCredential, DiskProgress, RoleProgress, check_agent, check_name};
 use crate::command::{Duty, Rejection, Reply};
 use crate::effect::Effect;
 use crate::features::Feature;
 use crate::ids::{AgentId, AgentInstance, SessionId, StoreId};
 use crate::limits;
 use crate::machine::StateMachine;
-use crate::rules::agent_loss::Gone;
-use crate::rules::context::Moment;
+use crate::rules::agent_loss::AgentLoss;
+use crate::rules::context::EntryMeta;
 use crate::rules::{agent_loss, placement, relocation};
 use crate::session::{Phase, Role, Session};
-use crate::traits::Traits;
+use crate::traits::AgentProfile;
 
 impl StateMachine {
     /// Whether an agent may begin a lease, as of the last applied entry. What is refused here need not be proposed.
@@ -25,7 +25,7 @@ impl StateMachine {
         agent: &AgentId,
         instance: AgentInstance,
         address: &str,
-        traits: &Traits,
+        traits: &AgentProfile,
     ) -> Result<(), Rejection> {
         check_agent(agent, address, traits)?;
         if let Some(session) = self.stranded_on(agent, traits) {
@@ -46,7 +46,7 @@ impl StateMachine {
 
     /// A session that needs the disk of an agent which would not run it any more. Looks at one session of each namespace, and at
     /// those that have ended.
-    fn stranded_on(&self, agent: &AgentId, traits: &Traits) -> Option<&SessionId> {
+    fn stranded_on(&self, agent: &AgentId, traits: &AgentProfile) -> Option<&SessionId> {
         let at_home = self.index.homes.get(agent).filter(|_| traits.is_reserved())?;
         let mut rest = at_home.range::<SessionId, _>(..);
         loop {
@@ -74,7 +74,7 @@ impl StateMachine {
         };
         self.index.awaited_disks().filter(is_back).flat_map(move |agent| {
             let waits = move |session: &Session| {
-                session.numbered_roles().any(|(id, _)| session.missed_agent(id) == Some(agent))
+                session.numbered_roles().any(|(id, _)| session.awaited_agent(id) == Some(agent))
             };
             let at_home = self.index.homes.get(agent).into_iter().flatten();
             at_home.filter(move |session| self.session(session).is_some_and(waits))
@@ -91,19 +91,24 @@ impl StateMachine {
     ///
     /// An agent tells nobody of anything that is not on its disk, so the log never knows more than that. Only of the next process of a
     /// role that is being restarted the agent may not have heard.
-    pub fn missing_on_disk(&self, agent: &AgentId, store: StoreId, disk: &OnDisk) -> Option<(&SessionId, RoleId)> {
+    pub fn missing_on_disk(
+        &self,
+        agent: &AgentId,
+        store: StoreId,
+        disk: &DiskProgress,
+    ) -> Option<(&SessionId, RoleId)> {
         let sessions = self.index.homes.get(agent)?.iter().filter_map(|session| self.session(session));
         let roles = sessions
             .filter(|session| !session.has_ended())
             .flat_map(|session| session.numbered_roles().map(move |(id, role)| (session, id, role)));
         let is_here = |role: &Role| role.home.as_ref().is_some_and(|home| home.agent == *agent && home.store == store);
         let missing = |(session, id, role): &(&Session, RoleId, &Role)| {
-            let known = Reached { incarnation: role.incarnation, position: role.known() };
+            let known = RoleProgress { incarnation: role.incarnation, position: role.known() };
             let has_restored = matches!(&session.phase, Phase::Restoring(open) if open.has_restored(*id));
             let kept = disk.get(&(session.id.clone(), session.generation, *id));
             if role.restarting && !has_restored {
                 // Of one that has done nothing here there may be nothing, or a copy from an earlier stay.
-                kept.map_or(0, |kept| standing(session, *id, *kept)).max(role.arrived) < known.position
+                kept.map_or(0, |kept| surviving_events(session, *id, *kept)).max(role.arrival_position) < known.position
             } else {
                 kept.is_none_or(|kept| *kept < known)
             }
@@ -115,7 +120,7 @@ impl StateMachine {
     /// own in the same entry if that leaves little to do.
     pub(super) fn register_agent(
         &mut self,
-        moment: Moment,
+        meta: EntryMeta,
         agent: Agent,
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Rejection> {
@@ -132,28 +137,28 @@ impl StateMachine {
                 if sessions.len() > limits::SESSIONS_AT_ONCE {
                     self.end_lease(&id);
                 } else {
-                    let gone = Gone::Process { before: known.store, now: agent.store };
+                    let gone = AgentLoss::Process { before: known.store, now: agent.store };
                     // Its disk may be another one, or none.
-                    self.index.agent_leaves(&id);
-                    self.index.agent_came(&agent, self.state.duty(&id));
+                    self.index.lease_ended(&id);
+                    self.index.lease_started(&agent, self.state.duty(&id));
                     self.state.agents.insert(id.clone(), agent);
                     for session in sessions.keys() {
-                        self.lose_roles(moment, session, &id, gone, effects)?;
+                        self.lose_roles(meta, session, &id, gone, effects)?;
                     }
                 }
             }
             None => {
-                self.index.agent_came(&agent, self.state.duty(&id));
+                self.index.lease_started(&agent, self.state.duty(&id));
                 self.state.agents.insert(id, agent);
             }
         }
-        self.catch_up(moment, effects)
+        self.catch_up(meta, effects)
     }
 
     /// Ends a lease.
     pub(super) fn expire_agent(
         &mut self,
-        moment: Moment,
+        meta: EntryMeta,
         agent: &AgentId,
         instance: AgentInstance,
         effects: &mut Vec<Effect>,
@@ -163,13 +168,13 @@ impl StateMachine {
         }
         effects.push(Effect::Dismiss { agent: agent.clone(), instance, superseded_by: None });
         self.end_lease(agent);
-        self.catch_up(moment, effects)
+        self.catch_up(meta, effects)
     }
 
     /// Gives up an agent and its disk, whether it holds a lease or not.
     pub(super) fn declare_lost(
         &mut self,
-        moment: Moment,
+        meta: EntryMeta,
         id: &AgentId,
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Rejection> {
@@ -179,17 +184,17 @@ impl StateMachine {
             let reason = format!("no agent `{id}` is known: it holds no lease, and nothing waits for it");
             return Err(Rejection::Invalid(reason));
         }
-        self.give_up(moment, id);
-        self.catch_up(moment, effects)
+        self.give_up(meta, id);
+        self.catch_up(meta, effects)
     }
 
     /// The agent does not come back, nor what is on its disk. Its sessions are told of that one after the other.
-    pub(super) fn give_up(&mut self, moment: Moment, id: &AgentId) {
+    pub(super) fn give_up(&mut self, meta: EntryMeta, id: &AgentId) {
         if let Some(known) = self.state.agents.get_mut(id) {
             known.store = StoreId::LOST;
         } else {
             let (instance, address, store) = (AgentInstance::NONE, String::new(), StoreId::LOST);
-            let (registered, traits) = (moment.time, Traits::default());
+            let (registered, traits) = (meta.time, AgentProfile::default());
             let known = Agent { id: id.clone(), instance, address, registered, store, traits };
             self.state.agents.insert(id.clone(), known);
         }
@@ -199,7 +204,7 @@ impl StateMachine {
     /// Says whether an agent takes roles, and whether it keeps those that it has.
     pub(super) fn cordon(
         &mut self,
-        moment: Moment,
+        meta: EntryMeta,
         id: &AgentId,
         duty: Duty,
         effects: &mut Vec<Effect>,
@@ -209,8 +214,8 @@ impl StateMachine {
             self.state.duties.remove(id);
         } else {
             check_name(id)?;
-            if before == Duty::Open && self.state.duties.len() >= limits::DUTIES {
-                return Err(Rejection::limit("agents that take no roles", limits::DUTIES));
+            if before == Duty::Open && self.state.duties.len() >= limits::CORDONED_AGENTS {
+                return Err(Rejection::limit("agents that take no roles", limits::CORDONED_AGENTS));
             }
             self.state.duties.insert(id.clone(), duty);
         }
@@ -223,7 +228,7 @@ impl StateMachine {
             }
             effects.push(Effect::Assign { agent: id.clone(), duty });
         }
-        self.catch_up(moment, effects)
+        self.catch_up(meta, effects)
     }
 
     /// Says how long leases run, if nobody has.
@@ -245,8 +250,8 @@ impl StateMachine {
         self.state.duty(agent)
     }
 
-    /// Notes what the holder of a lease has shown.
-    pub(super) fn know_agent(
+    /// Records the token digest of the agent instance that holds the lease.
+    pub(super) fn record_agent_token(
         &mut self,
         agent: &AgentId,
         instance: AgentInstance,
@@ -255,51 +260,55 @@ impl StateMachine {
         if self.agent(agent).is_none_or(|known| known.instance != instance) {
             return Err(Rejection::UnknownAgent(agent.clone()));
         }
-        self.state.shown.insert(agent.clone(), Shown { instance, token });
+        self.state.credentials.insert(agent.clone(), AgentCredential { instance, token });
         Ok(Reply::Done)
     }
 
-    /// What the holder of a lease has shown, if it was noted.
-    pub fn shown_by(&self, agent: &AgentId) -> Option<&TokenDigest> {
+    /// The token digest of the agent instance that holds the lease, if one is recorded.
+    pub fn agent_token(&self, agent: &AgentId) -> Option<&TokenDigest> {
         let holder = self.agent(agent)?;
-        self.state.shown.get(agent).filter(|shown| shown.instance == holder.instance).map(|shown| &shown.token)
+        self.state
+            .credentials
+            .get(agent)
+            .filter(|credentials| credentials.instance == holder.instance)
+            .map(|credentials| &credentials.token)
     }
 
     /// The agent is there no more for those who look for one; its sessions are told of that one after the other.
     fn end_lease(&mut self, agent: &AgentId) {
-        self.index.agent_leaves(agent);
+        self.index.lease_ended(agent);
         if let Some(known) = self.state.agents.get_mut(agent) {
             known.instance = AgentInstance::NONE;
         }
     }
 
     /// Goes on with what agents that came or went left to do, session by session, as far as one entry goes.
-    pub(super) fn catch_up(&mut self, moment: Moment, effects: &mut Vec<Effect>) -> Result<Reply, Rejection> {
+    pub(super) fn catch_up(&mut self, meta: EntryMeta, effects: &mut Vec<Effect>) -> Result<Reply, Rejection> {
         let mut room = limits::SESSIONS_AT_ONCE;
         while let Some(gone) = self.index.leaving.first().cloned() {
             let host = self.state.agents.get(&gone).is_some_and(|known| known.store == StoreId::LOST);
-            let told = self.index.sessions_of(&gone).keys().next().cloned();
-            let Some(session) = told.or_else(|| self.index.next_at_home(&gone).filter(|_| host).cloned()) else {
+            let with_order = self.index.sessions_of(&gone).keys().next().cloned();
+            let Some(session) = with_order.or_else(|| self.index.next_at_home(&gone).filter(|_| host).cloned()) else {
                 self.index.leaving.remove(&gone);
                 self.state.agents.remove(&gone);
-                self.state.shown.remove(&gone);
+                self.state.credentials.remove(&gone);
                 continue;
             };
             if room == 0 {
                 return Ok(Reply::Done);
             }
             room -= 1;
-            self.lose_roles(moment, &session, &gone, if host { Gone::Host } else { Gone::Lease }, effects)?;
+            self.lose_roles(meta, &session, &gone, if host { AgentLoss::Host } else { AgentLoss::Lease }, effects)?;
         }
         let mut held: VecDeque<SessionId> = self.held_by_cordons().take(room).cloned().collect();
         while room > 0
             && let Some(session) = held.pop_front().or_else(|| self.index.next_to_place().cloned())
         {
             room -= 1;
-            self.on(moment, &session, |scene, session| {
-                agent_loss::come_home(scene, session, effects);
-                placement::place_waiting(scene, session, effects);
-                relocation::call_back(scene, session, effects);
+            self.on(meta, &session, |ctx, session| {
+                agent_loss::reattach_disks(ctx, session, effects);
+                placement::place_waiting(ctx, session, effects);
+                relocation::move_to_preferred(ctx, session, effects);
                 Ok(Reply::Done)
             })?;
         }
@@ -308,21 +317,21 @@ impl StateMachine {
 
     fn lose_roles(
         &mut self,
-        moment: Moment,
+        meta: EntryMeta,
         session: &SessionId,
         agent: &AgentId,
-        gone: Gone,
+        gone: AgentLoss,
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Rejection> {
-        self.on(moment, session, |scene, session| {
-            agent_loss::lose_agent(scene, session, agent, gone, effects);
+        self.on(meta, session, |ctx, session| {
+            agent_loss::lose_agent(ctx, session, agent, gone, effects);
             Ok(Reply::Done)
         })
     }
 }
 
-/// How many events still stand of those that an earlier process of a role has done: the others may have been done otherwise since.
-fn standing(session: &Session, id: RoleId, earlier: Reached) -> u64 {
+/// How many events of a role's earlier process have survived all rollbacks. Later ones may have been replaced since.
+fn surviving_events(session: &Session, id: RoleId, earlier: RoleProgress) -> u64 {
     let since = session.roles[id.index()].incarnation.0.saturating_sub(earlier.incarnation.0);
     let lines = session.recoveries().rev().filter_map(|recovery| recovery.decision?.line.roles.get(id.index()));
     let restarts = lines.filter(|line| line.restarted).zip(0..since);

@@ -6,7 +6,7 @@ use super::StateMachine;
 use crate::command::{Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::{Generation, ProtocolId, SessionId};
-use crate::rules::context::{Moment, require_named};
+use crate::rules::context::{EntryMeta, require_named};
 use crate::rules::start::Launch;
 use crate::rules::{placement, start};
 use crate::shared::Shared;
@@ -43,14 +43,14 @@ impl StateMachine {
 
     pub(super) fn start_session(
         &mut self,
-        moment: Moment,
+        meta: EntryMeta,
         generation: Generation,
         launch: &Launch<'_>,
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Rejection> {
         self.check_id_is_free(launch.session)?;
         let existing = self.state.sessions.get(launch.session);
-        if let Some(existing) = existing.filter(|existing| !start::is_mended(existing, launch)) {
+        if let Some(existing) = existing.filter(|existing| !start::is_spec_update(existing, launch)) {
             return start::name_is_taken(existing, launch);
         }
         let image = self
@@ -60,13 +60,13 @@ impl StateMachine {
             .ok_or_else(|| Rejection::UnknownProtocol(launch.protocol.clone()))?;
         start::check(launch, image)?;
         if existing.is_some() {
-            return self.on(moment, launch.session, |_, session| Ok(start::mend(session, launch, effects)));
+            return self.on(meta, launch.session, |_, session| Ok(start::update_spec(session, launch, effects)));
         }
         if self.state.sessions.len() - self.state.ended.len() >= limits::SESSIONS {
             return Err(Rejection::limit("live sessions", limits::SESSIONS));
         }
         // Format 1 had no such limit, and its log is to lead to the same state.
-        let limited = launch.generation != Some(Generation::BEFORE);
+        let limited = launch.generation != Some(Generation::LEGACY);
         if limited
             && self.index.waiting.len() >= limits::WAITING_SESSIONS
             && placement::would_wait(&self.index, launch.session.namespace(), launch.spec)
@@ -75,7 +75,7 @@ impl StateMachine {
             return Err(Rejection::limit(what, limits::WAITING_SESSIONS));
         }
         let table = table_id(launch.table);
-        let session = start::new_session(moment, generation, launch, image, table);
+        let session = start::new_session(meta, generation, launch, image, table);
         if self.index.checkpoint_bytes + session.checkpoint_bytes() > limits::CHECKPOINT_TOTAL_BYTES {
             let what = "bytes of all checkpoints".to_owned();
             return Err(Rejection::Limit { what, limit: limits::CHECKPOINT_TOTAL_BYTES });
@@ -85,8 +85,8 @@ impl StateMachine {
         if !self.state.tables.contains_key(&table) {
             self.state.tables.insert(table, Shared::new(launch.table.clone()));
         }
-        self.on(moment, launch.session, |scene, session| {
-            start::launch(scene, session, effects);
+        self.on(meta, launch.session, |ctx, session| {
+            start::launch(ctx, session, effects);
             Ok(Reply::Done)
         })
     }
@@ -98,7 +98,7 @@ impl StateMachine {
         let session = self.state.sessions.get(id).ok_or_else(|| Rejection::UnknownSession(id.clone()))?;
         require_named(session, named)?;
         if !session.has_ended() {
-            return Err(Rejection::SessionLives(id.clone()));
+            return Err(Rejection::SessionNotEnded(id.clone()));
         }
         self.state.ended.to_mut().retain(|ended| ended != id);
         self.forget(id);

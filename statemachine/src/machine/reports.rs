@@ -4,7 +4,7 @@ use super::StateMachine;
 use crate::command::{AgentReport, Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::EntryTime;
-use crate::rules::context::{Moment, Process, Report};
+use crate::rules::context::{EntryMeta, Process, Report};
 use crate::rules::{
     acknowledgement, blocked, checkpoint, checkpoint_request, deadlock, emit, failure, finish, position, release,
     relocation, signal, step, version,
@@ -14,7 +14,7 @@ impl StateMachine {
     #[allow(clippy::too_many_lines, reason = "one flat match")]
     pub(super) fn take_report(
         &mut self,
-        moment: Moment,
+        meta: EntryMeta,
         report: &AgentReport,
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Rejection> {
@@ -29,42 +29,38 @@ impl StateMachine {
                 cause,
                 history,
                 age_ms,
-                last_words,
+                stderr_tail,
             } => {
                 let report = Report { process: process(generation, role, incarnation), history };
-                let detected = EntryTime(moment.time.0.saturating_sub(*age_ms));
-                let seen = failure::Seen { kind: *kind, cause, detected, last_words };
-                self.on(moment, session, |scene, session| {
-                    failure::report_failure(scene, session, report, &seen, effects)
-                })
+                let detected = EntryTime(meta.time.0.saturating_sub(*age_ms));
+                let seen = failure::ObservedFailure { kind: *kind, cause, detected, stderr_tail };
+                self.on(meta, session, |ctx, session| failure::report_failure(ctx, session, report, &seen, effects))
             }
             AgentReport::ReportPosition { session, generation, role, incarnation, recovery, history } => {
                 let report = Report { process: process(generation, role, incarnation), history };
-                self.on(moment, session, |scene, session| {
-                    position::report_position(scene, session, report, *recovery, effects)
+                self.on(meta, session, |ctx, session| {
+                    position::report_position(ctx, session, report, *recovery, effects)
                 })
             }
             AgentReport::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| {
-                    acknowledgement::acknowledge(scene, session, process, *recovery, *revision, effects)
+                self.on(meta, session, |ctx, session| {
+                    acknowledgement::acknowledge(ctx, session, process, *recovery, *revision, effects)
                 })
             }
             AgentReport::FinishRole { session, generation, role, incarnation, history, fault } => {
                 let report = Report { process: process(generation, role, incarnation), history };
-                self.on(moment, session, |scene, session| {
-                    finish::finish(scene, session, report, fault.as_ref(), effects)
-                })
+                self.on(meta, session, |ctx, session| finish::finish(ctx, session, report, fault.as_ref(), effects))
             }
             AgentReport::LeaveRole { session, generation, role, incarnation, history } => {
                 let report = Report { process: process(generation, role, incarnation), history };
-                self.on(moment, session, |scene, session| relocation::leave_role(scene, session, report, effects))
+                self.on(meta, session, |ctx, session| relocation::leave_role(ctx, session, report, effects))
             }
             AgentReport::StoreCheckpoint { session, generation, role, incarnation, after, steps, raised, data } => {
                 let process = process(generation, role, incarnation);
                 let saved = checkpoint::Saved { after: *after, steps, raised: raised.as_deref(), data, outputs: None };
-                self.on(moment, session, |scene, session| {
-                    checkpoint::store_checkpoint(scene, session, process, &saved, effects)
+                self.on(meta, session, |ctx, session| {
+                    checkpoint::store_checkpoint(ctx, session, process, &saved, effects)
                 })
             }
             AgentReport::StoreCheckpointWithOutputs {
@@ -81,61 +77,59 @@ impl StateMachine {
                 let process = process(generation, role, incarnation);
                 let saved =
                     checkpoint::Saved { after: *after, steps, raised: Some(raised), data, outputs: Some(*outputs) };
-                self.on(moment, session, |scene, session| {
-                    checkpoint::store_checkpoint(scene, session, process, &saved, effects)
+                self.on(meta, session, |ctx, session| {
+                    checkpoint::store_checkpoint(ctx, session, process, &saved, effects)
                 })
             }
             AgentReport::RequestCheckpoints { session, generation, role, incarnation, stable, every } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| {
-                    checkpoint_request::request_checkpoints(scene, session, process, (*stable, *every), effects)
+                self.on(meta, session, |ctx, session| {
+                    checkpoint_request::request_checkpoints(ctx, session, process, (*stable, *every), effects)
                 })
             }
             AgentReport::RecordQuestion { session, generation, role, incarnation, position, sent, digest } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| {
-                    signal::record_question(scene, session, process, (*position, *sent), *digest)
+                self.on(meta, session, |ctx, session| {
+                    signal::record_question(ctx, session, process, (*position, *sent), *digest)
                 })
             }
-            AgentReport::LetGo { session, generation, role, agent, revision } => {
-                self.on(moment, session, |scene, session| {
-                    release::let_go(scene, session, (*generation, *role), (agent, *revision), effects)
+            AgentReport::ConfirmRelease { session, generation, role, agent, revision } => {
+                self.on(meta, session, |ctx, session| {
+                    release::confirm_release(ctx, session, (*generation, *role), (agent, *revision), effects)
                 })
             }
             AgentReport::Warn { session, generation, role, incarnation, warning } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| blocked::warn(scene, session, process, warning))
+                self.on(meta, session, |ctx, session| blocked::warn(ctx, session, process, warning))
             }
             AgentReport::ReportHold { session, generation, role, incarnation, hold: why } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| {
-                    blocked::report_hold(scene, session, process, why.as_ref(), effects)
+                self.on(meta, session, |ctx, session| {
+                    blocked::report_hold(ctx, session, process, why.as_ref(), effects)
                 })
             }
             AgentReport::ReportVersion { session, generation, role, incarnation, version } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| version::report(scene, session, process, *version))
+                self.on(meta, session, |ctx, session| version::report(ctx, session, process, *version))
             }
             AgentReport::ReportBlocked { session, generation, role, incarnation, blocked, revision } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| {
-                    deadlock::report_blocked(scene, session, process, blocked, *revision, effects)
+                self.on(meta, session, |ctx, session| {
+                    deadlock::report_blocked(ctx, session, process, blocked, *revision, effects)
                 })
             }
             AgentReport::BeginStep { session, generation, role, incarnation, number, key, position } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |scene, session| {
-                    step::begin(scene, session, process, (key, *number), *position)
-                })
+                self.on(meta, session, |ctx, session| step::begin(ctx, session, process, (key, *number), *position))
             }
             AgentReport::EndStep { session, generation, role, incarnation, key, result, position } => {
                 let process = process(generation, role, incarnation);
-                self.on(moment, session, |_, session| step::end(session, process, key, result, *position))
+                self.on(meta, session, |_, session| step::end(session, process, key, result, *position))
             }
-            AgentReport::GiveOut { session, generation, role, incarnation, number, stands_from, data } => {
+            AgentReport::EmitOutput { session, generation, role, incarnation, number, stands_from, data } => {
                 let process = process(generation, role, incarnation);
                 let place = (*number, *stands_from);
-                self.on(moment, session, |scene, session| emit::give_out(scene, session, process, place, data))
+                self.on(meta, session, |ctx, session| emit::emit_output(ctx, session, process, place, data))
             }
         }
     }

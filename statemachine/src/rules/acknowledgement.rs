@@ -16,14 +16,14 @@ use crate::session::{Phase, Role, Session};
 /// Only the last order counts, because an earlier one may not have known where every role is. A role that acknowledged an
 /// earlier one is where it is to be all the same: the next recovery does not count it as failed.
 pub(crate) fn acknowledge(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     number: RecoveryNumber,
     revision: Option<u64>,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
-    let (role, _) = require_current(scene, session, process)?;
+    let (role, _) = require_current(ctx, session, process)?;
     let placed = role.agent.is_some();
     let current = session.revision;
     let stale = Rejection::StaleRecovery { named: number };
@@ -39,9 +39,9 @@ pub(crate) fn acknowledge(
         Some(named) => return Err(Rejection::StaleOrder { current, named }),
     };
     open.acknowledged.insert(process.role, acknowledged);
-    let has_moved = transfer::commit(scene, &mut session.roles[process.role.index()]);
+    let has_moved = transfer::commit(ctx, &mut session.roles[process.role.index()]);
     if session.paused.is_none() && is_complete(open, &session.roles, current) {
-        resume(scene, session, effects);
+        resume(ctx, session, effects);
     } else if has_moved {
         // The directives no longer name the source.
         directives::order_everyone(session, effects);
@@ -56,17 +56,17 @@ fn has_resumed(session: &Session, number: RecoveryNumber) -> bool {
 }
 
 fn is_complete(open: &Restoring, roles: &[Role], revision: u64) -> bool {
-    let there = |(id, role): (RoleId, &Role)| role.is_on_its_own() || open.has_acknowledged(id, revision);
+    let there = |(id, role): (RoleId, &Role)| role.is_done_without_agent() || open.has_acknowledged(id, revision);
     (0u16..).map(RoleId).zip(roles).all(there)
 }
 
-fn resume(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
-    let (time, by) = (scene.moment.time, scene.moment.proposer);
+fn resume(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+    let (time, by) = (ctx.meta.time, ctx.meta.proposer);
     if let Phase::Restoring(open) = std::mem::replace(&mut session.phase, Phase::Running) {
         let Restoring { opening, decision, .. } = *open;
         let number = opening.number;
-        session.close(opening, Ending::Resumed { decision, time, by });
-        session.tell(time, SessionEventKind::Resumed { recovery: number });
+        session.close_recovery(opening, Ending::Resumed { decision, time, by });
+        session.record_event(time, SessionEventKind::Resumed { recovery: number });
     }
     for role in &mut session.roles {
         role.restarting = false;
@@ -75,7 +75,7 @@ fn resume(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effe
     directives::order_everyone(session, effects);
     if session.spec.max_rollback.is_some() {
         // The recovery has shown how far all are, and they may wait for each other to save their states.
-        garbage_collection::forget(scene, session, effects);
+        garbage_collection::forget(ctx, session, effects);
     }
-    garbage_collection::forget_if_awaited(scene, session, effects);
+    garbage_collection::forget_if_awaited(ctx, session, effects);
 }

@@ -23,9 +23,9 @@ use crate::rules::{budget, crash_loop, directives, pause, placement, session_end
 use crate::session::{Phase, Role, Session};
 use crate::spec::Rules;
 
-/// How much of an agent is gone.
+/// How much of an agent was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gone {
+pub(crate) enum AgentLoss {
     /// Nobody hears of it. Its disk is where it was.
     Lease,
     /// A process that had the store `before`. Another one came, with the store `now`.
@@ -36,25 +36,25 @@ pub(crate) enum Gone {
 
 /// Takes an agent, or what is gone of it, out of a session.
 pub(crate) fn lose_agent(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     agent: &AgentId,
-    gone: Gone,
+    gone: AgentLoss,
     effects: &mut Vec<Effect>,
 ) {
     session.orders.remove(agent);
-    let let_go = session.roles.iter_mut().filter_map(|role| role.clinging.remove(agent)).count() > 0;
-    fail_roles(scene, session, gone, Some(agent), |role| failure_of(role, agent, gone), effects);
-    if let_go {
-        placement::place_waiting(scene, session, effects);
+    let was_released = session.roles.iter_mut().filter_map(|role| role.pending_releases.remove(agent)).count() > 0;
+    fail_roles(ctx, session, gone, Some(agent), |role| failure_of(role, agent, gone), effects);
+    if was_released {
+        placement::place_waiting(ctx, session, effects);
     }
 }
 
 /// Opens a recovery for the roles that failed, if any did.
 fn fail_roles(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
-    gone: Gone,
+    gone: AgentLoss,
     lost: Option<&AgentId>,
     failure: impl Fn(&Role) -> Option<FailureKind>,
     effects: &mut Vec<Effect>,
@@ -63,16 +63,16 @@ fn fail_roles(
         return;
     }
     let (retention, rules) = (session.spec.retention, session.spec.rules);
-    let lost_before = crash_loop::lost_lately(session, scene.moment.time);
+    let lost_before = crash_loop::lost_lately(session, ctx.meta.time);
     let (mut fresh, mut left) = (Vec::new(), false);
     let kinds: Vec<Option<FailureKind>> = session.roles.iter().map(failure).collect();
     if kinds.iter().any(Option::is_some) {
-        transfer::abort(scene, session, lost);
+        transfer::abort(ctx, session, lost);
     }
     for ((id, role), kind) in (0u16..).map(RoleId).zip(&mut session.roles).zip(kinds) {
         let Some(kind) = kind else { continue };
-        if rules == Rules::Current && retention != Retention::Durable && role.is_done_for_good() {
-            role.outlive_its_agent(retention);
+        if rules == Rules::Current && retention != Retention::Durable && role.is_done_and_proven() {
+            role.detach_from_agent(retention);
             left = true;
             continue;
         }
@@ -87,21 +87,21 @@ fn fail_roles(
         let is_free = retention != Retention::Durable && session.spec.placement.preferred(id).is_none();
         let again = rules == Rules::Current && is_free && lost_before.contains(&id);
         if let Some(agent) = lost.filter(|lost| again && role.agent.as_ref() == Some(lost)) {
-            crash_loop::note_unfit(role, agent.clone(), cause.to_string(), scene.moment.time);
+            crash_loop::mark_unsuitable(role, agent.clone(), cause.to_string(), ctx.meta.time);
         }
         // Whoever was about to get its messages may have begun with it, and goes on. Else only who is asked keeps it; the others
         // are placed with the decision. Where nobody else could have it, it was to begin again on the agent that it had left.
         let has_left = role.former.is_some() && role.former.as_ref() == lost && role.agent.as_ref() != lost;
         let goes_on = rules == Rules::Current && has_left;
-        if !goes_on && (known || gone == Gone::Lease) {
+        if !goes_on && (known || gone == AgentLoss::Lease) {
             role.agent = None;
         }
         let failed = FailedRole { role: id, kind, cause, incarnation: role.incarnation };
         // Whoever it left may have its messages still: they do not come from there any more. What is lost has no process of it.
         if let Some(former) = role.former.take().filter(|former| !goes_on && Some(former) != lost) {
-            placement::cling(scene, &session.spec, role, former, session.revision);
+            placement::await_release(ctx, &session.spec, role, former, session.revision);
         }
-        fresh.push(Failure { failed, history, last_words: String::new() });
+        fresh.push(Failure { failed, history, stderr_tail: String::new() });
     }
     let Some(first) = fresh.first() else {
         if left && !matches!(session.phase, Phase::Gathering(_)) {
@@ -112,20 +112,20 @@ fn fail_roles(
     };
     let limit = session.spec.budget;
     if budget::forbids_restarts(limit) {
-        let name = scene.image.role_name(first.failed.role);
+        let name = ctx.image.role_name(first.failed.role);
         let reason = budget::exhausted(&session.spec, name, &first.failed, fresh.len());
         if budget::ends_sessions(limit) {
-            return session_end::fail(scene, session, reason, effects);
+            return session_end::fail(ctx, session, reason, effects);
         }
-        pause::pause(scene, session, reason);
+        pause::pause(ctx, session, reason);
     }
-    let now = scene.moment.time;
+    let now = ctx.meta.time;
     let scope = budget::scope(session.spec.budget, &mut session.failures, now);
-    recovery_start::open(scene, session, fresh, scope, now, effects);
+    recovery_start::open(ctx, session, fresh, scope, now, effects);
 }
 
 /// How this fails a role, if it does.
-fn failure_of(role: &Role, agent: &AgentId, gone: Gone) -> Option<FailureKind> {
+fn failure_of(role: &Role, agent: &AgentId, gone: AgentLoss) -> Option<FailureKind> {
     if role.destination() == Some(agent) {
         // Its home is still the source disk.
         return Some(FailureKind::Supervisor);
@@ -133,9 +133,9 @@ fn failure_of(role: &Role, agent: &AgentId, gone: Gone) -> Option<FailureKind> {
     let runs = role.agent.as_ref() == Some(agent) || role.former.as_ref() == Some(agent);
     let home = role.home.as_ref().filter(|home| home.agent == *agent);
     let disk_is_lost = match gone {
-        Gone::Lease => false,
-        Gone::Process { before, now } => home.map_or(before, |home| home.store) != now,
-        Gone::Host => true,
+        AgentLoss::Lease => false,
+        AgentLoss::Process { before, now } => home.map_or(before, |home| home.store) != now,
+        AgentLoss::Host => true,
     };
     if disk_is_lost {
         return (runs || home.is_some()).then_some(FailureKind::Host);
@@ -143,21 +143,21 @@ fn failure_of(role: &Role, agent: &AgentId, gone: Gone) -> Option<FailureKind> {
     runs.then_some(FailureKind::Supervisor)
 }
 
-/// Agents may have come that roles wait for because of their disks. If they have other disks now, those are lost; else a
-/// recovery that waits for what is on them asks.
-pub(crate) fn come_home(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+/// Handles the return of agents whose disks roles wait for. If an agent has another disk now, the old one is lost.
+/// Otherwise a recovery that needs the positions on it requests them.
+pub(crate) fn reattach_disks(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let lost = |role: &Role| {
         let home = role.home.as_ref().filter(|_| role.agent.is_none())?;
-        (owner(scene, home).is_some() && !is_there(scene, home)).then_some(FailureKind::Host)
+        (owner(ctx, home).is_some() && !is_there(ctx, home)).then_some(FailureKind::Host)
     };
-    fail_roles(scene, session, Gone::Host, None, lost, effects);
+    fail_roles(ctx, session, AgentLoss::Host, None, lost, effects);
     let awaited: BTreeSet<RoleId> = match &session.phase {
         Phase::Gathering(open) => open.awaited().collect(),
         Phase::Restoring(_) | Phase::Running | Phase::Ended { .. } => BTreeSet::new(),
     };
     let mut back: BTreeMap<AgentId, Vec<RoleId>> = BTreeMap::new();
     for (id, role) in (0u16..).map(RoleId).zip(&mut session.roles) {
-        let home = role.home.as_ref().filter(|home| role.waits_for_its_disk() && is_there(scene, home));
+        let home = role.home.as_ref().filter(|home| role.waits_for_disk() && is_there(ctx, home));
         if let Some(agent) = home.map(|home| home.agent.clone()) {
             back.entry(agent.clone()).or_default().extend(awaited.contains(&id).then_some(id));
             role.agent = Some(agent);
@@ -168,12 +168,12 @@ pub(crate) fn come_home(scene: &RuleContext<'_>, session: &mut Session, effects:
         Phase::Gathering(_) => {
             // One that is asked already is asked for everything once more.
             for (agent, roles) in &mut back {
-                let asked = session.orders.get(agent).and_then(|standing| standing.asked.clone());
+                let asked = session.orders.get(agent).and_then(|issued| issued.asked.clone());
                 roles.extend(asked.into_iter().flatten().filter(|role| awaited.contains(role)));
             }
             // After an aborted transfer, the source may have other roles, which stay frozen.
             let is_frozen = |agent: &AgentId| {
-                scene.moment.speaks(Feature::DurableMoves)
+                ctx.meta.has_feature(Feature::DurableMoves)
                     && session.orders.get(agent).is_some_and(|it| it.asked.is_some())
             };
             let ask = |(agent, roles): (AgentId, Vec<RoleId>)| {

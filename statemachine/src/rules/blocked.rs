@@ -15,33 +15,33 @@ use crate::session::{Phase, Session};
 
 /// Handles [`AgentReport::Warn`](crate::command::AgentReport::Warn).
 pub(crate) fn warn(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     warning: &Warning,
 ) -> Result<Reply, Rejection> {
-    require_current(scene, session, process)?;
+    require_current(ctx, session, process)?;
     let warning = warning.bounded();
-    session.tell(scene.moment.time, SessionEventKind::Warned { role: process.role, warning });
+    session.record_event(ctx.meta.time, SessionEventKind::Warned { role: process.role, warning });
     Ok(Reply::Done)
 }
 
 /// Handles [`AgentReport::ReportHold`](crate::command::AgentReport::ReportHold).
 pub(crate) fn report_hold(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     hold: Option<&Hold>,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
-    require_current(scene, session, process)?;
-    let (id, now) = (process.role, scene.moment.time);
+    require_current(ctx, session, process)?;
+    let (id, now) = (process.role, ctx.meta.time);
     let hold = hold.map(Hold::bounded);
-    session.note_hold(now, id, hold.clone());
+    session.set_hold(now, id, hold.clone());
     if hold.as_ref().is_some_and(Hold::is_at_limit) {
-        garbage_collection::forget_if_awaited(scene, session, effects);
+        garbage_collection::forget_if_awaited(ctx, session, effects);
         // The agent's last order may be from before the level was raised.
-        if scene.moment.speaks(Feature::LimitRelief) && session.phase == Phase::Running {
+        if ctx.meta.has_feature(Feature::LimitRelief) && session.phase == Phase::Running {
             directives::order_everyone(session, effects);
         }
     }
@@ -49,11 +49,11 @@ pub(crate) fn report_hold(
         let cause = FailureCause::CannotRun { message };
         let incarnation = process.incarnation;
         let mut failed = FailedRole { role: id, kind: FailureKind::Worker, cause, incarnation };
-        if crash_loop::leave_host(scene, session, &mut failed) {
+        if crash_loop::leave_host(ctx, session, &mut failed) {
             let history =
                 recovery_start::history_after(&session.roles[id.index()], failed.kind, session.spec.retention);
-            let failure = Failure { failed, history: Some(history), last_words: String::new() };
-            recovery_start::open(scene, session, vec![failure], Scope::Minimal, now, effects);
+            let failure = Failure { failed, history: Some(history), stderr_tail: String::new() };
+            recovery_start::open(ctx, session, vec![failure], Scope::Minimal, now, effects);
         }
     }
     Ok(Reply::Done)

@@ -51,10 +51,10 @@ pub(super) fn has_common_cause(
     before: Option<EntryTime>,
     now: EntryTime,
 ) -> bool {
-    let moment = budget.window_ms / WINDOW_BUCKETS;
+    let bucket_ms = budget.window_ms / WINDOW_BUCKETS;
     let in_common = |last: &EntryTime| match before {
         Some(before) => *last > before,
-        None => now.0.saturating_sub(last.0) < moment,
+        None => now.0.saturating_sub(last.0) < bucket_ms,
     };
     // To answer ever more widely, each one counts.
     !budget.widen && failures.last().is_some_and(in_common)
@@ -73,7 +73,7 @@ pub(super) fn scope(budget: RestartBudget, failures: &mut Vec<EntryTime>, now: E
 
 /// Why a session cannot go on after one failure too many.
 pub(super) fn exhausted(spec: &SessionSpec, name: &str, last: &FailedRole, count: usize) -> String {
-    let (budget, cause) = (spec.budget, last.cause.told(spec.rules));
+    let (budget, cause) = (spec.budget, last.cause.describe(spec.rules));
     if forbids_restarts(budget) {
         return format!("no worker may run twice (`max_restarts` is 0), and role `{name}` {cause}");
     }

@@ -9,7 +9,7 @@ use crate::session::{Phase, Session};
 
 /// Handles [`Command::CancelSession`](crate::command::Command::CancelSession).
 pub(crate) fn cancel(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     named: Generation,
     effects: &mut Vec<Effect>,
@@ -19,6 +19,6 @@ pub(crate) fn cancel(
         return Ok(Reply::Done);
     }
     require_live(session)?;
-    session_end::end(scene, session, Outcome::Cancelled, None, effects);
+    session_end::end(ctx, session, Outcome::Cancelled, None, effects);
     Ok(Reply::Done)
 }

@@ -21,8 +21,8 @@ use crate::session::{Phase, Role, Session};
 use crate::shared::Shared;
 use crate::spec::Rules;
 
-/// Checkpoints that builds before format 3 kept of a role.
-const KEPT_BEFORE: usize = 4;
+/// Checkpoints per role that builds before format 3 kept.
+const LEGACY_KEPT_CHECKPOINTS: usize = 4;
 
 /// A worker's state at the position that `steps` reach from `after`. A role that can go on from every state has none; it says
 /// in this way how far it got.
@@ -37,15 +37,15 @@ pub(crate) struct Saved<'a> {
 
 /// Handles [`AgentReport::StoreCheckpoint`](crate::command::AgentReport::StoreCheckpoint).
 pub(crate) fn store_checkpoint(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     saved: &Saved<'_>,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
     let id = process.role;
-    let (role, machine) = require_current(scene, session, process)?;
-    let name = scene.image.role_name(id);
+    let (role, machine) = require_current(ctx, session, process)?;
+    let name = ctx.image.role_name(id);
     let mode = session.spec.roles[id.index()].mode;
     if mode == Mode::Restart {
         return Err(Rejection::Invalid(format!("role `{name}` saves no checkpoints in its recovery mode")));
@@ -62,9 +62,9 @@ pub(crate) fn store_checkpoint(
         // It comes again: since then it was stored, and forgotten.
         return Ok(Reply::Done);
     }
-    check_size(scene, session, id, saved.data)?;
+    check_size(ctx, session, id, saved.data)?;
     check_name(process, saved)?;
-    let position = go_on(scene, session, id, machine, saved)?;
+    let position = append_events(ctx, session, id, machine, saved)?;
     let role = &mut session.roles[id.index()];
     role.proven = role.proven.max(position);
     let blobs = role.blobs().len();
@@ -73,19 +73,19 @@ pub(crate) fn store_checkpoint(
         match saved.raised {
             Some(_) => thin_out(role, machine),
             // Who replays such a log and who has a snapshot of it are to agree.
-            None => role.checkpoints = role.checkpoints.split_off(&nth_newest(role, KEPT_BEFORE)),
+            None => role.checkpoints = role.checkpoints.split_off(&nth_newest(role, LEGACY_KEPT_CHECKPOINTS)),
         }
     }
     let fewer = role.blobs().len() < blobs;
     if let Some(last) = saved.outputs {
         role.outputs.cover(last, position);
         if position == role.stable() {
-            role.outputs.release_until(position, scene.moment.level);
+            role.outputs.release_until(position, ctx.meta.level);
         }
     }
     if saved.raised.is_some() {
-        session.unsettled += saved.steps.len() as u64;
-        garbage_collection::forget(scene, session, effects);
+        session.events_since_scan += saved.steps.len() as u64;
+        garbage_collection::forget(ctx, session, effects);
     }
     if fewer && effects.is_empty() && session.phase == Phase::Running {
         // Its agent deletes them.
@@ -102,7 +102,7 @@ fn nth_newest(role: &Role, nth: usize) -> u64 {
     positions.rev().nth(nth - 1).or(oldest).copied().unwrap_or_default()
 }
 
-fn check_size(scene: &RuleContext<'_>, session: &Session, id: RoleId, data: &SavedState) -> Result<(), Rejection> {
+fn check_size(ctx: &RuleContext<'_>, session: &Session, id: RoleId, data: &SavedState) -> Result<(), Rejection> {
     let bytes = data.inline_bytes();
     if bytes > limits::CHECKPOINT_BYTES {
         return Err(Rejection::limit("bytes of a checkpoint in the log", limits::CHECKPOINT_BYTES));
@@ -111,9 +111,9 @@ fn check_size(scene: &RuleContext<'_>, session: &Session, id: RoleId, data: &Sav
     if data.blob().is_some_and(|blob| blob.bytes > most) {
         return Err(Rejection::Limit { what: "bytes of a checkpoint".to_owned(), limit: most });
     }
-    let total = scene.index.checkpoint_bytes + session.checkpoint_bytes() + bytes as u64;
+    let total = ctx.index.checkpoint_bytes + session.checkpoint_bytes() + bytes as u64;
     let limit = limits::CHECKPOINT_TOTAL_BYTES;
-    if total > limit && !(total <= 2 * limit && makes_room(session, id)) {
+    if total > limit && !(total <= 2 * limit && frees_space(session, id)) {
         return Err(Rejection::Limit { what: "bytes of all checkpoints".to_owned(), limit });
     }
     Ok(())
@@ -121,7 +121,7 @@ fn check_size(scene: &RuleContext<'_>, session: &Session, id: RoleId, data: &Sav
 
 /// Whether what a role saves now may take the place of something: whoever runs is never kept from that, or the stable lines of all
 /// sessions would stand still, and nothing would ever be forgotten that makes room. A role without state takes next to none.
-fn makes_room(session: &Session, id: RoleId) -> bool {
+fn frees_space(session: &Session, id: RoleId) -> bool {
     let (role, spec) = (&session.roles[id.index()], &session.spec.roles[id.index()]);
     let is_next = role.checkpoints.contains_key(&role.stable()) && role.checkpoints.len() == 1;
     session.spec.rules == Rules::Current && (is_next || spec.fresh_at_borders || spec.mode == Mode::Stateless)
@@ -138,15 +138,15 @@ fn check_name(process: Process, saved: &Saved<'_>) -> Result<(), Rejection> {
     }
 }
 
-/// Adds the events that came since to the known ones; gives the position that they reach.
-fn go_on(
-    scene: &RuleContext<'_>,
+/// Appends the new events to the recorded ones, and returns the position that they reach.
+fn append_events(
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     id: RoleId,
     machine: &Machine,
     saved: &Saved<'_>,
 ) -> Result<u64, Rejection> {
-    let name = scene.image.role_name(id);
+    let name = ctx.image.role_name(id);
     let Saved { after, steps, .. } = *saved;
     let raised = saved.raised.unwrap_or_default();
     let role = &session.roles[id.index()];
@@ -161,7 +161,7 @@ fn go_on(
         let mut reached = role.reached.clone();
         let wrong =
             |position| Rejection::Invalid(format!("event {position} of role `{name}` is no edge of its machine"));
-        reached.go_on(machine, steps, raised).map_err(wrong)?;
+        reached.append_steps(machine, steps, raised).map_err(wrong)?;
         let (position, role) = (reached.position, &mut session.roles[id.index()]);
         role.recorded.steps.extend_from_slice(steps);
         role.recorded.raised.extend_from_slice(raised);
@@ -173,7 +173,7 @@ fn go_on(
         let known = role.known();
         Rejection::Invalid(format!("role `{name}` goes on after event {after}, but the log knows {known}"))
     })?;
-    let recorded = reconcile(scene, session, id, &reached)?;
+    let recorded = reconcile(ctx, session, id, &reached)?;
     session.roles[id.index()].record(machine, recorded);
     Ok(reached.position())
 }

@@ -19,7 +19,7 @@ use crate::session::{Phase, Session};
 
 /// Handles [`Command::SaveSession`](crate::command::Command::SaveSession).
 pub(crate) fn save(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     generation: Generation,
     border: u64,
@@ -29,15 +29,15 @@ pub(crate) fn save(
     require_named(session, generation)?;
     require_live(session)?;
     let who = match role {
-        None => scene.image.role_ids().collect(),
-        Some(role) => with_its_peers(scene.image, role)?,
+        None => ctx.image.role_ids().collect(),
+        Some(role) => with_its_peers(ctx.image, role)?,
     };
     for id in who {
         if let Some(role) = session.roles.get_mut(id.index()) {
             role.save_at = role.save_at.max(border);
         }
     }
-    session.hurried = true;
+    session.checkpoint_requested = true;
     // Else the order that ends the recovery says it.
     if session.phase == Phase::Running {
         directives::order_everyone(session, effects);
@@ -47,23 +47,23 @@ pub(crate) fn save(
 
 /// Handles [`AgentReport::RequestCheckpoints`](crate::command::AgentReport::RequestCheckpoints).
 pub(crate) fn request_checkpoints(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     (stable, every): (u64, u64),
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
-    let (role, _) = require_current(scene, session, process)?;
+    let (role, _) = require_current(ctx, session, process)?;
     let every = NonZeroU64::new(every).ok_or_else(|| Rejection::invalid("a checkpoint interval must be at least 1"))?;
     if role.stable() <= stable {
-        save_more_often(scene, session, process.role, every, effects);
+        save_more_often(ctx, session, process.role, every, effects);
     }
     Ok(Reply::Done)
 }
 
 /// Shortens the checkpoint interval of all roles until the stable line of role `id` rises, unless that can never happen.
 pub(super) fn save_more_often(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     id: RoleId,
     every: NonZeroU64,
@@ -72,7 +72,7 @@ pub(super) fn save_more_often(
     let can_rise =
         strategy::follows_the_line(session.spec.strategy) && session.spec.roles[id.index()].mode != Mode::Restart;
     let requested = &mut session.roles[id.index()].extension.save_every;
-    if !scene.moment.speaks(Feature::LimitRelief) || !can_rise || requested.is_some_and(|known| known <= every) {
+    if !ctx.meta.has_feature(Feature::LimitRelief) || !can_rise || requested.is_some_and(|known| known <= every) {
         return;
     }
     *requested = Some(every);

@@ -16,16 +16,16 @@ use crate::shared::SharedMap;
 
 /// The entry that is being applied, without its command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct EntryMeta {
     pub(crate) time: EntryTime,
     pub(crate) proposer: NodeId,
-    /// In force: see [`speaks`](Moment::speaks).
+    /// The feature level in force: see [`Self::has_feature`].
     pub(crate) level: Level,
 }
 
-impl Moment {
-    /// Whether a rule is in force that came with a feature.
-    pub(crate) fn speaks(&self, feature: Feature) -> bool {
+impl EntryMeta {
+    /// Whether the feature level in force includes this feature.
+    pub(crate) fn has_feature(&self, feature: Feature) -> bool {
         self.level.has(feature)
     }
 }
@@ -33,7 +33,7 @@ impl Moment {
 /// What surrounds a session that an entry works on.
 #[derive(Clone, Copy)]
 pub(crate) struct RuleContext<'a> {
-    pub(crate) moment: Moment,
+    pub(crate) meta: EntryMeta,
     /// That of the session.
     pub(crate) namespace: Option<&'a str>,
     pub(crate) image: &'a Image,
@@ -70,7 +70,7 @@ pub(crate) fn require_live(session: &Session) -> Result<(), Rejection> {
 
 /// Refuses what is about another session of the same name.
 pub(crate) fn require_named(session: &Session, named: Generation) -> Result<(), Rejection> {
-    if named != session.generation && named != Generation::UNNAMED && !Mutant::NameAsIdentity.is_in() {
+    if named != session.generation && named != Generation::UNNAMED && !Mutant::NameAsIdentity.is_injected() {
         let (session, current) = (session.id.clone(), session.generation);
         return Err(Rejection::StaleGeneration { session, current, named });
     }
@@ -79,7 +79,7 @@ pub(crate) fn require_named(session: &Session, named: Generation) -> Result<(), 
 
 /// The role and its machine, if the process named is its current one and the session is the one meant and lives.
 pub(crate) fn require_current<'s, 'a>(
-    scene: &RuleContext<'a>,
+    ctx: &RuleContext<'a>,
     session: &'s Session,
     process: Process,
 ) -> Result<(&'s Role, &'a Machine), Rejection> {
@@ -88,13 +88,13 @@ pub(crate) fn require_current<'s, 'a>(
     require_live(session)?;
     let unknown = || Rejection::UnknownRole { session: session.id.clone(), role: role.0 };
     let known = session.role(role).ok_or_else(unknown)?;
-    let machine = scene.image.machine(role).ok_or_else(unknown)?;
+    let machine = ctx.image.machine(role).ok_or_else(unknown)?;
     let current = known.incarnation;
     if named < current {
         return Err(Rejection::StaleIncarnation { current, named });
     }
     if named > current {
-        let name = scene.image.role_name(role);
+        let name = ctx.image.role_name(role);
         return Err(Rejection::Invalid(format!("incarnation {named} of role `{name}` does not exist yet")));
     }
     Ok((known, machine))
@@ -112,13 +112,13 @@ pub(crate) fn being_replaced(process: Process, name: &str, before: &str) -> Reje
 /// What a role has done, by a report on its current process and by the log: the longer of both, if the report is a path of
 /// the role's machine, agrees with the log, and does not go past where an open recovery holds the role.
 pub(crate) fn reconcile(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &Session,
     role: RoleId,
     reported: &History,
 ) -> Result<History, Rejection> {
-    let name = scene.image.role_name(role);
-    let (Some(known), Some(machine)) = (session.role(role), scene.image.machine(role)) else {
+    let name = ctx.image.role_name(role);
+    let (Some(known), Some(machine)) = (session.role(role), ctx.image.machine(role)) else {
         return Err(Rejection::UnknownRole { session: session.id.clone(), role: role.0 });
     };
     if reported.steps.len() > limits::HISTORY {

@@ -23,48 +23,54 @@ use crate::effect::Effect;
 use crate::recovery::Scope;
 use crate::rules::context::{Process, RuleContext, require_current};
 use crate::rules::{directives, garbage_collection, pause, recovery_start, strategy};
-use crate::session::{Phase, Role, Session, Waits};
+use crate::session::{BlockedState, Phase, Role, Session};
 use crate::spec::{RoleSpec, Strategy};
-use crate::waiting::{Awaits, Blocked, Limit, names};
+use crate::waiting::{Blocked, Limit, WaitReason, names};
 
-/// Roles that are named; those that wait for them may be many more.
-const NAMED: usize = 8;
+/// Maximum number of roles that a deadlock message names. Many more may be waiting for them.
+const MAX_NAMED_ROLES: usize = 8;
 
 /// Handles [`AgentReport::ReportBlocked`](crate::command::AgentReport::ReportBlocked).
 pub(crate) fn report_blocked(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     blocked: &Blocked,
     revision: u64,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
-    let (role, _) = require_current(scene, session, process)?;
+    let (role, _) = require_current(ctx, session, process)?;
     let known = |role: &RoleId| role.index() < session.roles.len();
-    if role.done || blocked.on.whom().is_empty() || !blocked.on.whom().iter().all(known) {
+    if role.done || blocked.on.peers().is_empty() || !blocked.on.peers().iter().all(known) {
         return Err(Rejection::invalid("whoever waits for others is not done, and waits for roles of its protocol"));
     }
     let before = role.waits.as_ref().filter(|before| before.blocked == *blocked);
     let asked = before.map_or(0, |before| before.asked);
     let confirmed = before.is_some_and(|before| before.confirmed || (asked > 0 && revision >= asked));
-    session.note_hold(scene.moment.time, process.role, Some(Hold::Others(blocked.on.clone())));
-    session.roles[process.role.index()].waits = Some(Waits { blocked: blocked.clone(), asked, confirmed });
-    garbage_collection::forget_if_awaited(scene, session, effects);
-    look(scene, session, process.role, effects);
+    session.set_hold(ctx.meta.time, process.role, Some(Hold::Others(blocked.on.clone())));
+    session.roles[process.role.index()].waits = Some(BlockedState { blocked: blocked.clone(), asked, confirmed });
+    garbage_collection::forget_if_awaited(ctx, session, effects);
+    detect(ctx, session, process.role, effects);
     Ok(Reply::Done)
 }
 
-/// A role is done: whoever waits for it may wait for ever.
-pub(super) fn look_after(scene: &RuleContext<'_>, session: &mut Session, done: RoleId, effects: &mut Vec<Effect>) {
-    let waits = |role: &Role| role.waits.as_ref().is_some_and(|waits| waits.blocked.on.whom().contains(&done));
+/// Checks for a deadlock of the roles that wait for a role that has just finished.
+pub(super) fn detect_after_finish(
+    ctx: &RuleContext<'_>,
+    session: &mut Session,
+    done: RoleId,
+    effects: &mut Vec<Effect>,
+) {
+    let waits = |role: &Role| role.waits.as_ref().is_some_and(|waits| waits.blocked.on.peers().contains(&done));
     let waiting: Vec<RoleId> = session.numbered_roles().filter(|(_, role)| waits(role)).map(|(id, _)| id).collect();
     for role in waiting {
-        look(scene, session, role, effects);
+        detect(ctx, session, role, effects);
     }
 }
 
-/// Pauses the session if a role waits for ever, or asks those that it depends on whether they still stand where they stood.
-fn look(scene: &RuleContext<'_>, session: &mut Session, id: RoleId, effects: &mut Vec<Effect>) {
+/// Pauses the session if a role is deadlocked, or asks the roles that it depends on to confirm that they are still
+/// blocked.
+fn detect(ctx: &RuleContext<'_>, session: &mut Session, id: RoleId, effects: &mut Vec<Effect>) {
     if !matches!(session.phase, Phase::Running) {
         return;
     }
@@ -76,9 +82,9 @@ fn look(scene: &RuleContext<'_>, session: &mut Session, id: RoleId, effects: &mu
         return ask(session, &stuck, effects);
     }
     if facts().all(|waits| waits.confirmed) {
-        let at_limit = stuck.iter().find_map(|role| limit_story(session, scene.image, *role));
-        pause::pause(scene, session, at_limit.unwrap_or_else(|| story(session, scene.image, id)));
-        recovery_start::open(scene, session, Vec::new(), Scope::Minimal, scene.moment.time, effects);
+        let at_limit = stuck.iter().find_map(|role| describe_limit(session, ctx.image, *role));
+        pause::pause(ctx, session, at_limit.unwrap_or_else(|| describe_deadlock(session, ctx.image, id)));
+        recovery_start::open(ctx, session, Vec::new(), Scope::Minimal, ctx.meta.time, effects);
     }
 }
 
@@ -105,15 +111,17 @@ fn stuck_with(session: &Session, id: RoleId) -> Option<BTreeSet<RoleId>> {
         }
         let blocked = &role.waits.as_ref()?.blocked;
         let moves = match &blocked.on {
-            Awaits::Message { from } => from.iter().any(|peer| sent(session, *peer, id) > blocked.received.get(*peer)),
-            Awaits::Room { to } => !takes_no_more(session, *to, id),
+            WaitReason::Message { from } => {
+                from.iter().any(|peer| sent(session, *peer, id) > blocked.received.get(*peer))
+            }
+            WaitReason::Capacity { to } => !takes_no_more(session, *to, id),
             // The line was recomputed with this report, and only a checkpoint of a peer can raise it now.
-            Awaits::StableLine { .. } => false,
+            WaitReason::StableLine { .. } => false,
         };
         if moves {
             return None;
         }
-        next.extend(blocked.on.whom());
+        next.extend(blocked.on.peers());
     }
     Some(stuck)
 }
@@ -125,8 +133,8 @@ fn core(session: &Session, stuck: &BTreeSet<RoleId>) -> Vec<RoleId> {
     let waiting: Vec<RoleId> = stuck.iter().copied().filter(|role| !is_done(role)).collect();
     let ahead = |place: usize| {
         let waits = waiting.get(place).and_then(|role| session.role(*role)?.waits.as_ref());
-        let whom = waits.into_iter().flat_map(|waits| waits.blocked.on.whom());
-        whom.filter_map(|role| u32::try_from(waiting.binary_search(role).ok()?).ok())
+        let peers = waits.into_iter().flat_map(|waits| waits.blocked.on.peers());
+        peers.filter_map(|role| u32::try_from(waiting.binary_search(role).ok()?).ok())
     };
     let first = components(waiting.len(), ahead).into_iter().next().unwrap_or_default();
     first.into_iter().filter_map(|place| waiting.get(place as usize).copied()).collect()
@@ -146,7 +154,7 @@ fn sent(session: &Session, from: RoleId, to: RoleId) -> u64 {
 }
 
 /// The limit that a role is stuck at, the reason why the stable line does not rise, and the remedy.
-fn limit_story(session: &Session, image: &Image, id: RoleId) -> Option<String> {
+fn describe_limit(session: &Session, image: &Image, id: RoleId) -> Option<String> {
     let limit = session.role(id)?.waits.as_ref()?.blocked.on.limit()?;
     let group = groups(image).into_iter().find(|group| group.contains(&id.index())).unwrap_or_default();
     let never_saved = |((id, role), spec): &((RoleId, &Role), &RoleSpec)| {
@@ -158,7 +166,7 @@ fn limit_story(session: &Session, image: &Image, id: RoleId) -> Option<String> {
         group.contains(&id.index()) && has_state && role.checkpoints.is_empty()
     };
     let roles = session.numbered_roles().zip(&session.spec.roles).filter(never_saved);
-    let roles: Vec<RoleId> = roles.map(|((id, _), _)| id).take(NAMED).collect();
+    let roles: Vec<RoleId> = roles.map(|((id, _), _)| id).take(MAX_NAMED_ROLES).collect();
     let (cause, remedy) = if !strategy::follows_the_line(session.spec.strategy) {
         ("the session's `recovery` strategy has no stable line".to_owned(), "set `recovery = \"protocol\"`")
     } else if roles.is_empty() {
@@ -182,24 +190,24 @@ fn limit_story(session: &Session, image: &Image, id: RoleId) -> Option<String> {
     ))
 }
 
-/// Who waits for whom, beginning with a role of the circle that `id` has come to, and what can be done.
-fn story(session: &Session, image: &Image, id: RoleId) -> String {
+/// Describes which role waits for which, starting in the cycle that `id` leads to, and suggests a remedy.
+fn describe_deadlock(session: &Session, image: &Image, id: RoleId) -> String {
     let waits = |id: RoleId| session.role(id).and_then(|role| role.waits.as_ref()).map(|waits| &waits.blocked.on);
-    let mut told: Vec<(RoleId, &Awaits)> = Vec::new();
-    let mut next = vec![circle(session, id)];
+    let mut listed: Vec<(RoleId, &WaitReason)> = Vec::new();
+    let mut next = vec![find_cycle(session, id)];
     while let Some(id) = next.pop() {
-        if let Some(on) = waits(id).filter(|_| told.iter().all(|(known, _)| *known != id)) {
-            told.push((id, on));
-            next.extend(on.whom().iter().rev());
+        if let Some(on) = waits(id).filter(|_| listed.iter().all(|(known, _)| *known != id)) {
+            listed.push((id, on));
+            next.extend(on.peers().iter().rev());
         }
     }
-    let hears = |(_, on): &(RoleId, &Awaits)| matches!(on, Awaits::Message { .. });
-    let clauses = told.iter().take(NAMED).enumerate().map(|(place, role)| {
-        let follows = place > 0 && hears(role) && hears(&told[place - 1]);
+    let hears = |(_, on): &(RoleId, &WaitReason)| matches!(on, WaitReason::Message { .. });
+    let clauses = listed.iter().take(MAX_NAMED_ROLES).enumerate().map(|(place, role)| {
+        let follows = place > 0 && hears(role) && hears(&listed[place - 1]);
         clause(session, image, *role, follows)
     });
     let mut text = format!("deadlock: {}", clauses.collect::<Vec<_>>().join(", "));
-    if let Some(more) = told.len().checked_sub(NAMED).filter(|more| *more > 0) {
+    if let Some(more) = listed.len().checked_sub(MAX_NAMED_ROLES).filter(|more| *more > 0) {
         text += &format!(", and {more} more wait for them");
     }
     text + match session.spec.strategy {
@@ -214,27 +222,27 @@ fn story(session: &Session, image: &Image, id: RoleId) -> String {
 }
 
 /// What one role waits for. `follows`: after another one that waits for a message too.
-fn clause(session: &Session, image: &Image, (id, on): (RoleId, &Awaits), follows: bool) -> String {
+fn clause(session: &Session, image: &Image, (id, on): (RoleId, &WaitReason), follows: bool) -> String {
     let name = image.role_name(id);
     let is_done = |role: &RoleId| session.role(*role).is_some_and(|role| role.done);
-    let done: Vec<RoleId> = on.whom().iter().copied().filter(is_done).collect();
+    let done: Vec<RoleId> = on.peers().iter().copied().filter(is_done).collect();
     let text = match on {
-        Awaits::Message { from } if follows => format!("`{name}` for one from {}", names(from, image)),
+        WaitReason::Message { from } if follows => format!("`{name}` for one from {}", names(from, image)),
         _ => format!("`{name}` {}", on.sentence(image)),
     };
     match done.len() {
         0 => text,
-        1 if on.whom().len() == 1 => text + ", which is done",
+        1 if on.peers().len() == 1 => text + ", which is done",
         _ => format!("{text} ({} done)", names(&done, image)),
     }
 }
 
-/// A role of the circle that one comes to who follows those that are waited for, or the last one that waits.
-fn circle(session: &Session, mut id: RoleId) -> RoleId {
+/// Follows the wait-for edges from `id`, and returns a role on the cycle, or the last role that waits.
+fn find_cycle(session: &Session, mut id: RoleId) -> RoleId {
     let mut passed = BTreeSet::new();
     while passed.insert(id) {
         let waits = session.role(id).and_then(|role| role.waits.as_ref());
-        let ahead = waits.into_iter().flat_map(|waits| waits.blocked.on.whom());
+        let ahead = waits.into_iter().flat_map(|waits| waits.blocked.on.peers());
         match ahead.copied().find(|role| session.role(*role).is_some_and(|role| !role.done)) {
             Some(next) => id = next,
             None => return id,

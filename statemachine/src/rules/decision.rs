@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Direction, Machine, RoleId};
-use rekindle_protocol::recovery::line::{Reasons, RecoveryLine, RoleLine, RoleRun, Run, recovery_line_with};
+use rekindle_protocol::recovery::line::{ReasonOrder, RecoveryLine, RoleLine, RoleRun, Run, recovery_line_with};
 use rekindle_protocol::recovery::policy::{FailureKind, Mode};
 
 use crate::effect::{Effect, Floor};
 use crate::events::SessionEventKind;
 use crate::features::Feature;
 use crate::ids::Incarnation;
-use crate::recovery::{Decision, Gathering, Opening, Restoring, Undone};
+use crate::recovery::{Decision, Gathering, Opening, Restoring, RollbackLoss};
 use crate::rules::context::RuleContext;
 use crate::rules::{directives, placement, session_end, strategy, version};
 use crate::session::{Phase, Role, Session};
@@ -21,12 +21,13 @@ use crate::spec::{RoleSpec, Rules};
 /// Computes the line of a recovery in which every position is known, and orders it to be carried out.
 ///
 /// The session's phase is the recovery given, or about to be replaced.
-pub(super) fn decide(scene: &RuleContext<'_>, session: &mut Session, open: Gathering, effects: &mut Vec<Effect>) {
-    let over = strategy::start_over(scene, session, &open);
+pub(super) fn decide(ctx: &RuleContext<'_>, session: &mut Session, open: Gathering, effects: &mut Vec<Effect>) {
+    let over = strategy::start_over(ctx, session, &open);
     let starts_over = over.is_some();
-    let reasons = if scene.moment.speaks(Feature::ReasonsByRole) { Reasons::ByRole } else { Reasons::ByFirstUse };
+    let reasons =
+        if ctx.meta.has_feature(Feature::ReasonsByRole) { ReasonOrder::ByRole } else { ReasonOrder::ByFirstUse };
     let line = over
-        .map_or_else(|| recovery_line_with(&run(scene, session, &open), reasons), Ok)
+        .map_or_else(|| recovery_line_with(&run(ctx, session, &open), reasons), Ok)
         // Every message in transit is where it is kept: nobody has to be told which they are.
         .map(|line| RecoveryLine { in_transit: Vec::new(), ..line })
         .map_err(|error| format!("the reported positions have no recovery line: {error}"));
@@ -35,60 +36,60 @@ pub(super) fn decide(scene: &RuleContext<'_>, session: &mut Session, open: Gathe
         Ok(line) => line,
         Err(reason) => {
             session.phase = Phase::Gathering(Box::new(Gathering { opening, positions: BTreeMap::new() }));
-            return session_end::fail(scene, session, reason, effects);
+            return session_end::fail(ctx, session, reason, effects);
         }
     };
     let undone = undone(session, &line, &positions);
     if starts_over {
-        start_over(scene, &mut session.roles, &line);
+        start_over(ctx, &mut session.roles, &line);
     } else {
-        follow(scene, &mut session.roles, &line, positions);
-        disprove(scene, &mut session.roles, &line, &opening);
+        follow(ctx, &mut session.roles, &line, positions);
+        disprove(ctx, &mut session.roles, &line, &opening);
     }
-    placement::place(scene, &session.spec, &mut session.roles);
-    let (time, by, number) = (scene.moment.time, scene.moment.proposer, opening.number);
+    placement::place(ctx, &session.spec, &mut session.roles);
+    let (time, by, number) = (ctx.meta.time, ctx.meta.proposer, opening.number);
     let decision = Decision { line, time, by, undone };
     session.phase = Phase::Restoring(Box::new(Restoring { opening, decision, acknowledged: BTreeMap::new() }));
-    session.tell(time, SessionEventKind::Decided { recovery: number });
+    session.record_event(time, SessionEventKind::Decided { recovery: number });
     directives::order_everyone(session, effects);
 }
 
 /// What the line takes from each role, whose positions were these.
-fn undone(session: &Session, line: &RecoveryLine, positions: &BTreeMap<RoleId, History>) -> Vec<Undone> {
+fn undone(session: &Session, line: &RecoveryLine, positions: &BTreeMap<RoleId, History>) -> Vec<RollbackLoss> {
     // Who replays such a log and who has a snapshot of it are to agree.
     if session.spec.rules == Rules::Before5 {
         return Vec::new();
     }
     let of = |((id, role), line): ((RoleId, &Role), &RoleLine)| {
         let (Some(reached), Some(position)) = (positions.get(&id), line.position.filter(|_| line.restarted)) else {
-            return Undone::default();
+            return RollbackLoss::default();
         };
         let events = reached.position().saturating_sub(position);
-        Undone { events, checkpoints: role.checkpoints.range(position + 1..).count() as u64 }
+        RollbackLoss { events, checkpoints: role.checkpoints.range(position + 1..).count() as u64 }
     };
     session.numbered_roles().zip(&line.roles).map(of).collect()
 }
 
 /// The same where the line is none: see [`strategy`].
-fn start_over(scene: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine) {
-    for ((machine, role_line), role) in scene.image.machines.iter().zip(&line.roles).zip(roles) {
+fn start_over(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine) {
+    for ((machine, role_line), role) in ctx.image.machines.iter().zip(&line.roles).zip(roles) {
         if role_line.restarted {
             restart(role, machine, strategy::fresh_history(role_line), 0, &role_line.sent);
         }
     }
 }
 
-fn run<'a>(scene: &RuleContext<'a>, session: &Session, open: &Gathering) -> Run<'a> {
+fn run<'a>(ctx: &RuleContext<'a>, session: &Session, open: &Gathering) -> Run<'a> {
     let role_run = |id: RoleId| {
         let (role, spec) = (session.role(id)?, session.spec.roles.get(id.index())?);
         Some(role_run(&open.opening, id, role, spec, open.positions.get(&id)?))
     };
-    Run { image: scene.image, retention: session.spec.retention, roles: scene.image.role_ids().map(role_run).collect() }
+    Run { image: ctx.image, retention: session.spec.retention, roles: ctx.image.role_ids().map(role_run).collect() }
 }
 
 /// Takes over what the line says of each role that was asked.
-fn follow(scene: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, mut positions: BTreeMap<RoleId, History>) {
-    let machines = scene.image.role_ids().zip(&scene.image.machines);
+fn follow(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, mut positions: BTreeMap<RoleId, History>) {
+    let machines = ctx.image.role_ids().zip(&ctx.image.machines);
     for (((id, machine), role_line), role) in machines.zip(&line.roles).zip(roles) {
         let (Some(mut history), Some(position)) = (positions.remove(&id), role_line.position) else { continue };
         role.lost = role_line.lost.clone();
@@ -128,12 +129,12 @@ fn proven(history: &History, machine: &Machine, role: RoleId, before: u64, line:
 
 /// Messages that were on a disk which is gone prove nothing any more, unless their receivers have taken them at the line. Their
 /// senders have them still, and need not go back; but if a sender's disk is lost too, it must.
-fn disprove(scene: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, opening: &Opening) {
+fn disprove(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, opening: &Opening) {
     let lost = |role: RoleId| opening.failed.iter().any(|it| it.role == role && it.kind == FailureKind::Host);
     if !opening.failed.iter().any(|failed| failed.kind == FailureKind::Host) {
         return;
     }
-    for ((id, machine), role) in scene.image.role_ids().zip(&scene.image.machines).zip(roles) {
+    for ((id, machine), role) in ctx.image.role_ids().zip(&ctx.image.machines).zip(roles) {
         let gone = |_, peer, index| lost(peer) && index > taken(line, peer, id);
         role.proven = role.proven.min(first_send(&role.recorded, machine, gone).unwrap_or(u64::MAX));
     }

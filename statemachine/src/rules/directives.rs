@@ -16,7 +16,7 @@ use crate::features::Level;
 use crate::ids::AgentId;
 use crate::recovery::Restoring;
 use crate::saved::SavedState;
-use crate::session::{Phase, Role, Session, Standing};
+use crate::session::{IssuedOrder, Phase, Role, Session};
 use crate::shared::SharedMap;
 
 /// Sends every agent that runs a role of the session, or stands under an order of it, the order that the phase makes.
@@ -36,18 +36,18 @@ pub(crate) fn order(
     session.revision += 1;
     let (revision, epoch) = (session.revision, session.epoch);
     for (agent, asked) in asked {
-        session.orders.insert(agent.clone(), Standing { revision, epoch, asked });
+        session.orders.insert(agent.clone(), IssuedOrder { revision, epoch, asked });
         effects.push(Effect::Send { agent, session: session.id.clone() });
     }
 }
 
 /// An order is made of the state after the entry, so of several to the same agent the last one is enough.
 pub(crate) fn once_each(mut effects: Vec<Effect>) -> Vec<Effect> {
-    let mut told = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     let mut last = Vec::with_capacity(effects.len());
     while let Some(effect) = effects.pop() {
         let is_new = match &effect {
-            Effect::Send { agent, session } => told.insert((agent.clone(), session.clone())),
+            Effect::Send { agent, session } => seen.insert((agent.clone(), session.clone())),
             Effect::Dismiss { .. } | Effect::Assign { .. } => true,
         };
         if is_new {
@@ -58,16 +58,16 @@ pub(crate) fn once_each(mut effects: Vec<Effect>) -> Vec<Effect> {
     last
 }
 
-/// The order that the agent stands under, `None` if it takes no part.
-pub(crate) fn standing_order(
+/// Builds the agent's current order; `None` if the agent does not take part in the session.
+pub(crate) fn build_order(
     session: &Session,
     image: &Image,
     agents: &SharedMap<AgentId, Agent>,
     agent: &AgentId,
     level: Level,
 ) -> Option<Order> {
-    let standing = session.orders.get(agent)?;
-    let goal = match (&session.phase, &standing.asked) {
+    let issued = session.orders.get(agent)?;
+    let goal = match (&session.phase, &issued.asked) {
         (Phase::Gathering(open), Some(roles)) => Goal::Freeze { recovery: open.opening.number, roles: roles.clone() },
         // Not concerned by the open recovery so far.
         (Phase::Gathering(_), None) | (Phase::Running, _) => Goal::Run,
@@ -76,20 +76,20 @@ pub(crate) fn standing_order(
     };
     let (places, stable) = if session.has_ended() {
         (Vec::new(), Vec::new())
-    } else if Mutant::RunWithoutAddresses.is_in() && goal == Goal::Run {
+    } else if Mutant::RunWithoutAddresses.is_injected() && goal == Goal::Run {
         (Vec::new(), session.roles.iter().map(Role::stable).collect())
     } else {
         (places(session, agents), session.roles.iter().map(Role::stable).collect())
     };
     let (id, generation) = (session.id.clone(), session.generation);
     let here = || session.numbered_roles().filter(|(_, role)| role.agent.as_ref() == Some(agent));
-    let leaving = here().filter(|(_, role)| role.is_to_move()).map(|(id, _)| id).collect();
+    let leaving = here().filter(|(_, role)| role.has_pending_move()).map(|(id, _)| id).collect();
     let blobs = here().map(|(id, role)| (id, role.blobs())).collect();
     let saves = here().filter(|(_, role)| role.save_at > 0 && !session.has_ended());
     let save_at = saves.map(|(id, role)| (id, role.save_at)).collect();
-    let outlived = session.numbered_roles().filter(|(_, role)| role.is_on_its_own() && !session.has_ended());
+    let outlived = session.numbered_roles().filter(|(_, role)| role.is_done_without_agent() && !session.has_ended());
     let outlived = outlived.map(|(id, _)| id).collect();
-    let Standing { revision, epoch, .. } = *standing;
+    let IssuedOrder { revision, epoch, .. } = *issued;
     let save_every = session.roles.iter().filter_map(|role| role.extension.save_every).min();
     Some(Order {
         session: id,
@@ -130,7 +130,7 @@ fn restore(
         incarnation: role.incarnation,
         restart: restart(session, (id, role), open, image, agents, is_here(id)),
         floors: role.floors.clone(),
-        let_go: role.clinging.contains_key(receiver),
+        confirm_release: role.pending_releases.contains_key(receiver),
         lost: role.lost.sent.iter().filter(|(peer, _)| is_here(*peer)).collect(),
     };
     Restore {
@@ -171,9 +171,9 @@ fn restart(
         delay_ms: role.delay_ms,
         gently: open.opening.failed.iter().any(|it| it.role == id && it.cause == FailureCause::Restarted),
         former: place(role.former.as_ref(), agents),
-        arrived_as: role.arrived_as,
+        arrival_incarnation: role.arrival_incarnation,
         version: role.version,
-        outputs: role.outputs.given(line.base),
+        outputs: role.outputs.for_restart(line.base),
         saved: role.checkpoints.keys().copied().filter(|&at| role.stable() < at && at <= line.base).collect(),
     })
 }

@@ -5,20 +5,20 @@ use crate::features::Feature;
 use crate::rules::context::{Process, RuleContext, require_current};
 use crate::session::Session;
 
-/// Handles [`AgentReport::GiveOut`](crate::command::AgentReport::GiveOut).
-pub(crate) fn give_out(
-    scene: &RuleContext<'_>,
+/// Handles [`AgentReport::EmitOutput`](crate::command::AgentReport::EmitOutput).
+pub(crate) fn emit_output(
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     (number, stands_from): (u64, u64),
     data: &[u8],
 ) -> Result<Reply, Rejection> {
-    require_current(scene, session, process)?;
+    require_current(ctx, session, process)?;
     let role = &mut session.roles[process.role.index()];
     role.outputs.push(number, stands_from, data)?;
     // The stable line may be there already. The order that restarts a role must stay as it was sent.
-    if scene.moment.speaks(Feature::OutputRetention) && !role.restarting {
-        role.outputs.release_until(role.stable(), scene.moment.level);
+    if ctx.meta.has_feature(Feature::OutputRetention) && !role.restarting {
+        role.outputs.release_until(role.stable(), ctx.meta.level);
     }
     Ok(Reply::Done)
 }

@@ -3,7 +3,7 @@
 use rekindle_protocol::history::History;
 use rekindle_protocol::recovery::policy::FailureKind;
 
-use crate::command::{FailureCause, Rejection, Reply, cut_front};
+use crate::command::{FailureCause, Rejection, Reply, truncate_front};
 use crate::effect::Effect;
 use crate::ids::EntryTime;
 use crate::recovery::{FailedRole, Scope};
@@ -14,44 +14,44 @@ use crate::rules::{crash_loop, pause, placement, session_end, transfer, version}
 use crate::session::Session;
 use crate::spec::Rules;
 
-/// What failed and how it was seen.
-pub(crate) struct Seen<'a> {
+/// A failure as the agent observed it.
+pub(crate) struct ObservedFailure<'a> {
     pub(crate) kind: FailureKind,
     pub(crate) cause: &'a FailureCause,
     pub(crate) detected: EntryTime,
-    pub(crate) last_words: &'a str,
+    pub(crate) stderr_tail: &'a str,
 }
 
 /// Handles [`AgentReport::ReportFailure`](crate::command::AgentReport::ReportFailure).
 pub(crate) fn report_failure(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     report: Report<'_>,
-    seen: &Seen<'_>,
+    seen: &ObservedFailure<'_>,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
     let process = report.process;
-    let (role, _) = require_current(scene, session, process)?;
-    let name = scene.image.role_name(process.role);
+    let (role, _) = require_current(ctx, session, process)?;
+    let name = ctx.image.role_name(process.role);
     if role.done {
         return Err(Rejection::Invalid(format!("role `{name}` is done")));
     }
     let cause = seen.cause.bounded();
     if role.destination().is_some() {
-        fail_at_destination(scene, session, process, seen, effects);
+        fail_at_destination(ctx, session, process, seen, effects);
         return Ok(Reply::Done);
     }
     if let FailureCause::CannotRun { message } = &cause
         && budget::ends_sessions(session.spec.budget)
     {
-        session_end::fail(scene, session, format!("role `{name}` cannot run: {message}"), effects);
+        session_end::fail(ctx, session, format!("role `{name}` cannot run: {message}"), effects);
         return Ok(Reply::Done);
     }
     let counted = session.open_recovery().is_some_and(|open| open.opening.counts(process.role, process.incarnation));
     if counted {
         return Ok(Reply::Done);
     }
-    let (reported, is_all) = done_by(scene, session, report, &cause)?;
+    let (reported, is_all) = done_by(ctx, session, report, &cause)?;
     // Only the worker is gone with kind `worker`; any other kind takes what the supervisor knew.
     let history = if seen.kind == FailureKind::Worker {
         reported
@@ -59,9 +59,9 @@ pub(crate) fn report_failure(
         recovery_start::history_after(&session.roles[process.role.index()], seen.kind, session.spec.retention)
     };
     let mut failed = FailedRole { role: process.role, kind: seen.kind, cause, incarnation: process.incarnation };
-    let Some(scope) = answer(scene, session, &mut failed, history.position()) else {
+    let Some(scope) = answer(ctx, session, &mut failed, history.position()) else {
         let reason = budget::exhausted(&session.spec, name, &failed, session.failures.len());
-        session_end::fail(scene, session, reason, effects);
+        session_end::fail(ctx, session, reason, effects);
         return Ok(Reply::Done);
     };
     if !is_all {
@@ -72,37 +72,37 @@ pub(crate) fn report_failure(
     } else {
         recovery_start::history_after(&session.roles[process.role.index()], failed.kind, session.spec.retention)
     };
-    let last_words = cut_front(seen.last_words);
-    let failure = Failure { failed, history: Some(history), last_words };
-    recovery_start::open(scene, session, vec![failure], scope, seen.detected, effects);
+    let stderr_tail = truncate_front(seen.stderr_tail);
+    let failure = Failure { failed, history: Some(history), stderr_tail };
+    recovery_start::open(ctx, session, vec![failure], scope, seen.detected, effects);
     Ok(Reply::Done)
 }
 
 /// A role that fails during a transfer has done nothing new, and restarts from its source disk. The budget does not count that.
 fn fail_at_destination(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
-    seen: &Seen<'_>,
+    seen: &ObservedFailure<'_>,
     effects: &mut Vec<Effect>,
 ) {
     let (kind, cause) = (seen.kind.min(FailureKind::Supervisor), seen.cause.bounded());
     let failed = FailedRole { role: process.role, kind, cause, incarnation: process.incarnation };
-    transfer::note_failure(session, &failed, scene.moment.time);
+    transfer::note_failure(session, &failed, ctx.meta.time);
     let history = Some(session.roles[process.role.index()].recorded.clone());
-    let failure = Failure { failed, history, last_words: cut_front(seen.last_words) };
-    recovery_start::open(scene, session, vec![failure], Scope::Minimal, seen.detected, effects);
+    let failure = Failure { failed, history, stderr_tail: truncate_front(seen.stderr_tail) };
+    recovery_start::open(ctx, session, vec![failure], Scope::Minimal, seen.detected, effects);
 }
 
 /// What a failed role has done, and whether that is all. If a role cannot run because what is reported of it is refused, nobody can
 /// say it in another way: the log goes by what it knows, as if the rest were lost with its supervisor.
 fn done_by(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &Session,
     Report { process, history }: Report<'_>,
     cause: &FailureCause,
 ) -> Result<(History, bool), Rejection> {
-    match reconcile(scene, session, process.role, history) {
+    match reconcile(ctx, session, process.role, history) {
         Err(_) if matches!(cause, FailureCause::CannotRun { .. }) && session.spec.rules == Rules::Current => {
             Ok((session.roles[process.role.index()].recorded.clone(), false))
         }
@@ -112,54 +112,54 @@ fn done_by(
 
 /// A checkpoint is lost. The role goes on from an earlier place, if there is one: that says nothing about the worker, and comes
 /// to an end, so the budget does not count it.
-fn do_without(scene: &RuleContext<'_>, session: &mut Session, failed: &FailedRole, position: u64) {
+fn drop_lost_checkpoint(ctx: &RuleContext<'_>, session: &mut Session, failed: &FailedRole, position: u64) {
     let role = &mut session.roles[failed.role.index()];
     if position > role.stable() {
         role.checkpoints.remove(&position);
         return;
     }
-    let name = scene.image.role_name(failed.role);
+    let name = ctx.image.role_name(failed.role);
     let why = format!("role `{name}` {}, and there is no earlier one that others can go on with", failed.cause);
-    pause::pause(scene, session, why);
+    pause::pause(ctx, session, why);
 }
 
 /// How widely to recover. What cannot be answered pauses the session; `None` if it ends one of this age.
-fn answer(scene: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) -> Option<Scope> {
+fn answer(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) -> Option<Scope> {
     if let FailureCause::CheckpointLost { position, .. } = failed.cause {
-        do_without(scene, session, failed, position);
+        drop_lost_checkpoint(ctx, session, failed, position);
         return Some(Scope::Minimal);
     }
     // That somebody changed its code says nothing about the worker either, and happens once for each change.
     if session.paused.is_some() || version::has_changed(failed) {
         return Some(Scope::Minimal);
     }
-    let (limit, now) = (session.spec.budget, scene.moment.time);
-    let name = scene.image.role_name(failed.role);
+    let (limit, now) = (session.spec.budget, ctx.meta.time);
+    let name = ctx.image.role_name(failed.role);
     if limit.backoff.is_some() && failed.kind != FailureKind::Worker {
         // Its messages are lost, where they were and on their way here. That says nothing about the worker, which may run there.
         let Session { spec, revision, roles, .. } = session;
         let role = &mut roles[failed.role.index()];
         if let Some(former) = role.former.take() {
-            placement::cling(scene, spec, role, former, *revision);
+            placement::await_release(ctx, spec, role, former, *revision);
         }
-        if !role.clinging.is_empty() {
+        if !role.pending_releases.is_empty() {
             role.agent = None;
         }
         return Some(Scope::Minimal);
     }
     if let Some(backoff) = limit.backoff {
-        let before = session.roles[failed.role.index()].trouble.as_ref().map(|trouble| trouble.time);
+        let before = session.roles[failed.role.index()].crash_loop.as_ref().map(|crash_loop| crash_loop.time);
         let certain = crash_loop::note(&mut session.roles[failed.role.index()], backoff, &failed.cause, position, now);
         if certain || matches!(failed.cause, FailureCause::CannotRun { .. }) {
             let again = if certain { ", as it did before" } else { "" };
-            pause::pause(scene, session, format!("role `{name}` {}{again}", failed.cause));
+            pause::pause(ctx, session, format!("role `{name}` {}{again}", failed.cause));
             return Some(Scope::Minimal);
         }
         if failed.cause == FailureCause::SupervisorLost && !budget::forbids_restarts(limit) {
             // It was killed with its keeper, which says nothing about the worker.
             return Some(Scope::Minimal);
         }
-        crash_loop::suspect_host(scene, session, failed, position);
+        crash_loop::suspect_host(ctx, session, failed, position);
         if !budget::forbids_restarts(limit) && budget::has_common_cause(limit, &session.failures, before, now) {
             return Some(budget::scope(limit, &mut session.failures, now));
         }
@@ -169,7 +169,7 @@ fn answer(scene: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRol
         Verdict::Exhausted(_) if budget::ends_sessions(limit) => None,
         Verdict::Exhausted(count) => {
             let why = budget::exhausted(&session.spec, name, failed, count);
-            pause::pause(scene, session, why);
+            pause::pause(ctx, session, why);
             Some(Scope::Minimal)
         }
     }

@@ -9,22 +9,22 @@ use crate::session::{Phase, Session};
 
 /// Handles [`AgentReport::FinishRole`](crate::command::AgentReport::FinishRole).
 pub(crate) fn finish(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     report: Report<'_>,
     fault: Option<&FailureCause>,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
     let id = report.process.role;
-    let (role, machine) = require_current(scene, session, report.process)?;
+    let (role, machine) = require_current(ctx, session, report.process)?;
     if role.done {
         return Ok(Reply::Done);
     }
-    let name = scene.image.role_name(id);
+    let name = ctx.image.role_name(id);
     if matches!(&session.phase, Phase::Gathering(open) if open.opening.has_failed(id)) {
         return Err(being_replaced(report.process, name, "has failed"));
     }
-    let history = reconcile(scene, session, id, report.history)?;
+    let history = reconcile(ctx, session, id, report.history)?;
     let last = history.state(machine).ok().and_then(|state| machine.state(state));
     if last.is_none_or(|state| !state.is_final()) {
         return Err(Rejection::Invalid(format!("role `{name}` is not in a final state")));
@@ -34,17 +34,17 @@ pub(crate) fn finish(
     role.done = true;
     role.proven = reached;
     role.record(machine, history.clone());
-    (role.trouble, role.hold, role.waits, role.moving) = (None, None, None, None);
-    session.tell(scene.moment.time, SessionEventKind::RoleDone { role: id, position: reached });
+    (role.crash_loop, role.hold, role.waits, role.moving) = (None, None, None, None);
+    session.record_event(ctx.meta.time, SessionEventKind::RoleDone { role: id, position: reached });
     if let Some(fault) = fault {
-        session.tell(scene.moment.time, SessionEventKind::EndedBadly { role: id, fault: fault.bounded() });
+        session.record_event(ctx.meta.time, SessionEventKind::UncleanExit { role: id, fault: fault.bounded() });
     }
     if session.roles.iter().all(|role| role.done) {
-        session_end::end(scene, session, Outcome::Completed, None, effects);
+        session_end::end(ctx, session, Outcome::Completed, None, effects);
     } else {
-        position::take_position(scene, session, id, history, effects);
-        garbage_collection::forget_if_awaited(scene, session, effects);
-        deadlock::look_after(scene, session, id, effects);
+        position::take_position(ctx, session, id, history, effects);
+        garbage_collection::forget_if_awaited(ctx, session, effects);
+        deadlock::detect_after_finish(ctx, session, id, effects);
     }
     Ok(Reply::Done)
 }

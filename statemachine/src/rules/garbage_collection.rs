@@ -21,46 +21,51 @@ use crate::rules::{directives, strategy};
 use crate::session::{Phase, Role, Session};
 use crate::spec::{RoleSpec, Rules};
 
-/// Checkpoints of each role past the stable line after which it should have risen, …
-const CHECKPOINTS_PAST_LINE: usize = 2;
-/// … and while some role that could have saved none yet: its first one may only be late.
-const OFTEN_ALONE: usize = 3;
+/// Checkpoints per role past the stable line after which the line should have advanced.
+const STALL_CHECKPOINTS: usize = 2;
+/// The same while some role that can checkpoint has not done so yet: its first checkpoint may only be late.
+const LENIENT_STALL_CHECKPOINTS: usize = 3;
 
 /// So few events are looked at each time.
 const CHEAP_SCAN_EVENTS: u64 = 4_096;
-/// The same where roles wait for the line.
-const FEW_WAITED_FOR: u64 = 65_536;
+/// Replaces [`CHEAP_SCAN_EVENTS`] while roles wait for the stable line.
+const AWAITED_SCAN_EVENTS: u64 = 65_536;
 
 /// Looks for the stable line, if that is worth it, and forgets what lies below it, here and with the agents.
-pub(super) fn forget(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+pub(super) fn forget(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let known: u64 = session.roles.iter().map(|role| role.recorded.steps.len() as u64).sum();
-    let few = if session.spec.max_rollback.is_some() || session.hurried { FEW_WAITED_FOR } else { CHEAP_SCAN_EVENTS };
-    let is_urgent = scene.moment.speaks(Feature::LimitRelief) && session.roles.iter().any(is_at_limit);
-    let few = if session.roles.iter().any(|role| role.extension.save_every.is_some()) { FEW_WAITED_FOR } else { few };
-    if is_urgent || is_worth_it(session) || known <= few || session.unsettled >= known / 4 {
-        raise_line(scene, session, effects);
+    let few = if session.spec.max_rollback.is_some() || session.checkpoint_requested {
+        AWAITED_SCAN_EVENTS
+    } else {
+        CHEAP_SCAN_EVENTS
+    };
+    let is_urgent = ctx.meta.has_feature(Feature::LimitRelief) && session.roles.iter().any(is_at_limit);
+    let few =
+        if session.roles.iter().any(|role| role.extension.save_every.is_some()) { AWAITED_SCAN_EVENTS } else { few };
+    if is_urgent || may_have_advanced(session) || known <= few || session.events_since_scan >= known / 4 {
+        raise_line(ctx, session, effects);
     }
 }
 
 /// Recomputes the stable line if an output or a blocked role waits for it. Called where no further checkpoint may come to do that.
-pub(super) fn forget_if_awaited(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+pub(super) fn forget_if_awaited(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let waits = |role: &Role| role.outputs.has_unreleased() || is_at_limit(role);
-    if scene.moment.speaks(Feature::OutputRetention) && session.roles.iter().any(waits) {
-        raise_line(scene, session, effects);
+    if ctx.meta.has_feature(Feature::OutputRetention) && session.roles.iter().any(waits) {
+        raise_line(ctx, session, effects);
     }
 }
 
 /// Releases every output that the stable line could have passed, before the session ends without completing.
-pub(super) fn release_last_outputs(scene: &RuleContext<'_>, session: &mut Session) {
-    if !scene.moment.speaks(Feature::OutputRetention)
+pub(super) fn release_last_outputs(ctx: &RuleContext<'_>, session: &mut Session) {
+    if !ctx.meta.has_feature(Feature::OutputRetention)
         || !strategy::follows_the_line(session.spec.strategy)
         || !session.roles.iter().any(|role| role.outputs.has_unreleased())
     {
         return;
     }
-    let line = stable_line(run(scene, session)).unwrap_or_default();
+    let line = stable_line(run(ctx, session)).unwrap_or_default();
     for (role, position) in session.roles.iter_mut().zip(line) {
-        role.outputs.release_until(position, scene.moment.level);
+        role.outputs.release_until(position, ctx.meta.level);
     }
 }
 
@@ -68,45 +73,45 @@ fn is_at_limit(role: &Role) -> bool {
     role.hold.as_ref().is_some_and(Hold::is_at_limit)
 }
 
-fn raise_line(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+fn raise_line(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     if !matches!(session.phase, Phase::Running) || !strategy::follows_the_line(session.spec.strategy) {
         return;
     }
-    session.unsettled = 0;
-    let line = stable_line(run(scene, session));
+    session.events_since_scan = 0;
+    let line = stable_line(run(ctx, session));
     debug_assert!(line.is_ok(), "the known events are a run of the protocol: {line:?}");
     let Ok(line) = line else { return };
     let mut rises = false;
-    for ((role, machine), position) in session.roles.iter_mut().zip(&scene.image.machines).zip(line) {
-        let said = role.recorded.base.sent.sum();
+    for ((role, machine), position) in session.roles.iter_mut().zip(&ctx.image.machines).zip(line) {
+        let sent = role.recorded.base.sent.sum();
         if position > role.stable() && role.recorded.forget_before(machine, position).is_ok() {
-            let said = usize::try_from(role.recorded.base.sent.sum() - said).unwrap_or(usize::MAX);
-            role.sayings.drain(..said.min(role.sayings.len()));
-            settle(role, scene.moment.level);
+            let sent = usize::try_from(role.recorded.base.sent.sum() - sent).unwrap_or(usize::MAX);
+            role.signals.drain(..sent.min(role.signals.len()));
+            settle(role, ctx.meta.level);
             rises = true;
         }
     }
     if rises {
-        session.hurried = false;
-        session.told_of_standstill &= session.spec.rules == Rules::Current;
+        session.checkpoint_requested = false;
+        session.stall_reported &= session.spec.rules == Rules::Current;
         directives::order_everyone(session, effects);
     } else {
         // Whoever asked for it would wait for ever, and each look costs all that is known.
-        session.hurried &= session.spec.rules == Rules::Before5 || !stands_still(scene, session);
-        tell_of_standstill(scene, session);
+        session.checkpoint_requested &= session.spec.rules == Rules::Before5 || !is_stalled(ctx, session);
+        report_stall(ctx, session);
     }
 }
 
-/// Whether somebody waits for the line, and it can have risen: every role has come past the border at which it was to save its
-/// state, or waits for others before that.
-fn is_worth_it(session: &Session) -> bool {
+/// Whether a checkpoint was requested and the line may have advanced: every role has passed the requested border, or is
+/// blocked before it.
+fn may_have_advanced(session: &Session) -> bool {
     let is_there = |role: &Role| role.done || role.hold.is_some() || role.reached.border >= role.save_at;
-    session.hurried && (session.spec.rules == Rules::Before5 || session.roles.iter().all(is_there))
+    session.checkpoint_requested && (session.spec.rules == Rules::Before5 || session.roles.iter().all(is_there))
 }
 
-/// Says once that the line stands still.
-fn tell_of_standstill(scene: &RuleContext<'_>, session: &mut Session) {
-    if session.told_of_standstill || !stands_still(scene, session) {
+/// Records an event, once, if the stable line is stalled.
+fn report_stall(ctx: &RuleContext<'_>, session: &mut Session) {
+    if session.stall_reported || !is_stalled(ctx, session) {
         return;
     }
     let anew = |(role, spec): (&Role, &RoleSpec)| match spec.mode {
@@ -116,12 +121,12 @@ fn tell_of_standstill(scene: &RuleContext<'_>, session: &mut Session) {
     };
     let roles = session.numbered_roles().zip(&session.spec.roles);
     let because = roles.filter(|((_, role), spec)| anew((role, spec))).map(|((id, _), _)| id).collect();
-    session.told_of_standstill = true;
-    session.tell(scene.moment.time, SessionEventKind::StandsStill { because });
+    session.stall_reported = true;
+    session.record_event(ctx.meta.time, SessionEventKind::StableLineStalled { because });
 }
 
-/// Whether every role has said often enough where it can go on for the line to rise.
-fn stands_still(scene: &RuleContext<'_>, session: &Session) -> bool {
+/// Whether every role has checkpointed or reported its progress often enough that the line should have advanced.
+fn is_stalled(ctx: &RuleContext<'_>, session: &Session) -> bool {
     let misses = |(role, spec): (&Role, &RoleSpec)| {
         spec.mode == Mode::Checkpoint && !spec.fresh_at_borders && !role.done && role.checkpoints.is_empty()
     };
@@ -132,7 +137,8 @@ fn stands_still(scene: &RuleContext<'_>, session: &Session) -> bool {
         role.stable().max(asked.filter(|_| session.spec.rules == Rules::Current).unwrap_or_default())
     };
     let is_alone = session.roles.iter().zip(&session.spec.roles).any(misses);
-    let often = if is_alone || session.spec.rules == Rules::Before5 { OFTEN_ALONE } else { CHECKPOINTS_PAST_LINE };
+    let often =
+        if is_alone || session.spec.rules == Rules::Before5 { LENIENT_STALL_CHECKPOINTS } else { STALL_CHECKPOINTS };
     let is_late = |id: RoleId, role: &Role| role.checkpoints.range(since(id, role) + 1..).count() < often;
     let saves = |((_, role), spec): &((RoleId, &Role), &RoleSpec)| {
         matches!(spec.mode, Mode::Checkpoint | Mode::Replay) && !spec.fresh_at_borders && !role.checkpoints.is_empty()
@@ -148,13 +154,13 @@ fn stands_still(scene: &RuleContext<'_>, session: &Session) -> bool {
     roles().any(|role| saves(&role))
         && !roles().filter(saves).any(|((id, role), _)| is_late(id, role))
         && !roles().any(waits_for)
-        && (session.spec.rules == Rules::Before5 || have_met(scene, session, since))
+        && (session.spec.rules == Rules::Before5 || checkpoints_overlap(ctx, session, since))
 }
 
-/// Whether there is a stretch of borders that every role is known to have passed, and in which each of those that save their states
-/// has saved one that is still there: they could have met.
-fn have_met(scene: &RuleContext<'_>, session: &Session, since: impl Fn(RoleId, &Role) -> u64) -> bool {
-    let saved = session.numbered_roles().zip(&scene.image.machines).filter_map(|((id, role), machine)| {
+/// Whether there is a range of borders that every role is known to have passed, and in which each checkpointing role
+/// still has a checkpoint. The roles could then have had a common one.
+fn checkpoints_overlap(ctx: &RuleContext<'_>, session: &Session, since: impl Fn(RoleId, &Role) -> u64) -> bool {
+    let saved = session.numbered_roles().zip(&ctx.image.machines).filter_map(|((id, role), machine)| {
         let mut numbers = role.border_numbers(machine);
         let numbers: Vec<u64> = numbers.split_off(&(since(id, role) + 1)).into_values().collect();
         (!numbers.is_empty()).then_some((role.done, numbers))
@@ -167,7 +173,7 @@ fn have_met(scene: &RuleContext<'_>, session: &Session, since: impl Fn(RoleId, &
     first <= last && saved.iter().all(|(done, numbers)| *done || numbers.iter().any(|it| (first..=last).contains(it)))
 }
 
-fn run<'a>(scene: &RuleContext<'a>, session: &Session) -> Run<'a> {
+fn run<'a>(ctx: &RuleContext<'a>, session: &Session) -> Run<'a> {
     let roles = session.roles.iter().zip(&session.spec.roles).map(|(role, spec)| {
         Some(RoleRun {
             history: role.recorded.clone(),
@@ -178,7 +184,7 @@ fn run<'a>(scene: &RuleContext<'a>, session: &Session) -> Run<'a> {
             lost: Lost::default(),
         })
     });
-    Run { image: scene.image, retention: session.spec.retention, roles: roles.collect() }
+    Run { image: ctx.image, retention: session.spec.retention, roles: roles.collect() }
 }
 
 /// Drops what only events before the role's new base would need.

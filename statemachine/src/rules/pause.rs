@@ -15,20 +15,20 @@ use crate::rules::recovery_start::Failure;
 use crate::rules::{directives, recovery_start};
 use crate::session::{Pause, Phase, Session};
 
-const REASON_CHARACTERS: usize = 1_000;
+const MAX_REASON_CHARS: usize = 1_000;
 
 /// Whatever is decided from now on waits for an operator.
-pub(super) fn pause(scene: &RuleContext<'_>, session: &mut Session, reason: String) {
+pub(super) fn pause(ctx: &RuleContext<'_>, session: &mut Session, reason: String) {
     if session.paused.is_none() {
-        session.tell(scene.moment.time, SessionEventKind::Paused { reason: reason.clone() });
-        session.paused = Some(Pause { reason, since: scene.moment.time });
+        session.record_event(ctx.meta.time, SessionEventKind::Paused { reason: reason.clone() });
+        session.paused = Some(Pause { reason, since: ctx.meta.time });
     }
 }
 
 /// Handles [`Command::PauseSession`](crate::command::Command::PauseSession). The workers keep running but do no event, so resuming
 /// repeats nothing.
 pub(crate) fn by_operator(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     reason: &str,
     effects: &mut Vec<Effect>,
@@ -37,11 +37,10 @@ pub(crate) fn by_operator(
     if session.paused.is_some() {
         return Ok(Reply::Done);
     }
-    let reason =
-        if reason.is_empty() { "paused by an operator".to_owned() } else { excerpt(reason, REASON_CHARACTERS) };
-    pause(scene, session, reason);
+    let reason = if reason.is_empty() { "paused by an operator".to_owned() } else { excerpt(reason, MAX_REASON_CHARS) };
+    pause(ctx, session, reason);
     match session.phase {
-        Phase::Running => recovery_start::open(scene, session, Vec::new(), Scope::Minimal, scene.moment.time, effects),
+        Phase::Running => recovery_start::open(ctx, session, Vec::new(), Scope::Minimal, ctx.meta.time, effects),
         Phase::Restoring(_) => directives::order_everyone(session, effects),
         // The order that follows the decision carries the pause.
         Phase::Gathering(_) | Phase::Ended { .. } => {}
@@ -51,7 +50,7 @@ pub(crate) fn by_operator(
 
 /// Handles [`Command::ResumeSession`](crate::command::Command::ResumeSession).
 pub(crate) fn resume(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     named: Generation,
     from: ResumeFrom,
@@ -69,16 +68,16 @@ pub(crate) fn resume(
     }
     session.failures.clear();
     for role in &mut session.roles {
-        (role.trouble, role.delay_ms) = (None, 0);
-        role.unfit.clear();
+        (role.crash_loop, role.delay_ms) = (None, 0);
+        role.unsuitable.clear();
     }
-    let now = scene.moment.time;
-    session.tell(now, SessionEventKind::Continued { from });
+    let now = ctx.meta.time;
+    session.record_event(now, SessionEventKind::Continued { from });
     match (from, &session.phase) {
-        (ResumeFrom::Stable, _) => recovery_start::open(scene, session, Vec::new(), Scope::All, now, effects),
+        (ResumeFrom::Stable, _) => recovery_start::open(ctx, session, Vec::new(), Scope::All, now, effects),
         (ResumeFrom::StableOf(role), _) => {
             let failure = without_its_states(session, role);
-            recovery_start::open(scene, session, vec![failure], Scope::Minimal, now, effects);
+            recovery_start::open(ctx, session, vec![failure], Scope::Minimal, now, effects);
         }
         // The last position decides, and then it goes on.
         (ResumeFrom::Line, Phase::Gathering(_)) => {}
@@ -96,5 +95,5 @@ fn without_its_states(session: &mut Session, id: RoleId) -> Failure {
     // Whoever stands still since a decision stands where that wants it; others are asked.
     let history = (role.restarting || role.done).then(|| role.recorded.clone());
     let failed = FailedRole { role: id, kind: FailureKind::Worker, cause, incarnation };
-    Failure { failed, history, last_words: String::new() }
+    Failure { failed, history, stderr_tail: String::new() }
 }

@@ -9,7 +9,7 @@ use crate::agents::Agent;
 use crate::effect::Effect;
 use crate::features::Feature;
 use crate::ids::{AgentId, Incarnation};
-use crate::index::{Group, Index, Wish};
+use crate::index::{AgentGroup, AgentSelector, Index};
 use crate::limits;
 use crate::rules::context::RuleContext;
 use crate::rules::directives;
@@ -17,25 +17,28 @@ use crate::session::{Home, Role, Session};
 use crate::spec::{Rules, SessionSpec};
 
 /// An agent came: if roles of the session wait for one, they are placed and everyone is told.
-pub(crate) fn place_waiting(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
-    if session.waits_for_an_agent() && place(scene, &session.spec, &mut session.roles) {
+pub(crate) fn place_waiting(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+    if session.has_placeable_role() && place(ctx, &session.spec, &mut session.roles) {
         directives::order_everyone(session, effects);
     }
 }
 
 /// Whether a session with these roles would have to wait for an agent.
 pub(crate) fn would_wait(index: &Index, namespace: Option<&str>, spec: &SessionSpec) -> bool {
-    !(0..).map(RoleId).zip(&spec.roles).all(|(id, role)| index.is_granted(&Wish::of(namespace, spec, id, role)))
+    !(0..)
+        .map(RoleId)
+        .zip(&spec.roles)
+        .all(|(id, role)| index.can_satisfy(&AgentSelector::of(namespace, spec, id, role)))
 }
 
 /// Whether a role may go to another agent than its own, one that could run it as far as is known.
-pub(super) fn can_go_elsewhere(scene: &RuleContext<'_>, spec: &SessionSpec, roles: &[Role], id: RoleId) -> bool {
-    can_go_elsewhere_than(scene, spec, roles, id, &[])
+pub(super) fn can_go_elsewhere(ctx: &RuleContext<'_>, spec: &SessionSpec, roles: &[Role], id: RoleId) -> bool {
+    can_go_elsewhere_than(ctx, spec, roles, id, &[])
 }
 
 /// The same, without the `avoided` agents.
 pub(super) fn can_go_elsewhere_than(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     spec: &SessionSpec,
     roles: &[Role],
     id: RoleId,
@@ -44,30 +47,30 @@ pub(super) fn can_go_elsewhere_than(
     let (Some(role), Some(role_spec)) = (roles.get(id.index()), spec.roles.get(id.index())) else { return false };
     let here = |agent: &AgentId| roles.iter().filter(|role| role.agent.as_ref() == Some(agent)).count() as u64;
     let other = |agent: &&AgentId| {
-        role.agent.as_ref() != Some(*agent) && !role.is_unfit(agent, scene.moment.time) && !avoided.contains(agent)
+        role.agent.as_ref() != Some(*agent) && !role.avoids(agent, ctx.meta.time) && !avoided.contains(agent)
     };
-    let has_room = |agent: &AgentId| scene.index.has_room(agent, if scene.counted { 0 } else { here(agent) });
+    let has_capacity = |agent: &AgentId| ctx.index.has_capacity(agent, if ctx.counted { 0 } else { here(agent) });
     // Whoever leaves because it is better off elsewhere goes nowhere else.
     let better =
         spec.placement.preferred(id).filter(|_| role.moving.as_ref().is_some_and(|it| it.only_better)).cloned();
-    let Wish { agent, group } = Wish::of(scene.namespace, spec, id, role_spec);
-    let group = Group { label: better.or(group.label), ..group };
-    agent.is_none() && scene.index.least_loaded(&group).filter(other).any(has_room)
+    let AgentSelector { agent, group } = AgentSelector::of(ctx.namespace, spec, id, role_spec);
+    let group = AgentGroup { label: better.or(group.label), ..group };
+    agent.is_none() && ctx.index.least_loaded(&group).filter(other).any(has_capacity)
 }
 
 /// Whether the roles of a session must stay with the disks that have their messages.
-pub(super) fn is_tied_to_disk(scene: &RuleContext<'_>, spec: &SessionSpec) -> bool {
-    let can_transfer = scene.moment.speaks(Feature::DurableMoves) && spec.rules == Rules::Current;
+pub(super) fn is_tied_to_disk(ctx: &RuleContext<'_>, spec: &SessionSpec) -> bool {
+    let can_transfer = ctx.meta.has_feature(Feature::DurableMoves) && spec.rules == Rules::Current;
     spec.retention == Retention::Durable && !can_transfer
 }
 
 /// Whether an operator may send a role to this agent, even if that is full.
-pub(super) fn may_go_to(scene: &RuleContext<'_>, spec: &SessionSpec, id: RoleId, agent: &AgentId) -> bool {
-    let wish = spec.roles.get(id.index()).map(|role| Wish::of(scene.namespace, spec, id, role));
-    wish.is_some_and(|wish| {
-        wish.agent.is_none_or(|only| only == *agent)
-            && !is_tied_to_disk(scene, spec)
-            && scene.index.is_one_of(&wish.group, agent)
+pub(super) fn may_go_to(ctx: &RuleContext<'_>, spec: &SessionSpec, id: RoleId, agent: &AgentId) -> bool {
+    let selector = spec.roles.get(id.index()).map(|role| AgentSelector::of(ctx.namespace, spec, id, role));
+    selector.is_some_and(|selector| {
+        selector.agent.is_none_or(|only| only == *agent)
+            && !is_tied_to_disk(ctx, spec)
+            && ctx.index.is_one_of(&selector.group, agent)
     })
 }
 
@@ -75,7 +78,7 @@ pub(super) fn may_go_to(scene: &RuleContext<'_>, spec: &SessionSpec, id: RoleId,
 /// then least of all, then first by name. One that the role has left, or that could not run it lately, comes last; one that takes
 /// no roles gets back what has just left it, if nobody else takes it. A role whose messages are on a disk goes where that is,
 /// unless it is in a transfer. Whether any was placed.
-pub(super) fn place(scene: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Role]) -> bool {
+pub(super) fn place(ctx: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Role]) -> bool {
     let mut here: BTreeMap<AgentId, u64> = BTreeMap::new();
     for agent in roles.iter().filter_map(|role| role.agent.clone()) {
         *here.entry(agent).or_default() += 1;
@@ -85,24 +88,23 @@ pub(super) fn place(scene: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Ro
         if !role.can_be_placed() {
             continue;
         }
-        let wish = Wish::of(scene.namespace, spec, id, role_spec);
+        let selector = AgentSelector::of(ctx.namespace, spec, id, role_spec);
         let to = role.moving.take().and_then(|moving| moving.to);
-        let to = to.filter(|to| may_go_to(scene, spec, id, to));
-        let agent = match (role.home.as_ref().filter(|_| !role.is_in_transfer()), &wish.agent) {
-            (Some(home), _) => is_there(scene, home).then(|| home.agent.clone()),
+        let to = to.filter(|to| may_go_to(ctx, spec, id, to));
+        let agent = match (role.home.as_ref().filter(|_| !role.is_in_transfer()), &selector.agent) {
+            (Some(home), _) => is_there(ctx, home).then(|| home.agent.clone()),
             _ if to.is_some() => to,
-            (None, Some(agent)) => scene.index.is_granted(&wish).then(|| agent.clone()),
+            (None, Some(agent)) => ctx.index.can_satisfy(&selector).then(|| agent.clone()),
             (None, None) => {
-                let fits =
-                    |agent: &AgentId| role.former.as_ref() != Some(agent) && !role.is_unfit(agent, scene.moment.time);
-                let choice = Choice { scene, here: &here, spread: spec.placement.spread.as_deref() };
+                let fits = |agent: &AgentId| role.former.as_ref() != Some(agent) && !role.avoids(agent, ctx.meta.time);
+                let choice = AgentPicker { ctx, here: &here, spread: spec.placement.spread.as_deref() };
                 let better =
-                    spec.placement.preferred(id).cloned().map(|label| Group::of(scene.namespace, spec, Some(label)));
+                    spec.placement.preferred(id).cloned().map(|label| AgentGroup::of(ctx.namespace, spec, Some(label)));
                 better
                     .and_then(|group| choice.among(&group, fits))
-                    .or_else(|| choice.among(&wish.group, fits))
-                    .or_else(|| choice.among(&wish.group, |_| true))
-                    .or_else(|| back_again(scene, spec.rules, role))
+                    .or_else(|| choice.among(&selector.group, fits))
+                    .or_else(|| choice.among(&selector.group, |_| true))
+                    .or_else(|| former_agent_fallback(ctx, spec.rules, role))
             }
         };
         // A transfer without another destination ends where it began.
@@ -110,14 +112,14 @@ pub(super) fn place(scene: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Ro
         let agent = if stays_home { role.former.take() } else { agent };
         if let Some(agent) = agent {
             *here.entry(agent.clone()).or_default() += 1;
-            let stays = role.home.is_some() && scene.moment.speaks(Feature::StaysAtHome);
-            role.arrived = if stays { role.arrived.min(role.known()) } else { role.known() };
-            let known = scene.agents.get(&agent);
+            let stays = role.home.is_some() && ctx.meta.has_feature(Feature::StaysAtHome);
+            role.arrival_position = if stays { role.arrival_position.min(role.known()) } else { role.known() };
+            let known = ctx.agents.get(&agent);
             if let Some(known) = known.filter(|_| disk && !role.is_in_transfer()) {
                 role.home = Some(Home { agent: agent.clone(), store: known.store });
             }
-            role.astray = known.is_some_and(|known| is_astray(spec, id, role, known));
-            role.arrived_as = if role.former.is_some() { role.incarnation } else { Incarnation(0) };
+            role.misplaced = known.is_some_and(|known| is_misplaced(spec, id, role, known));
+            role.arrival_incarnation = if role.former.is_some() { role.incarnation } else { Incarnation(0) };
             role.agent = Some(agent);
             placed = true;
         }
@@ -125,52 +127,52 @@ pub(super) fn place(scene: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Ro
     placed
 }
 
-/// Whether a role would rather run elsewhere, can leave without doing its work again, and has not failed to run where it would.
-fn is_astray(spec: &SessionSpec, id: RoleId, role: &Role, agent: &Agent) -> bool {
+/// Whether a role prefers another agent, can move without repeating work, and has not failed to run on any agent.
+fn is_misplaced(spec: &SessionSpec, id: RoleId, role: &Role, agent: &Agent) -> bool {
     let can_leave = spec.retention != Retention::Durable
         && spec.roles.get(id.index()).is_some_and(|spec| spec.mode != Mode::Restart && spec.agent.is_none());
     let better = spec.placement.preferred(id).is_some_and(|label| !agent.traits.labels.contains(label));
-    better && can_leave && role.unfit.is_empty()
+    better && can_leave && role.unsuitable.is_empty()
 }
 
-/// The agent that a role has left because it was to take no roles. Others took some then, and do no more.
-fn back_again(scene: &RuleContext<'_>, rules: Rules, role: &Role) -> Option<AgentId> {
-    let former = role.former.as_ref().filter(|former| !role.is_unfit(former, scene.moment.time))?;
-    let lives =
-        scene.agents.get(former).is_some_and(|agent| agent.holds_lease() && agent.traits.serves(scene.namespace));
+/// The agent that a role left because it was drained, for when no other agent accepts the role any more.
+fn former_agent_fallback(ctx: &RuleContext<'_>, rules: Rules, role: &Role) -> Option<AgentId> {
+    let former = role.former.as_ref().filter(|former| !role.avoids(former, ctx.meta.time))?;
+    let lives = ctx.agents.get(former).is_some_and(|agent| agent.holds_lease() && agent.traits.serves(ctx.namespace));
     (lives && rules == Rules::Current).then(|| former.clone())
 }
 
-/// An agent that does not run a role any more may have a process of it, if it lives. `revision` is that of the last order.
-pub(super) fn cling(scene: &RuleContext<'_>, spec: &SessionSpec, role: &mut Role, agent: AgentId, revision: u64) {
-    let lives = scene.agents.get(&agent).is_some_and(Agent::holds_lease);
+/// Records that an agent which no longer runs a role may still have a process of it, if it holds a lease. `revision` is
+/// that of the last order.
+pub(super) fn await_release(ctx: &RuleContext<'_>, spec: &SessionSpec, role: &mut Role, agent: AgentId, revision: u64) {
+    let lives = ctx.agents.get(&agent).is_some_and(Agent::holds_lease);
     // Agents of earlier versions do not know how to say that it is gone.
     if lives && spec.rules == Rules::Current {
-        role.clinging.insert(agent, revision);
+        role.pending_releases.insert(agent, revision);
     }
 }
 
 /// The agent that a disk belongs to, if it holds a lease, whatever disk it has now.
-pub(super) fn owner<'a>(scene: &RuleContext<'a>, home: &Home) -> Option<&'a Agent> {
-    scene.agents.get(&home.agent).filter(|agent| agent.holds_lease())
+pub(super) fn owner<'a>(ctx: &RuleContext<'a>, home: &Home) -> Option<&'a Agent> {
+    ctx.agents.get(&home.agent).filter(|agent| agent.holds_lease())
 }
 
 /// Whether an agent holds a lease that has this disk.
-pub(super) fn is_there(scene: &RuleContext<'_>, home: &Home) -> bool {
-    owner(scene, home).is_some_and(|agent| agent.store == home.store)
+pub(super) fn is_there(ctx: &RuleContext<'_>, home: &Home) -> bool {
+    owner(ctx, home).is_some_and(|agent| agent.store == home.store)
 }
 
-/// Where a role may go, beside those that are placed.
-struct Choice<'a> {
-    scene: &'a RuleContext<'a>,
+/// Chooses an agent for a role, given the roles that are already placed.
+struct AgentPicker<'a> {
+    ctx: &'a RuleContext<'a>,
     /// How many roles of the session each agent runs.
     here: &'a BTreeMap<AgentId, u64>,
     /// The label over whose values they are spread.
     spread: Option<&'a str>,
 }
 
-impl Choice<'_> {
-    fn among(&self, group: &Group, fits: impl Fn(&AgentId) -> bool) -> Option<AgentId> {
+impl AgentPicker<'_> {
+    fn among(&self, group: &AgentGroup, fits: impl Fn(&AgentId) -> bool) -> Option<AgentId> {
         let spread = self.spread.and_then(|name| self.spread_over(name, group, &fits));
         spread.or_else(|| self.least_loaded(group, fits))
     }
@@ -180,18 +182,18 @@ impl Choice<'_> {
     }
 
     /// An agent with the value of a label that fewest roles of the session have. Looks at some agents of each value.
-    fn spread_over(&self, name: &str, group: &Group, fits: &impl Fn(&AgentId) -> bool) -> Option<AgentId> {
-        let index = self.scene.index;
+    fn spread_over(&self, name: &str, group: &AgentGroup, fits: &impl Fn(&AgentId) -> bool) -> Option<AgentId> {
+        let index = self.ctx.index;
         let mut used: BTreeMap<&str, u64> = BTreeMap::new();
         for (agent, roles) in self.here {
-            if let Some(value) = self.scene.agents.get(agent).and_then(|agent| agent.traits.value(name)) {
+            if let Some(value) = self.ctx.agents.get(agent).and_then(|agent| agent.traits.value(name)) {
                 *used.entry(value).or_default() += roles;
             }
         }
         let best = index.values(name, group).take(limits::SPREAD_VALUES).filter_map(|values| {
             let value = values.label.as_deref().and_then(|label| label.split_once('=')).map_or("", |(_, value)| value);
             let fits = |agent: &&AgentId| {
-                fits(agent) && index.is_one_of(group, agent) && index.has_room(agent, self.here(agent))
+                fits(agent) && index.is_one_of(group, agent) && index.has_capacity(agent, self.here(agent))
             };
             let agents = index.least_loaded(values).take(limits::SPREAD_AGENTS).filter(fits);
             let agent = agents.min_by_key(|agent| (self.here(agent), index.load(agent)))?;
@@ -201,13 +203,13 @@ impl Choice<'_> {
     }
 
     /// Looks at no more agents than run a role of this session or do not fit, and one.
-    fn least_loaded(&self, group: &Group, fits: impl Fn(&AgentId) -> bool) -> Option<AgentId> {
-        let index = self.scene.index;
+    fn least_loaded(&self, group: &AgentGroup, fits: impl Fn(&AgentId) -> bool) -> Option<AgentId> {
+        let index = self.ctx.index;
         if let Some(agent) = index.least_loaded(group).find(|agent| !self.here.contains_key(*agent) && fits(agent)) {
             return Some(agent.clone());
         }
         let there = self.here.iter().filter(|(agent, _)| fits(agent) && index.is_one_of(group, agent));
-        let there = there.filter(|(agent, roles)| index.has_room(agent, **roles));
+        let there = there.filter(|(agent, roles)| index.has_capacity(agent, **roles));
         // The first of equals wins, and the agents come by name.
         there.min_by_key(|(agent, roles)| (**roles, **roles + index.load(agent))).map(|(agent, _)| agent.clone())
     }

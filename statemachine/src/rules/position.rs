@@ -14,25 +14,25 @@ use crate::session::{Phase, Session};
 /// Handles [`AgentReport::ReportPosition`](crate::command::AgentReport::ReportPosition). A repeated answer, or one that came after
 /// all were in, changes nothing.
 pub(crate) fn report_position(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     report: Report<'_>,
     number: RecoveryNumber,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
     let id = report.process.role;
-    require_current(scene, session, report.process)?;
+    require_current(ctx, session, report.process)?;
     let open = session.open_recovery().filter(|open| open.opening.number == number);
     let open = open.ok_or(Rejection::StaleRecovery { named: number })?;
     if !open.opening.frozen.contains(&id) {
-        let name = scene.image.role_name(id);
+        let name = ctx.image.role_name(id);
         return Err(Rejection::Invalid(format!("recovery {number} did not ask role `{name}`")));
     }
     if !awaits(session, id) {
         return Ok(Reply::Done);
     }
-    let history = reconcile(scene, session, id, report.history)?;
-    take_position(scene, session, id, history, effects);
+    let history = reconcile(ctx, session, id, report.history)?;
+    take_position(ctx, session, id, history, effects);
     Ok(Reply::Done)
 }
 
@@ -43,7 +43,7 @@ fn awaits(session: &Session, role: RoleId) -> bool {
 
 /// Notes where a role stands, if the open recovery waits for that; the last position decides.
 pub(super) fn take_position(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     role: RoleId,
     history: History,
@@ -57,7 +57,7 @@ pub(super) fn take_position(
         if open.awaited().next().is_none() {
             let Gathering { opening, positions } = open.as_mut();
             let open = Gathering { opening: opening.clone(), positions: std::mem::take(positions) };
-            decision::decide(scene, session, open, effects);
+            decision::decide(ctx, session, open, effects);
         }
     }
 }

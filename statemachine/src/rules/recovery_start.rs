@@ -21,12 +21,12 @@ pub(super) struct Failure {
     pub(super) failed: FailedRole,
     pub(super) history: Option<History>,
     /// The end of what its process wrote to its standard error.
-    pub(super) last_words: String,
+    pub(super) stderr_tail: String,
 }
 
 /// Opens the next recovery, over the one that is open.
 pub(super) fn open(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     fresh: Vec<Failure>,
     scope: Scope,
@@ -37,22 +37,22 @@ pub(super) fn open(
         let FailedRole { role, kind, cause, incarnation } = failure.failed.clone();
         let known = session.roles[role.index()].known();
         let position = failure.history.as_ref().map_or(known, History::position);
-        session.tell(scene.moment.time, SessionEventKind::RoleFailed { role, incarnation, kind, cause, position });
-        session.tell_last_words(scene.moment.time, role, incarnation, failure.last_words.clone());
+        session.record_event(ctx.meta.time, SessionEventKind::RoleFailed { role, incarnation, kind, cause, position });
+        session.record_stderr_tail(ctx.meta.time, role, incarnation, failure.stderr_tail.clone());
     }
     let all_for_one = session.spec.strategy == Strategy::AllForOne && !fresh.is_empty();
     let scope = if all_for_one { Scope::All } else { scope };
     let number = session.recoveries().next_back().map_or(0, |last| last.opening.number.0) + 1;
     let busy = busy_agents(session);
-    transfer::abort(scene, session, None);
+    transfer::abort(ctx, session, None);
     let (failures, scope) = supersede(session, fresh, scope);
     for role in failures.keys() {
         session.roles[role.index()].done = false;
     }
     // Whoever waits when the session goes on says it again.
     session.roles.iter_mut().for_each(|role| role.waits = None);
-    let everyone: Vec<RoleId> = scene.image.role_ids().collect();
-    let affected = affected(scene, session, &failures);
+    let everyone: Vec<RoleId> = ctx.image.role_ids().collect();
+    let affected = affected(ctx, session, &failures);
     let widened = match scope {
         Scope::Minimal => Vec::new(),
         Scope::Affected => affected.iter().copied().collect(),
@@ -70,19 +70,19 @@ pub(super) fn open(
         frozen,
         widened,
         detected,
-        opened: scene.moment.time,
-        opened_by: scene.moment.proposer,
+        opened: ctx.meta.time,
+        opened_by: ctx.meta.proposer,
     };
-    session.tell(scene.moment.time, SessionEventKind::RecoveryOpened { recovery: opening.number });
+    session.record_event(ctx.meta.time, SessionEventKind::RecoveryOpened { recovery: opening.number });
     let positions = known_positions(&opening, &session.roles, failures);
-    ask_or_decide(scene, session, Gathering { opening, positions }, busy, effects);
+    ask_or_decide(ctx, session, Gathering { opening, positions }, busy, effects);
 }
 
 /// Agents that work for the recovery that is open, and are to be told that it is over.
 fn busy_agents(session: &Session) -> BTreeSet<AgentId> {
     match &session.phase {
         Phase::Gathering(_) => {
-            let asked = session.orders.iter().filter(|(_, standing)| standing.asked.is_some());
+            let asked = session.orders.iter().filter(|(_, issued)| issued.asked.is_some());
             asked.map(|(agent, _)| agent.clone()).collect()
         }
         Phase::Restoring(_) => session.orders.keys().cloned().collect(),
@@ -104,9 +104,9 @@ fn supersede(session: &mut Session, fresh: Vec<Failure>, scope: Scope) -> (BTree
                 // What is not known yet is on a disk, or with a worker that lives: it is asked for again.
                 let asked = role.home.is_some() || failed.cause == FailureCause::Restarted;
                 let history = positions.remove(&failed.role).or_else(|| (!asked).then(|| role.start()));
-                failures.insert(failed.role, Failure { failed: failed.clone(), history, last_words: String::new() });
+                failures.insert(failed.role, Failure { failed: failed.clone(), history, stderr_tail: String::new() });
             }
-            session.close(opening, Ending::Superseded { decision: None });
+            session.close_recovery(opening, Ending::Superseded { decision: None });
         }
         Phase::Restoring(open) => {
             widest = widest.max(open.opening.scope);
@@ -119,7 +119,7 @@ fn supersede(session: &mut Session, fresh: Vec<Failure>, scope: Scope) -> (BTree
                     role.former = None;
                 }
             }
-            session.close(open.opening, Ending::Superseded { decision: Some(open.decision) });
+            session.close_recovery(open.opening, Ending::Superseded { decision: Some(open.decision) });
         }
         Phase::Running | Phase::Ended { .. } => {}
     }
@@ -135,7 +135,7 @@ fn unfinished(open: &Restoring, id: RoleId, role: &Role, retention: Retention) -
     let kept = role.agent.is_some() || role.former.is_some();
     let kind = if kept { FailureKind::Worker } else { FailureKind::Supervisor };
     let failed = FailedRole { role: id, kind, cause: FailureCause::Unfinished, incarnation: role.incarnation };
-    Some(Failure { failed, history: Some(history_after(role, kind, retention)), last_words: String::new() })
+    Some(Failure { failed, history: Some(history_after(role, kind, retention)), stderr_tail: String::new() })
 }
 
 /// The events of a failed role by what is lost with it, as far as the log knows them.
@@ -146,8 +146,8 @@ pub(super) fn history_after(role: &Role, kind: FailureKind, retention: Retention
 }
 
 /// Roles that the failures can concern: those in the table's rows, or all where the table says nothing.
-fn affected(scene: &RuleContext<'_>, session: &Session, failures: &BTreeMap<RoleId, Failure>) -> BTreeSet<RoleId> {
-    let everyone = || scene.image.role_ids().collect();
+fn affected(ctx: &RuleContext<'_>, session: &Session, failures: &BTreeMap<RoleId, Failure>) -> BTreeSet<RoleId> {
+    let everyone = || ctx.image.role_ids().collect();
     // A row holds for failures of kind `worker`, with every message kept that the retention keeps.
     if session.roles.iter().any(|role| !role.lost.is_empty()) {
         return everyone();
@@ -159,9 +159,9 @@ fn affected(scene: &RuleContext<'_>, session: &Session, failures: &BTreeMap<Role
     }
     let mut affected = BTreeSet::new();
     for (&role, failure) in failures {
-        let machine = scene.image.machine(role);
+        let machine = ctx.image.machine(role);
         let state = machine.and_then(|machine| failure.history.as_ref()?.state(machine).ok());
-        let row = state.and_then(|state| scene.table?.row(role, state));
+        let row = state.and_then(|state| ctx.table?.row(role, state));
         let Some(row) = row.filter(|_| failure.failed.kind == FailureKind::Worker) else { return everyone() };
         affected.insert(role);
         affected.extend(row.named());
@@ -193,7 +193,7 @@ fn known_positions(
 
 /// Freezes the roles whose positions are missing; decides if none are.
 fn ask_or_decide(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     open: Gathering,
     busy: BTreeSet<AgentId>,
@@ -206,7 +206,7 @@ fn ask_or_decide(
         }
     }
     if open.awaited().next().is_none() {
-        return decision::decide(scene, session, open, effects);
+        return decision::decide(ctx, session, open, effects);
     }
     session.phase = Phase::Gathering(Box::new(open));
     for agent in busy {

@@ -11,14 +11,14 @@ use crate::effect::Effect;
 use crate::ids::{AgentId, Generation};
 use crate::recovery::{FailedRole, Scope};
 use crate::rules::context::{RuleContext, require_live, require_named};
-use crate::rules::crash_loop::note_unfit;
+use crate::rules::crash_loop::mark_unsuitable;
 use crate::rules::placement;
 use crate::rules::recovery_start::{self, Failure};
 use crate::session::Session;
 
-/// Handles [`AgentReport::LetGo`](crate::command::AgentReport::LetGo).
-pub(crate) fn let_go(
-    scene: &RuleContext<'_>,
+/// Handles [`AgentReport::ConfirmRelease`](crate::command::AgentReport::ConfirmRelease).
+pub(crate) fn confirm_release(
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     (named, id): (Generation, RoleId),
     (agent, revision): (&AgentId, u64),
@@ -29,33 +29,33 @@ pub(crate) fn let_go(
     let unknown = Rejection::UnknownRole { session: session.id.clone(), role: id.0 };
     let role = session.roles.get_mut(id.index()).ok_or(unknown)?;
     // It may have been given the role again since it said so.
-    if role.clinging.get(agent).is_some_and(|last| revision > *last) {
-        role.clinging.remove(agent);
-        placement::place_waiting(scene, session, effects);
+    if role.pending_releases.get(agent).is_some_and(|last| revision > *last) {
+        role.pending_releases.remove(agent);
+        placement::place_waiting(ctx, session, effects);
     }
     Ok(Reply::Done)
 }
 
 /// Roles of an agent for which it owes something to the open recovery, and that others may have.
-pub(crate) fn relievable(scene: &RuleContext<'_>, session: &Session, owed: &[RoleId], agent: &AgentId) -> Vec<RoleId> {
+pub(crate) fn relievable(ctx: &RuleContext<'_>, session: &Session, pending: &[RoleId], agent: &AgentId) -> Vec<RoleId> {
     // What is on a disk stays there.
     let stays = session.spec.retention == Retention::Durable || session.paused.is_some();
     let can_leave = |id: &RoleId| {
         let runs_there = session.role(*id).is_some_and(|role| role.agent.as_ref() == Some(agent) && !role.done);
-        runs_there && placement::can_go_elsewhere(scene, &session.spec, &session.roles, *id)
+        runs_there && placement::can_go_elsewhere(ctx, &session.spec, &session.roles, *id)
     };
-    owed.iter().copied().filter(|id| !stays && can_leave(id)).collect()
+    pending.iter().copied().filter(|id| !stays && can_leave(id)).collect()
 }
 
 /// Handles [`Command::RelieveAgent`](crate::command::Command::RelieveAgent), for these roles.
 pub(crate) fn relieve(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     roles: &[RoleId],
     agent: &AgentId,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
-    let now = scene.moment.time;
+    let now = ctx.meta.time;
     let Some(first) = roles.first() else {
         return Err(Rejection::invalid(format!("agent `{agent}` owes nothing that another one could give")));
     };
@@ -64,7 +64,7 @@ pub(crate) fn relieve(
     for id in roles {
         let Session { spec, revision, roles, .. } = session;
         let role = &mut roles[id.index()];
-        note_unfit(role, agent.clone(), FailureCause::Late.to_string(), now);
+        mark_unsuitable(role, agent.clone(), FailureCause::Late.to_string(), now);
         role.agent = None;
         let kind = match role.former.take() {
             None => {
@@ -73,15 +73,15 @@ pub(crate) fn relieve(
             }
             // It may not have got the messages from there yet.
             Some(former) => {
-                placement::cling(scene, spec, role, former, *revision);
-                placement::cling(scene, spec, role, agent.clone(), *revision);
+                placement::await_release(ctx, spec, role, former, *revision);
+                placement::await_release(ctx, spec, role, agent.clone(), *revision);
                 FailureKind::Supervisor
             }
         };
         let history = recovery_start::history_after(role, kind, spec.retention);
         let failed = FailedRole { role: *id, kind, cause: FailureCause::Late, incarnation: role.incarnation };
-        failures.push(Failure { failed, history: Some(history), last_words: String::new() });
+        failures.push(Failure { failed, history: Some(history), stderr_tail: String::new() });
     }
-    recovery_start::open(scene, session, failures, Scope::Minimal, now, effects);
+    recovery_start::open(ctx, session, failures, Scope::Minimal, now, effects);
     Ok(Reply::Done)
 }

@@ -7,18 +7,18 @@ use rekindle_protocol::recovery::policy::{FailureKind, Mode};
 use crate::command::{FailureCause, Rejection, Reply};
 use crate::effect::Effect;
 use crate::ids::{AgentId, Generation};
-use crate::index::Group;
+use crate::index::AgentGroup;
 use crate::recovery::{FailedRole, Scope};
 use crate::rules::context::{Report, RuleContext, reconcile, require_current, require_live, require_named};
 use crate::rules::recovery_start::{self, Failure};
 use crate::rules::{directives, placement};
-use crate::session::{Moving, Phase, Session};
+use crate::session::{PendingMove, Phase, Session};
 use crate::spec::{Rules, STAYS_ON_DISK};
 
 /// Handles [`Command::RestartRole`](crate::command::Command::RestartRole). Whoever asks again does not want to wait until the role
 /// stands well for that: then it is asked where it stands.
 pub(crate) fn restart_role(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     named: Generation,
     id: RoleId,
@@ -28,12 +28,12 @@ pub(crate) fn restart_role(
     require_live(session)?;
     let role = session.role(id).ok_or_else(|| Rejection::UnknownRole { session: session.id.clone(), role: id.0 })?;
     if role.done {
-        return Err(Rejection::Invalid(format!("role `{}` is done", scene.image.role_name(id))));
+        return Err(Rejection::Invalid(format!("role `{}` is done", ctx.image.role_name(id))));
     }
     let can_wait = session.spec.rules == Rules::Current
         && session.spec.roles.get(id.index()).is_some_and(|spec| spec.mode != Mode::Restart);
-    if let Some(agent) = role.agent.clone().filter(|_| can_wait && !role.is_to_move()) {
-        session.roles[id.index()].moving = Some(Moving::nowhere(agent));
+    if let Some(agent) = role.agent.clone().filter(|_| can_wait && !role.has_pending_move()) {
+        session.roles[id.index()].moving = Some(PendingMove::nowhere(agent));
         // Else the order that ends the recovery says it.
         if session.phase == Phase::Running {
             directives::order_everyone(session, effects);
@@ -43,13 +43,13 @@ pub(crate) fn restart_role(
     require_quiet(session)?;
     let (cause, incarnation) = (FailureCause::Restarted, role.incarnation);
     let failed = FailedRole { role: id, kind: FailureKind::Worker, cause, incarnation };
-    open(scene, session, Failure { failed, history: None, last_words: String::new() }, effects);
+    open(ctx, session, Failure { failed, history: None, stderr_tail: String::new() }, effects);
     Ok(Reply::Done)
 }
 
 /// Handles [`Command::MoveRole`](crate::command::Command::MoveRole). Its agent lets it go where it stands well.
 pub(crate) fn move_role(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     (named, id): (Generation, RoleId),
     to: Option<&AgentId>,
@@ -59,7 +59,7 @@ pub(crate) fn move_role(
     require_live(session)?;
     let unknown = || Rejection::UnknownRole { session: session.id.clone(), role: id.0 };
     let role = session.role(id).ok_or_else(unknown)?;
-    let name = scene.image.role_name(id);
+    let name = ctx.image.role_name(id);
     let refused = |why: String| Err(Rejection::Invalid(format!("role `{name}` {why}")));
     if role.done {
         return refused("is done".to_owned());
@@ -67,22 +67,22 @@ pub(crate) fn move_role(
     if role.agent.is_some() && role.agent.as_ref() == to {
         return Ok(Reply::Done);
     }
-    if placement::is_tied_to_disk(scene, &session.spec) {
+    if placement::is_tied_to_disk(ctx, &session.spec) {
         return refused(STAYS_ON_DISK.to_owned());
     }
-    if let Some(why) = session.spec.why_it_stays(id) {
+    if let Some(why) = session.spec.why_immovable(id) {
         return refused(why);
     }
     match to {
-        Some(to) if !placement::may_go_to(scene, &session.spec, id, to) => {
+        Some(to) if !placement::may_go_to(ctx, &session.spec, id, to) => {
             return refused(format!("cannot go to `{to}`, which is not there or does not take it: see `agent list`"));
         }
-        None if !placement::can_go_elsewhere(scene, &session.spec, &session.roles, id) => {
-            return Err(Rejection::NowhereElse { role: name.to_owned() });
+        None if !placement::can_go_elsewhere(ctx, &session.spec, &session.roles, id) => {
+            return Err(Rejection::NoOtherAgent { role: name.to_owned() });
         }
         _ => {}
     }
-    session.roles[id.index()].moving = Some(Moving { to: to.cloned(), only_better: false });
+    session.roles[id.index()].moving = Some(PendingMove { to: to.cloned(), only_better: false });
     // Else the order that ends the recovery says it.
     if session.phase == Phase::Running {
         directives::order_everyone(session, effects);
@@ -90,17 +90,20 @@ pub(crate) fn move_role(
     Ok(Reply::Done)
 }
 
-/// An agent has room at which roles would rather run: they go there, from where nothing is done twice.
-pub(crate) fn call_back(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+/// Requests a move of the misplaced roles whose preferred agents have capacity. They move at a position where no work
+/// is repeated.
+pub(crate) fn move_to_preferred(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     if session.phase != Phase::Running {
         return;
     }
     let Session { spec, roles, .. } = session;
     let mut any = false;
-    for (id, role) in (0..).map(RoleId).zip(roles).filter(|(_, role)| role.astray && !role.done && !role.is_to_move()) {
-        let group = spec.placement.preferred(id).map(|label| Group::of(scene.namespace, spec, Some(label.clone())));
-        if group.is_some_and(|group| scene.index.least_loaded(&group).next().is_some()) {
-            role.moving = Some(Moving { to: None, only_better: true });
+    for (id, role) in
+        (0..).map(RoleId).zip(roles).filter(|(_, role)| role.misplaced && !role.done && !role.has_pending_move())
+    {
+        let group = spec.placement.preferred(id).map(|label| AgentGroup::of(ctx.namespace, spec, Some(label.clone())));
+        if group.is_some_and(|group| ctx.index.least_loaded(&group).next().is_some()) {
+            role.moving = Some(PendingMove { to: None, only_better: true });
             any = true;
         }
     }
@@ -112,44 +115,44 @@ pub(crate) fn call_back(scene: &RuleContext<'_>, session: &mut Session, effects:
 /// Handles [`AgentReport::LeaveRole`](crate::command::AgentReport::LeaveRole). The agent that the role leaves keeps its messages for
 /// the next one, until the session goes on.
 pub(crate) fn leave_role(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     report: Report<'_>,
     effects: &mut Vec<Effect>,
 ) -> Result<Reply, Rejection> {
     let id = report.process.role;
-    let (role, _) = require_current(scene, session, report.process)?;
+    let (role, _) = require_current(ctx, session, report.process)?;
     require_quiet(session)?;
-    let name = scene.image.role_name(id).to_owned();
+    let name = ctx.image.role_name(id).to_owned();
     if role.done {
         return Err(Rejection::Invalid(format!("role `{name}` is done")));
     }
-    if role.is_to_restart() {
+    if role.has_pending_restart() {
         let (kind, cause, incarnation) = (FailureKind::Worker, FailureCause::Restarted, role.incarnation);
-        let history = reconcile(scene, session, id, report.history)?;
+        let history = reconcile(ctx, session, id, report.history)?;
         let failed = FailedRole { role: id, kind, cause, incarnation };
-        open(scene, session, Failure { failed, history: Some(history), last_words: String::new() }, effects);
+        open(ctx, session, Failure { failed, history: Some(history), stderr_tail: String::new() }, effects);
         return Ok(Reply::Done);
     }
     let to = role.moving.as_ref().and_then(|moving| moving.to.clone());
     let can_go = match &to {
-        Some(to) => placement::may_go_to(scene, &session.spec, id, to),
-        None => placement::can_go_elsewhere(scene, &session.spec, &session.roles, id),
+        Some(to) => placement::may_go_to(ctx, &session.spec, id, to),
+        None => placement::can_go_elsewhere(ctx, &session.spec, &session.roles, id),
     };
-    if placement::is_tied_to_disk(scene, &session.spec) || !can_go {
+    if placement::is_tied_to_disk(ctx, &session.spec) || !can_go {
         if session.roles[id.index()].moving.take().is_none() {
-            return Err(Rejection::NowhereElse { role: name });
+            return Err(Rejection::NoOtherAgent { role: name });
         }
         // Where it was to go is gone: nobody wants it to leave any more, as this order says.
         directives::order_everyone(session, effects);
         return Ok(Reply::Done);
     }
-    let history = reconcile(scene, session, id, report.history)?;
+    let history = reconcile(ctx, session, id, report.history)?;
     let (kind, cause, incarnation) = (FailureKind::Worker, FailureCause::Moved, report.process.incarnation);
     let role = &mut session.roles[id.index()];
     role.former = role.agent.take();
     let failed = FailedRole { role: id, kind, cause, incarnation };
-    open(scene, session, Failure { failed, history: Some(history), last_words: String::new() }, effects);
+    open(ctx, session, Failure { failed, history: Some(history), stderr_tail: String::new() }, effects);
     Ok(Reply::Done)
 }
 
@@ -157,6 +160,6 @@ fn require_quiet(session: &Session) -> Result<(), Rejection> {
     if session.phase == Phase::Running { Ok(()) } else { Err(Rejection::Recovering(session.id.clone())) }
 }
 
-fn open(scene: &RuleContext<'_>, session: &mut Session, failure: Failure, effects: &mut Vec<Effect>) {
-    recovery_start::open(scene, session, vec![failure], Scope::Minimal, scene.moment.time, effects);
+fn open(ctx: &RuleContext<'_>, session: &mut Session, failure: Failure, effects: &mut Vec<Effect>) {
+    recovery_start::open(ctx, session, vec![failure], Scope::Minimal, ctx.meta.time, effects);
 }

@@ -13,25 +13,25 @@ use crate::steps::Steps;
 
 /// Ends the session, and drops what only a live one needs.
 pub(super) fn end(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     outcome: Outcome,
     reason: Option<String>,
     effects: &mut Vec<Effect>,
 ) {
     if outcome != Outcome::Completed {
-        garbage_collection::release_last_outputs(scene, session);
+        garbage_collection::release_last_outputs(ctx, session);
     }
-    let time = scene.moment.time;
+    let time = ctx.meta.time;
     let over = Phase::Ended { outcome, reason: reason.clone(), time };
     match std::mem::replace(&mut session.phase, over) {
-        Phase::Gathering(open) => session.close(open.opening, Ending::Abandoned { decision: None }),
+        Phase::Gathering(open) => session.close_recovery(open.opening, Ending::Abandoned { decision: None }),
         Phase::Restoring(open) => {
-            session.close(open.opening, Ending::Abandoned { decision: Some(open.decision) });
+            session.close_recovery(open.opening, Ending::Abandoned { decision: Some(open.decision) });
         }
         Phase::Running | Phase::Ended { .. } => {}
     }
-    session.tell(time, SessionEventKind::Ended { outcome, reason });
+    session.record_event(time, SessionEventKind::Ended { outcome, reason });
     directives::order_everyone(session, effects);
     session.table = None;
     session.paused = None;
@@ -44,18 +44,18 @@ pub(super) fn end(
         role.floors.clear();
         (role.hold, role.waits) = (None, None);
         role.home = None;
-        (role.former, role.delay_ms, role.trouble) = (None, 0, None);
-        role.unfit.clear();
-        role.clinging.clear();
+        (role.former, role.delay_ms, role.crash_loop) = (None, 0, None);
+        role.unsuitable.clear();
+        role.pending_releases.clear();
         role.moving = None;
-        role.sayings.clear();
+        role.signals.clear();
         role.steps = Steps::default();
-        role.outputs.end(outcome == Outcome::Completed, scene.moment.level);
+        role.outputs.end(outcome == Outcome::Completed, ctx.meta.level);
         role.extension = RoleExtension::default();
     }
 }
 
 /// Ends the session because it cannot go on.
-pub(super) fn fail(scene: &RuleContext<'_>, session: &mut Session, reason: String, effects: &mut Vec<Effect>) {
-    end(scene, session, Outcome::Failed, Some(reason), effects);
+pub(super) fn fail(ctx: &RuleContext<'_>, session: &mut Session, reason: String, effects: &mut Vec<Effect>) {
+    end(ctx, session, Outcome::Failed, Some(reason), effects);
 }

@@ -16,7 +16,7 @@ use crate::events::SessionEventKind;
 use crate::ids::{Epoch, Generation, Incarnation, ProtocolId, RecoveryNumber, SessionId, SessionSecret, TableId};
 use crate::limits;
 use crate::recovery::{Decision, Opening, Restoring, Scope};
-use crate::rules::context::{Moment, RuleContext};
+use crate::rules::context::{EntryMeta, RuleContext};
 use crate::rules::{directives, placement, strategy};
 use crate::saved::{BlobName, SavedRole, SavedState};
 use crate::session::{Phase, Role, Session};
@@ -38,7 +38,7 @@ pub(crate) struct Launch<'a> {
 pub(crate) fn name_is_taken(existing: &Session, launch: &Launch<'_>) -> Result<Reply, Rejection> {
     let session = existing.id.clone();
     let same = existing.protocol == *launch.protocol && existing.spec == *launch.spec;
-    if launch.generation == Some(Generation::BEFORE) {
+    if launch.generation == Some(Generation::LEGACY) {
         // The reply under format 1: replicas that replay its log and those that have its snapshot are to agree.
         return if same { Ok(Reply::Done) } else { Err(Rejection::SessionExists(session)) };
     }
@@ -48,8 +48,8 @@ pub(crate) fn name_is_taken(existing: &Session, launch: &Launch<'_>) -> Result<R
     if same { Ok(Reply::AlreadyRunning) } else { Err(Rejection::SessionExists(session)) }
 }
 
-/// Whether a session that is paused is asked for with the same past, and other workers.
-pub(crate) fn is_mended(existing: &Session, launch: &Launch<'_>) -> bool {
+/// Whether the request names a paused session and changes only settings that do not affect its history.
+pub(crate) fn is_spec_update(existing: &Session, launch: &Launch<'_>) -> bool {
     existing.paused.is_some()
         && !existing.has_ended()
         && existing.protocol == *launch.protocol
@@ -58,25 +58,25 @@ pub(crate) fn is_mended(existing: &Session, launch: &Launch<'_>) -> bool {
         && existing.spec.can_become(launch.spec)
 }
 
-/// Takes over how workers are run. Whoever has a process keeps it as it is.
-pub(crate) fn mend(session: &mut Session, launch: &Launch<'_>, effects: &mut Vec<Effect>) -> Reply {
+/// Adopts the new worker settings. Running processes are unaffected.
+pub(crate) fn update_spec(session: &mut Session, launch: &Launch<'_>, effects: &mut Vec<Effect>) -> Reply {
     session.spec = launch.spec.clone();
     // Else the decision says it.
     if matches!(session.phase, Phase::Restoring(_)) {
         directives::order_everyone(session, effects);
     }
-    Reply::TakenOver
+    Reply::SpecUpdated
 }
 
 /// A session that was checked, about to be launched.
 pub(crate) fn new_session(
-    moment: Moment,
+    meta: EntryMeta,
     generation: Generation,
     launch: &Launch<'_>,
     image: &Image,
     table: TableId,
 ) -> Session {
-    let Moment { time, proposer, .. } = moment;
+    let EntryMeta { time, proposer, .. } = meta;
     let opening = Opening {
         number: RecoveryNumber(0),
         epoch: Epoch(1),
@@ -107,10 +107,10 @@ pub(crate) fn new_session(
         past: VecDeque::new(),
         table: Some(table),
         orders: BTreeMap::new(),
-        unsettled: 0,
-        told_of_standstill: false,
+        events_since_scan: 0,
+        stall_reported: false,
         paused: None,
-        hurried: false,
+        checkpoint_requested: false,
     }
 }
 
@@ -133,9 +133,9 @@ fn new_role(from: SavedRole) -> Role {
 }
 
 /// Handles the rest of [`Command::StartSession`](crate::command::Command::StartSession): starts every role.
-pub(crate) fn launch(scene: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
-    placement::place(scene, &session.spec, &mut session.roles);
-    session.tell(scene.moment.time, SessionEventKind::Started);
+pub(crate) fn launch(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
+    placement::place(ctx, &session.spec, &mut session.roles);
+    session.record_event(ctx.meta.time, SessionEventKind::Started);
     directives::order_everyone(session, effects);
 }
 
@@ -189,7 +189,7 @@ fn check_beginning(launch: &Launch<'_>, image: &Image) -> Result<(), Rejection> 
             return Err(Rejection::limit("bytes of a checkpoint in the log", limits::CHECKPOINT_BYTES));
         }
         let blob = state.as_ref().and_then(SavedState::blob);
-        if blob.is_some_and(|blob| blob.name != BlobName::of_beginning(base.position)) {
+        if blob.is_some_and(|blob| blob.name != BlobName::initial(base.position)) {
             return invalid(format!("role `{name}` would begin with a blob that belongs to another session"));
         }
         let fresh = role.fresh_at_borders && machine.is_border(at);
@@ -229,8 +229,8 @@ pub fn check_spec(spec: &SessionSpec, image: &Image) -> Result<(), Rejection> {
     if spec.roles.iter().map(command_bytes).sum::<usize>() > limits::COMMAND_BYTES {
         return Err(Rejection::limit("bytes of the commands and environments of a session", limits::COMMAND_BYTES));
     }
-    if spec.folder.len() > limits::FOLDER_BYTES {
-        return Err(Rejection::limit("bytes of a session's folder", limits::FOLDER_BYTES));
+    if spec.folder.len() > limits::DIRECTORY_BYTES {
+        return Err(Rejection::limit("bytes of a session's folder", limits::DIRECTORY_BYTES));
     }
     if spec.checkpoint_every == 0 {
         return invalid("checkpoints are saved at every first border or less often, not at every 0th".to_owned());
@@ -241,7 +241,7 @@ pub fn check_spec(spec: &SessionSpec, image: &Image) -> Result<(), Rejection> {
     if !(1..=limits::LINE_BYTES as u64).contains(&spec.sizes.line_bytes) {
         return Err(Rejection::limit("bytes that a session allows a line", limits::LINE_BYTES));
     }
-    let labels = spec.placement.labels.values().map(|wanted| &wanted.label);
+    let labels = spec.placement.labels.values().map(|constraint| &constraint.label);
     labels.chain(&spec.placement.spread).try_for_each(|label| check_label(label))?;
     if spec.budget.max_restarts > limits::RESTARTS {
         return Err(Rejection::limit("restarts of a budget", limits::RESTARTS as usize));

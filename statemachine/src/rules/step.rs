@@ -4,29 +4,29 @@ use crate::command::{Rejection, Reply, Step};
 use crate::features::Feature;
 use crate::rules::context::{Process, RuleContext, being_replaced, require_current, require_live, require_named};
 use crate::session::{Phase, Session};
-use crate::steps::Question;
+use crate::steps::StepRequest;
 
 /// Handles [`AgentReport::BeginStep`](crate::command::AgentReport::BeginStep).
 pub(crate) fn begin(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     (key, number): (&str, u64),
     position: u64,
 ) -> Result<Reply, Rejection> {
-    let (role, _) = require_current(scene, session, process)?;
+    let (role, _) = require_current(ctx, session, process)?;
     if position < role.stable() {
         // It comes again, long after it was answered: whoever asked has gone on.
         return Ok(Reply::Step(Step::Unknown));
     }
     // Nobody would do it.
     if matches!(&session.phase, Phase::Gathering(open) if open.opening.has_failed(process.role)) {
-        return Err(being_replaced(process, scene.image.role_name(process.role), "has failed"));
+        return Err(being_replaced(process, ctx.image.role_name(process.role), "has failed"));
     }
-    let asked = Question { incarnation: process.incarnation, number };
+    let asked = StepRequest { incarnation: process.incarnation, number };
     let steps = &mut session.roles[process.role.index()].steps;
     let step = steps.begin(key, asked, position)?;
-    if scene.moment.speaks(Feature::OpenStepsExpire) {
+    if ctx.meta.has_feature(Feature::OpenStepsExpire) {
         steps.note_position(key, position);
     }
     Ok(Reply::Step(step))

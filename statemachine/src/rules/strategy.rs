@@ -15,11 +15,11 @@ use crate::session::Session;
 use crate::spec::Strategy;
 
 /// Who starts over, if the session does not go by the protocol. The histories are those of all roles.
-pub(super) fn start_over(scene: &RuleContext<'_>, session: &Session, open: &Gathering) -> Option<RecoveryLine> {
+pub(super) fn start_over(ctx: &RuleContext<'_>, session: &Session, open: &Gathering) -> Option<RecoveryLine> {
     if follows_the_line(session.spec.strategy) {
         return None;
     }
-    let machines = || scene.image.role_ids().zip(&scene.image.machines);
+    let machines = || ctx.image.role_ids().zip(&ctx.image.machines);
     let place = |(id, machine): (RoleId, &Machine)| open.positions.get(&id)?.at(machine, u64::MAX).ok();
     let places: Vec<Base> = machines().map(|role| place(role).unwrap_or_default()).collect();
     // What was sent by a role whose agent is lost is known only of those who have received it.
@@ -27,7 +27,7 @@ pub(super) fn start_over(scene: &RuleContext<'_>, session: &Session, open: &Gath
         let heard = places.get(to.index()).map_or(0, |place| place.received.get(from));
         places.get(from.index()).map_or(0, |place| place.sent.get(to)).max(heard)
     };
-    let peers = || scene.image.role_ids();
+    let peers = || ctx.image.role_ids();
     let sent_by = |id: RoleId| peers().map(|to| (to, sent(id, to))).collect();
     let sent_to = |id: RoleId| peers().map(|from| (from, sent(from, id))).collect();
     let line = |((id, machine), place): ((RoleId, &Machine), &Base)| {

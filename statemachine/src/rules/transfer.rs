@@ -20,8 +20,8 @@ use crate::rules::{crash_loop, placement};
 use crate::session::{Home, Role, Session};
 
 /// The destination has acknowledged a role. Returns whether that commits a transfer.
-pub(super) fn commit(scene: &RuleContext<'_>, role: &mut Role) -> bool {
-    let Some(destination) = role.destination().and_then(|agent| scene.agents.get(agent)) else { return false };
+pub(super) fn commit(ctx: &RuleContext<'_>, role: &mut Role) -> bool {
+    let Some(destination) = role.destination().and_then(|agent| ctx.agents.get(agent)) else { return false };
     role.home = Some(Home { agent: destination.id.clone(), store: destination.store });
     role.former = None;
     true
@@ -30,7 +30,7 @@ pub(super) fn commit(scene: &RuleContext<'_>, role: &mut Role) -> bool {
 /// Takes the role of the session's transfer away from its destination, if it has one. The caller opens a recovery next.
 ///
 /// `lost` is an agent whose process or lease has ended.
-pub(super) fn abort(scene: &RuleContext<'_>, session: &mut Session, lost: Option<&AgentId>) {
+pub(super) fn abort(ctx: &RuleContext<'_>, session: &mut Session, lost: Option<&AgentId>) {
     let Session { spec, revision, roles, .. } = session;
     let Some(role) = roles.iter_mut().find(|role| role.is_in_transfer()) else { return };
     let Some(destination) = role.agent.take() else {
@@ -42,25 +42,25 @@ pub(super) fn abort(scene: &RuleContext<'_>, session: &mut Session, lost: Option
     };
     role.former = None;
     if Some(&destination) != lost {
-        placement::cling(scene, spec, role, destination, *revision);
+        placement::await_release(ctx, spec, role, destination, *revision);
     }
 }
 
 /// A role has failed at its destination. After repeated failures it avoids that agent, so that a drain does not retry for ever.
 pub(super) fn note_failure(session: &mut Session, failed: &FailedRole, now: EntryTime) {
     let is_repeated = has_failed_lately(session, failed.role, now);
-    let why = failed.cause.told(session.spec.rules);
+    let why = failed.cause.describe(session.spec.rules);
     let role = &mut session.roles[failed.role.index()];
     if let Some(destination) = role.destination().filter(|_| is_repeated).cloned() {
-        crash_loop::note_unfit(role, destination, why, now);
+        crash_loop::mark_unsuitable(role, destination, why, now);
     }
 }
 
-/// Looks at the recovery before the open one too, however old it is: each attempt may take longer than [`limits::UNFIT_MS`].
+/// Looks at the recovery before the open one too, however old it is: each attempt may take longer than [`limits::AVOID_AGENT_MS`].
 fn has_failed_lately(session: &Session, role: RoleId, now: EntryTime) -> bool {
     let openings = session.recoveries().rev().map(|recovery| recovery.opening).enumerate();
     let recent =
-        openings.filter(|(age, opening)| *age <= 1 || now.0.saturating_sub(opening.opened.0) < limits::UNFIT_MS);
+        openings.filter(|(age, opening)| *age <= 1 || now.0.saturating_sub(opening.opened.0) < limits::AVOID_AGENT_MS);
     recent
         .flat_map(|(_, opening)| &opening.failed)
         .any(|failed| failed.role == role && !matches!(failed.cause, FailureCause::Moved | FailureCause::Unfinished))

@@ -15,12 +15,12 @@ use crate::session::Session;
 
 /// Handles [`AgentReport::ReportVersion`](crate::command::AgentReport::ReportVersion).
 pub(crate) fn report(
-    scene: &RuleContext<'_>,
+    ctx: &RuleContext<'_>,
     session: &mut Session,
     process: Process,
     version: Version,
 ) -> Result<Reply, Rejection> {
-    require_current(scene, session, process)?;
+    require_current(ctx, session, process)?;
     let role = &mut session.roles[process.role.index()];
     if role.running.is_none_or(|known| known.digest != version.digest) {
         role.running = Some(version);

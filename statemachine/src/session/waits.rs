@@ -9,9 +9,9 @@ use crate::events::SessionEventKind;
 use crate::ids::EntryTime;
 use crate::waiting::Blocked;
 
-/// A role that has waited for others for a while.
+/// The state of a role that has been blocked on other roles for a while.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Waits {
+pub(crate) struct BlockedState {
     pub(crate) blocked: Blocked,
     /// The order that asked whether it does so still; 0 if none has.
     pub(crate) asked: u64,
@@ -20,17 +20,17 @@ pub(crate) struct Waits {
 }
 
 impl Session {
-    /// Takes over what a role waits for, and tells it if it is news.
-    pub(crate) fn note_hold(&mut self, time: EntryTime, id: RoleId, hold: Option<Hold>) {
+    /// Sets why a role is blocked, and records an event if that has changed.
+    pub(crate) fn set_hold(&mut self, time: EntryTime, id: RoleId, hold: Option<Hold>) {
         let role = &mut self.roles[id.index()];
         role.waits = None;
         let before = std::mem::replace(&mut role.hold, hold.clone());
         match hold {
             Some(hold) if before.as_ref() != Some(&hold) => {
-                self.tell(time, SessionEventKind::Held { role: id, hold });
+                self.record_event(time, SessionEventKind::Held { role: id, hold });
             }
             None if before.is_some_and(|before| !matches!(before, Hold::Events | Hold::Messages | Hold::Outside)) => {
-                self.tell(time, SessionEventKind::Released { role: id });
+                self.record_event(time, SessionEventKind::Released { role: id });
             }
             _ => {}
         }

@@ -21,7 +21,7 @@ impl<K: Ord, V> SharedMap<K, V> {
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        cost::look();
+        cost::count_access();
         self.0.get(key)
     }
 
@@ -31,13 +31,13 @@ impl<K: Ord, V> SharedMap<K, V> {
 
     /// The value of the least key.
     pub(crate) fn first(&self) -> Option<&V> {
-        cost::look();
+        cost::count_access();
         self.0.get_min().map(|(_, value)| value)
     }
 
     /// Every pair, in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.0.iter().inspect(|_| cost::look())
+        self.0.iter().inspect(|_| cost::count_access())
     }
 
     /// The pairs whose key is at least `key`.
@@ -45,7 +45,7 @@ impl<K: Ord, V> SharedMap<K, V> {
     where
         K: Clone,
     {
-        self.0.range(key.clone()..).inspect(|_| cost::look())
+        self.0.range(key.clone()..).inspect(|_| cost::count_access())
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &K> {
@@ -59,24 +59,24 @@ impl<K: Ord, V> SharedMap<K, V> {
 
 impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        cost::look();
+        cost::count_access();
         self.0.get_mut(key)
     }
 
     /// Returns the previous value.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        cost::look();
+        cost::count_access();
         self.0.insert(key, value)
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
-        cost::look();
+        cost::count_access();
         self.0.remove(key)
     }
 
     /// Removes the pair with the least key.
     pub(crate) fn pop_first(&mut self) -> Option<(K, V)> {
-        cost::look();
+        cost::count_access();
         let key = self.0.get_min()?.0.clone();
         self.0.remove_with_key(&key)
     }

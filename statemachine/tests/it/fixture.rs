@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rekindle_protocol::recovery::line::RecoveryLine;
-use rekindle_statemachine::agents::Awaited;
+use rekindle_statemachine::agents::AwaitedAck;
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
 use rekindle_statemachine::command::{Command, Entry, Reply};
 use rekindle_statemachine::effect::{Effect, Goal, Order, Place};
@@ -63,8 +63,8 @@ impl Fixture {
     }
 
     /// From here on it is the state of another cluster.
-    pub(crate) fn go_on_elsewhere(&mut self, by: u64) {
-        self.machine.go_on_elsewhere(NodeId(by), &[7; 32]);
+    pub(crate) fn restore_into_new_cluster(&mut self, by: u64) {
+        self.machine.restore_into_new_cluster(NodeId(by), &[7; 32]);
         self.sent.clear();
         self.check_snapshot();
         self.check_outstanding(&[]);
@@ -80,8 +80,8 @@ impl Fixture {
     }
 
     /// Everything that is owed to open recoveries.
-    pub(crate) fn awaited(&self) -> Vec<Awaited> {
-        self.machine.awaited(..).flat_map(|(_, owed)| owed).collect()
+    pub(crate) fn awaited(&self) -> Vec<AwaitedAck> {
+        self.machine.awaited(..).flat_map(|(_, pending)| pending).collect()
     }
 
     /// A refused command changes no session, agent or protocol.

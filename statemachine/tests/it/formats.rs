@@ -13,13 +13,13 @@ use rekindle_statemachine::access::TokenDigest;
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
 use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, NodeId, StoreId};
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 
 use crate::trace;
 
-/// Versions that are read and not written any more.
-const EARLIER: [u8; 4] = [1, 2, 3, 4];
-const NOW: u8 = 5;
+/// Format versions that are still read but no longer written.
+const OLD_VERSIONS: [u8; 4] = [1, 2, 3, 4];
+const CURRENT_VERSION: u8 = 5;
 
 fn folder(version: u8) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{version}"))
@@ -59,12 +59,12 @@ fn shown(machine: &StateMachine) -> String {
             text += &format!("{} {}\n", agent.id, trace::order(&order, None));
         }
     }
-    text + &trace::awaited(&machine.awaited(..).flat_map(|(_, owed)| owed).collect::<Vec<_>>(), None)
+    text + &trace::awaited(&machine.awaited(..).flat_map(|(_, pending)| pending).collect::<Vec<_>>(), None)
 }
 
 #[test]
 fn logs_and_snapshots_of_earlier_versions_come_to_the_same_state() {
-    for version in EARLIER {
+    for version in OLD_VERSIONS {
         let (logs, snapshots) = (recorded(version, "entries"), recorded(version, "snapshot"));
         assert!(logs.len() >= 3 && snapshots.len() >= 3, "the recorded bytes are missing");
         for (name, bytes) in snapshots {
@@ -100,7 +100,7 @@ fn come_to_the_same_state(name: &str, mut restored: StateMachine, count: usize, 
 #[test]
 fn what_is_read_is_written_anew_in_the_format_of_now() {
     for (version, (name, log)) in
-        EARLIER.iter().flat_map(|&version| recorded(version, "entries").into_iter().map(move |log| (version, log)))
+        OLD_VERSIONS.iter().flat_map(|&version| recorded(version, "entries").into_iter().map(move |log| (version, log)))
     {
         let entries = entries(version, &log);
         let mut machine = StateMachine::default();
@@ -121,9 +121,9 @@ fn what_is_read_is_written_anew_in_the_format_of_now() {
 #[test]
 fn what_agents_have_shown_is_the_end_of_a_snapshot() {
     let (agent, instance) = (AgentId("west".to_owned()), AgentInstance(7));
-    let (address, store, traits) = ("west:7".to_owned(), StoreId(9), Traits::default());
+    let (address, store, traits) = ("west:7".to_owned(), StoreId(9), AgentProfile::default());
     let register = Command::RegisterAgent { agent: agent.clone(), instance, address, store, traits };
-    let know = Command::KnowAgent { agent: agent.clone(), instance, token: TokenDigest([5; 32]) };
+    let know = Command::RecordAgentToken { agent: agent.clone(), instance, token: TokenDigest([5; 32]) };
     let (mut machine, mut log, mut before) = (StateMachine::default(), Vec::new(), Vec::new());
     for (index, command) in (2..).zip([register, know]) {
         before = machine.snapshot();
@@ -136,15 +136,15 @@ fn what_agents_have_shown_is_the_end_of_a_snapshot() {
     is_recorded("shown.entries", &log);
     is_recorded("shown.snapshot", &machine.snapshot());
     assert_eq!(StateMachine::restore(&machine.snapshot()).as_ref(), Ok(&machine));
-    assert_eq!(machine.shown_by(&agent), Some(&TokenDigest([5; 32])));
+    assert_eq!(machine.agent_token(&agent), Some(&TokenDigest([5; 32])));
     let old = StateMachine::restore(&before).expect("a snapshot without that end");
-    assert!(old.agent(&agent).is_some() && old.shown_by(&agent).is_none());
+    assert!(old.agent(&agent).is_some() && old.agent_token(&agent).is_none());
 }
 
 fn is_recorded(name: &str, bytes: &[u8]) {
-    let path = folder(NOW).join(name);
+    let path = folder(CURRENT_VERSION).join(name);
     if std::env::var_os("REWRITE").is_some() {
-        fs::create_dir_all(folder(NOW)).expect("a folder");
+        fs::create_dir_all(folder(CURRENT_VERSION)).expect("a folder");
         fs::write(&path, bytes).expect("the folder is writable");
     }
     let recorded = fs::read(&path).expect("recorded bytes");

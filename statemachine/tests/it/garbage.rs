@@ -9,10 +9,10 @@ use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, 
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_protocol::recovery::table::{RecoveryTable, Row};
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::access::{Access, Right, TokenDigest};
+use rekindle_statemachine::access::{Access, Permission, TokenDigest};
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
 use rekindle_statemachine::command::{
-    AgentReport, Command, Duty, Entry, FailureCause, Hold, ResumeFrom, Saying, Version,
+    AgentReport, Command, Duty, Entry, ExternalMessage, FailureCause, Hold, ResumeFrom, Version,
 };
 use rekindle_statemachine::ids::{
     AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
@@ -23,11 +23,11 @@ use rekindle_statemachine::saved::SavedRole;
 use rekindle_statemachine::spec::{
     Backoff, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy as Restarts,
 };
-use rekindle_statemachine::traits::Traits;
-use rekindle_statemachine::waiting::{Awaits, Blocked};
+use rekindle_statemachine::traits::AgentProfile;
+use rekindle_statemachine::waiting::{Blocked, WaitReason};
 
 use crate::fixture::Fixture;
-use crate::images::{TALK, image};
+use crate::images::{EXAMPLE_PROTOCOL, image};
 
 /// Small ones, and those at which counting on goes wrong.
 fn number() -> impl Strategy<Value = u64> {
@@ -103,7 +103,7 @@ fn spec(roles: usize) -> impl Strategy<Value = SessionSpec> {
     });
     let retention = prop_oneof![Just(Retention::Volatile), Just(Retention::Retained), Just(Retention::Durable)];
     let backoff = prop_oneof![Just(None), (any::<u64>(), any::<u64>()).prop_map(Some)]
-        .prop_map(|pair| pair.map(|(first_ms, most_ms)| Backoff { first_ms, most_ms }));
+        .prop_map(|pair| pair.map(|(initial_ms, max_ms)| Backoff { initial_ms, max_ms }));
     let budget = (0..3u32, any::<u64>(), any::<bool>(), backoff);
     let strategy =
         prop_oneof![2 => Just(Restarts::Protocol), 1 => Just(Restarts::OneForOne), 1 => Just(Restarts::AllForOne)];
@@ -146,8 +146,8 @@ fn hold() -> impl Strategy<Value = Hold> {
 fn blocked() -> impl Strategy<Value = Blocked> {
     let roles = || prop::collection::vec((0..6u16).prop_map(RoleId), 0..3);
     let on = prop_oneof![
-        3 => roles().prop_map(|from| Awaits::Message { from }),
-        1 => (0..6u16).prop_map(|to| Awaits::Room { to: RoleId(to) }),
+        3 => roles().prop_map(|from| WaitReason::Message { from }),
+        1 => (0..6u16).prop_map(|to| WaitReason::Capacity { to: RoleId(to) }),
     ];
     (on, counts(), counts(), roles()).prop_map(|(on, sent, received, full)| Blocked { on, sent, received, full })
 }
@@ -173,7 +173,7 @@ fn command() -> impl Strategy<Value = Command> {
     ];
     let start = (session(), spec(5), prop_oneof![4 => Just(Vec::new()), 1 => saved_roles()]).prop_map(
         |(session, spec, from)| {
-            let image = image("P", TALK);
+            let image = image("P", EXAMPLE_PROTOCOL);
             let (protocol, table, secret) = (protocol_id(&image), table(&image), Some(SessionSecret::new([7; 32])));
             Command::StartSession { session, protocol, spec, table, generation: None, secret, from }
         },
@@ -189,7 +189,7 @@ fn command() -> impl Strategy<Value = Command> {
                 cause,
                 history,
                 age_ms,
-                last_words: "ä".repeat(3_000),
+                stderr_tail: "ä".repeat(3_000),
             })
         },
     );
@@ -214,7 +214,7 @@ fn command() -> impl Strategy<Value = Command> {
         4 => (agent.clone(), instance.clone(), prop_oneof![Just("h:1"), Just("h")]).prop_map(
             |(agent, instance, address)| {
                 let store = StoreId(instance.0 / 2);
-                Command::RegisterAgent { agent, instance, address: address.to_owned(), store, traits: Traits::default() }
+                Command::RegisterAgent { agent, instance, address: address.to_owned(), store, traits: AgentProfile::default() }
             }),
         1 => agent.clone().prop_map(|agent| Command::LoseAgent { agent }),
         1 => (agent.clone(), prop_oneof![Just(Duty::Open), Just(Duty::Cordoned), Just(Duty::Draining)])
@@ -255,18 +255,18 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (session(), role(), prop::option::of(agent.clone())).prop_map(|(session, role, to)|
             Command::MoveRole { session, generation: Generation::UNNAMED, role, to }),
         3 => (session(), role(), agent.clone(), number()).prop_map(|(session, role, agent, revision)|
-            Command::Report(AgentReport::LetGo { session, generation: Generation::UNNAMED, role, agent, revision })),
+            Command::Report(AgentReport::ConfirmRelease { session, generation: Generation::UNNAMED, role, agent, revision })),
         3 => (session(), agent.clone(), number()).prop_map(|(session, agent, revision)|
             Command::RelieveAgent { session, generation: Generation::UNNAMED, agent, revision }),
         1 => number().prop_map(|ttl_ms| Command::SetLease { ttl_ms }),
-        1 => (token(), prop_oneof![Just(Right::Read), Just(Right::Admin)], prop_oneof![Just(""), Just("s")]).prop_map(
+        1 => (token(), prop_oneof![Just(Permission::Read), Just(Permission::Admin)], prop_oneof![Just(""), Just("s")]).prop_map(
             |(token, right, sessions)| {
-                let access = Access { right, sessions: sessions.to_owned() };
+                let access = Access { permission: right, sessions: sessions.to_owned() };
                 Command::CreateToken { token, digest: TokenDigest([7; 32]), access }
             }),
         1 => token().prop_map(|token| Command::RevokeToken { token }),
         2 => (agent.clone(), 0..3u64).prop_map(|(agent, instance)|
-            Command::KnowAgent { agent, instance: AgentInstance(instance), token: TokenDigest([7; 32]) }),
+            Command::RecordAgentToken { agent, instance: AgentInstance(instance), token: TokenDigest([7; 32]) }),
         3 => (session(), role(), incarnation(), number(), "[a-c]", number()).prop_map(
             |(session, role, incarnation, number, key, position)|
                 Command::Report(AgentReport::BeginStep { session, generation: Generation::UNNAMED, role, incarnation, number, key, position })),
@@ -278,19 +278,19 @@ fn command() -> impl Strategy<Value = Command> {
         4 => (session(), role(), incarnation(), number(), number()).prop_map(
             |(session, role, incarnation, number, stands_from)| {
                 let (generation, data) = (Generation::UNNAMED, b"7".to_vec());
-                Command::Report(AgentReport::GiveOut { session, generation, role, incarnation, number, stands_from, data })
+                Command::Report(AgentReport::EmitOutput { session, generation, role, incarnation, number, stands_from, data })
             }),
         2 => (session(), role(), role(), "[a-c]").prop_map(|(session, role, to, label)| {
-            let saying = Saying { to, label, payload: b"7".to_vec() };
-            Command::Say { session, generation: Generation::UNNAMED, role, saying }
+            let signal = ExternalMessage { to, label, payload: b"7".to_vec() };
+            Command::SendSignal { session, generation: Generation::UNNAMED, role, signal }
         }),
         2 => (session(), role(), role(), "[a-c]", 0..3u64).prop_map(|(session, role, to, label, after)| {
-            let saying = Saying { to, label, payload: b"7".to_vec() };
-            Command::Answer { session, generation: Generation::UNNAMED, role, saying, after }
+            let signal = ExternalMessage { to, label, payload: b"7".to_vec() };
+            Command::Answer { session, generation: Generation::UNNAMED, role, signal, after }
         }),
         1 => (session(), generation()).prop_map(|(session, generation)| Command::DeleteSession { session, generation }),
         1 => any::<bool>().prop_map(|known| {
-            let known = if known { protocol_id(&image("P", TALK)) } else { ProtocolId("no such".to_owned()) };
+            let known = if known { protocol_id(&image("P", EXAMPLE_PROTOCOL)) } else { ProtocolId("no such".to_owned()) };
             Command::DeleteProtocol { protocol: known }
         }),
         6 => checkpoint,
@@ -303,7 +303,7 @@ proptest! {
         commands in prop::collection::vec((command(), 0..2_000u64, prop::option::of(0..9u8)), 1..120),
     ) {
         let mut fixture = Fixture::default();
-        fixture.apply(Command::RegisterProtocol { image: image("P", TALK) });
+        fixture.apply(Command::RegisterProtocol { image: image("P", EXAMPLE_PROTOCOL) });
         for (command, time, request) in commands {
             // Clocks of leaders differ: time may go back.
             fixture.time = time;
@@ -336,7 +336,7 @@ proptest! {
         after in prop::collection::vec(command(), 1..20),
     ) {
         let mut fixture = Fixture::default();
-        fixture.apply(Command::RegisterProtocol { image: image("P", TALK) });
+        fixture.apply(Command::RegisterProtocol { image: image("P", EXAMPLE_PROTOCOL) });
         for command in commands {
             fixture.apply(command);
         }

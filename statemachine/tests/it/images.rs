@@ -48,4 +48,4 @@ pub(crate) fn history(position: usize) -> History {
 }
 
 /// The example of the recovery table's documentation: A fails at 3, and B and C must send again what was lost with it.
-pub(crate) const TALK: &str = "A: B?3 C?4 D!5\nB: E!1 A!3 D?6\nC: E!2 A!4\nD: A?5 B!6\nE: B?1 C?2";
+pub(crate) const EXAMPLE_PROTOCOL: &str = "A: B?3 C?4 D!5\nB: E!1 A!3 D?6\nC: E!2 A!4\nD: A?5 B!6\nE: B?1 C?2";

@@ -14,12 +14,12 @@ use rekindle_statemachine::codec::{DecodeError, decode_entry, encode_entry};
 use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, NodeId, StoreId};
-use rekindle_statemachine::traits::{Traits, namespace_label};
+use rekindle_statemachine::traits::{AgentProfile, namespace_label};
 
 use crate::fixture::machine_at;
 
-/// Of a log. Longer ones repeat themselves.
-const BYTES: usize = 16 << 10;
+/// Maximum size of a recorded log. Longer logs only repeat the same cases.
+const MAX_LOG_BYTES: usize = 16 << 10;
 
 fn folder(level: Level) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/levels/{level}"))
@@ -48,7 +48,7 @@ pub(crate) fn record(script: &str, log: &[Entry]) {
         bytes.extend(u32::try_from(encoded.len()).expect("a small entry").to_be_bytes());
         bytes.extend(encoded);
     }
-    if bytes.len() > BYTES {
+    if bytes.len() > MAX_LOG_BYTES {
         return;
     }
     let folder = folder(Level::HIGHEST);
@@ -128,7 +128,8 @@ fn snapshots_of_the_first_level_are_as_they_were() {
 /// A node of the build before would give it the roles of everybody, or come to another state.
 #[test]
 fn no_agent_is_kept_for_a_namespace_before_all_know_what_that_is() {
-    let (agent, traits) = (AgentId("a".to_owned()), Traits { labels: [namespace_label("ci")].into(), capacity: None });
+    let (agent, traits) =
+        (AgentId("a".to_owned()), AgentProfile { labels: [namespace_label("ci")].into(), capacity: None });
     let (instance, address, store) = (AgentInstance(1), "a:1".to_owned(), StoreId::NONE);
     let command = Command::RegisterAgent { agent: agent.clone(), instance, address, store, traits };
     let entry = Entry { time: EntryTime(1), proposer: NodeId(1), request: None, command };

@@ -13,22 +13,22 @@ use rekindle_statemachine::session::Phase;
 use rekindle_statemachine::spec::{
     Backoff, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy,
 };
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 use rekindle_statemachine::{StateMachine, limits};
 
 use crate::images::{history, image};
 
-struct Bare {
+struct Harness {
     machine: StateMachine,
     time: u64,
     index: u64,
 }
 
-impl Bare {
+impl Harness {
     fn new() -> Self {
-        let mut bare = Bare { machine: StateMachine::default(), time: 0, index: 1 };
-        bare.done(register(0));
-        bare
+        let mut harness = Harness { machine: StateMachine::default(), time: 0, index: 1 };
+        harness.done(register(0));
+        harness
     }
 
     fn apply(&mut self, command: Command, request: Option<RequestId>) -> Reply {
@@ -57,7 +57,7 @@ fn register(number: usize) -> Command {
         instance: AgentInstance(1),
         address: "host:1".to_owned(),
         store: StoreId::NONE,
-        traits: Traits::default(),
+        traits: AgentProfile::default(),
     }
 }
 
@@ -84,7 +84,7 @@ fn start_in(number: usize, mode: Mode) -> Command {
         max_restarts: limits::RESTARTS,
         window_ms: 1,
         widen: false,
-        backoff: Some(Backoff { first_ms: 100, most_ms: 10_000 }),
+        backoff: Some(Backoff { initial_ms: 100, max_ms: 10_000 }),
     };
     let folder = "/srv".to_owned();
     let spec = SessionSpec {
@@ -124,18 +124,18 @@ fn failure(incarnation: u64, history: History) -> Command {
         cause: FailureCause::Exited { status: 1 },
         history,
         age_ms: 0,
-        last_words: String::new(),
+        stderr_tail: String::new(),
     })
 }
 
-fn acknowledge_all(bare: &mut Bare) {
-    let known = bare.machine.session(&session(0)).expect("the session").clone();
+fn acknowledge_all(harness: &mut Harness) {
+    let known = harness.machine.session(&session(0)).expect("the session").clone();
     let recovery = known.open_recovery().expect("an open recovery").opening.number;
     let (generation, revision) = (known.generation, Some(known.revision));
     for (role, state) in known.numbered_roles() {
         let incarnation = state.incarnation;
         let session = session(0);
-        bare.done(Command::Report(AgentReport::AcknowledgeRestore {
+        harness.done(Command::Report(AgentReport::AcknowledgeRestore {
             session,
             generation,
             role,
@@ -148,91 +148,91 @@ fn acknowledge_all(bare: &mut Bare) {
 
 #[test]
 fn live_sessions_are_limited_and_ended_ones_forgotten() {
-    let mut bare = Bare::new();
-    bare.done(Command::RegisterProtocol { image: endless() });
-    (0..limits::SESSIONS).for_each(|number| bare.done(start(number)));
-    bare.refused(start(limits::SESSIONS), "live sessions");
+    let mut harness = Harness::new();
+    harness.done(Command::RegisterProtocol { image: endless() });
+    (0..limits::SESSIONS).for_each(|number| harness.done(start(number)));
+    harness.refused(start(limits::SESSIONS), "live sessions");
     // A session that exists is no new one.
-    bare.done(start(7));
-    bare.done(cancel(7));
-    bare.done(start(limits::SESSIONS));
-    bare.refused(start(limits::SESSIONS + 1), "live sessions");
+    harness.done(start(7));
+    harness.done(cancel(7));
+    harness.done(start(limits::SESSIONS));
+    harness.refused(start(limits::SESSIONS + 1), "live sessions");
     for number in 8..=8 + limits::ENDED_SESSIONS {
-        assert!(bare.machine.session(&session(number - 1)).is_some());
-        bare.done(cancel(number));
+        assert!(harness.machine.session(&session(number - 1)).is_some());
+        harness.done(cancel(number));
     }
-    assert!(bare.machine.session(&session(7)).is_none());
-    assert!(bare.machine.session(&session(8)).is_none());
-    assert!(bare.machine.session(&session(9)).is_some());
-    assert_eq!(StateMachine::restore(&bare.machine.snapshot()).as_ref(), Ok(&bare.machine));
+    assert!(harness.machine.session(&session(7)).is_none());
+    assert!(harness.machine.session(&session(8)).is_none());
+    assert!(harness.machine.session(&session(9)).is_some());
+    assert_eq!(StateMachine::restore(&harness.machine.snapshot()).as_ref(), Ok(&harness.machine));
     // A name that was forgotten is free again, and its session is another one than before.
-    let before = bare.machine.session(&session(9)).expect("an ended session").generation;
-    bare.done(Command::DeleteSession { session: session(9), generation: Generation::UNNAMED });
-    bare.done(start(9));
-    assert!(bare.machine.session(&session(9)).expect("a new session").generation > before);
-    bare.done(start(7));
+    let before = harness.machine.session(&session(9)).expect("an ended session").generation;
+    harness.done(Command::DeleteSession { session: session(9), generation: Generation::UNNAMED });
+    harness.done(start(9));
+    assert!(harness.machine.session(&session(9)).expect("a new session").generation > before);
+    harness.done(start(7));
     // What is outstanding is what is remembered.
-    let orders = bare.machine.outstanding(&AgentId("a0".to_owned()));
-    assert_eq!(orders.len(), bare.machine.sessions().count());
+    let orders = harness.machine.outstanding(&AgentId("a0".to_owned()));
+    assert_eq!(orders.len(), harness.machine.sessions().count());
 }
 
 #[test]
 fn sessions_that_cannot_start_do_not_fill_the_table() {
-    let mut bare = Bare::new();
-    bare.done(Command::RegisterProtocol { image: endless() });
-    bare.done(Command::ExpireAgent { agent: AgentId("a0".to_owned()), instance: AgentInstance(1) });
-    (0..limits::WAITING_SESSIONS).for_each(|number| bare.done(start(number)));
+    let mut harness = Harness::new();
+    harness.done(Command::RegisterProtocol { image: endless() });
+    harness.done(Command::ExpireAgent { agent: AgentId("a0".to_owned()), instance: AgentInstance(1) });
+    (0..limits::WAITING_SESSIONS).for_each(|number| harness.done(start(number)));
     let next = limits::WAITING_SESSIONS;
-    bare.refused(start(next), "sessions that wait for a local supervisor");
+    harness.refused(start(next), "sessions that wait for a local supervisor");
     // One that goes makes room.
-    bare.done(cancel(0));
-    bare.done(start(next));
-    bare.refused(start(next + 1), "sessions that wait for a local supervisor");
-    assert_eq!(StateMachine::restore(&bare.machine.snapshot()).as_ref(), Ok(&bare.machine));
+    harness.done(cancel(0));
+    harness.done(start(next));
+    harness.refused(start(next + 1), "sessions that wait for a local supervisor");
+    assert_eq!(StateMachine::restore(&harness.machine.snapshot()).as_ref(), Ok(&harness.machine));
     // With an agent all of them are placed, and so is another one.
-    bare.done(register(1));
-    bare.done(start(next + 1));
+    harness.done(register(1));
+    harness.done(start(next + 1));
     // Sessions that ran and lost their agents wait, too, and are not refused; only new ones are.
-    bare.done(Command::ExpireAgent { agent: AgentId("a1".to_owned()), instance: AgentInstance(1) });
-    bare.refused(start(next + 2), "sessions that wait for a local supervisor");
-    bare.done(register(2));
-    bare.done(start(next + 2));
+    harness.done(Command::ExpireAgent { agent: AgentId("a1".to_owned()), instance: AgentInstance(1) });
+    harness.refused(start(next + 2), "sessions that wait for a local supervisor");
+    harness.done(register(2));
+    harness.done(start(next + 2));
 }
 
 #[test]
 fn agents_are_limited_and_known_ones_come_back() {
-    let mut bare = Bare::new();
-    (1..limits::AGENTS).for_each(|number| bare.done(register(number)));
-    bare.refused(register(limits::AGENTS), "agents");
-    bare.done(Command::RegisterAgent {
+    let mut harness = Harness::new();
+    (1..limits::AGENTS).for_each(|number| harness.done(register(number)));
+    harness.refused(register(limits::AGENTS), "agents");
+    harness.done(Command::RegisterAgent {
         agent: AgentId("a3".to_owned()),
         instance: AgentInstance(2),
         address: "host:1".to_owned(),
         store: StoreId::NONE,
-        traits: Traits::default(),
+        traits: AgentProfile::default(),
     });
-    bare.done(Command::ExpireAgent { agent: AgentId("a4".to_owned()), instance: AgentInstance(1) });
-    bare.done(register(limits::AGENTS));
+    harness.done(Command::ExpireAgent { agent: AgentId("a4".to_owned()), instance: AgentInstance(1) });
+    harness.done(register(limits::AGENTS));
 }
 
 #[test]
 fn protocols_are_limited_in_number_and_size() {
-    let mut bare = Bare::new();
+    let mut harness = Harness::new();
     let named = |number: usize| Command::RegisterProtocol { image: Image { name: format!("P{number}"), ..endless() } };
-    (0..limits::PROTOCOLS).for_each(|number| bare.done(named(number)));
-    bare.done(named(3));
-    bare.refused(named(limits::PROTOCOLS), "protocols");
+    (0..limits::PROTOCOLS).for_each(|number| harness.done(named(number)));
+    harness.done(named(3));
+    harness.refused(named(limits::PROTOCOLS), "protocols");
 
     let roles: String = (0..=limits::ROLES).map(|number| format!("R{number}:\n")).collect();
-    bare.refused(Command::RegisterProtocol { image: image("Wide", roles.trim_end()) }, "roles of a protocol");
+    harness.refused(Command::RegisterProtocol { image: image("Wide", roles.trim_end()) }, "roles of a protocol");
     let mut long = endless();
     long.machines[0].states[0].name = "x".repeat(limits::IMAGE_BYTES);
-    bare.refused(Command::RegisterProtocol { image: long }, "bytes of a protocol");
+    harness.refused(Command::RegisterProtocol { image: long }, "bytes of a protocol");
 }
 
 #[test]
 fn answers_are_forgotten_by_number_and_by_time() {
-    let mut bare = Bare::new();
+    let mut harness = Harness::new();
     let request = |number: usize| {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&(number as u64).to_be_bytes());
@@ -240,62 +240,62 @@ fn answers_are_forgotten_by_number_and_by_time() {
     };
     let refused = Reply::Rejected(Rejection::UnknownSession(session(0)));
     for number in 0..=limits::REQUESTS {
-        assert_eq!(bare.apply(cancel(0), request(number)), refused);
+        assert_eq!(harness.apply(cancel(0), request(number)), refused);
     }
-    bare.done(Command::RegisterProtocol { image: endless() });
-    bare.done(start(0));
+    harness.done(Command::RegisterProtocol { image: endless() });
+    harness.done(start(0));
     // The newest is still answered as before, the oldest is asked for the first time.
-    assert_eq!(bare.apply(cancel(0), request(limits::REQUESTS)), refused);
-    assert_eq!(bare.apply(cancel(0), request(0)), Reply::Done);
-    bare.time = limits::REQUEST_TTL_MS - 1;
-    assert_eq!(bare.apply(cancel(0), request(limits::REQUESTS)), refused);
-    bare.time = limits::REQUEST_TTL_MS;
-    assert_eq!(bare.apply(cancel(0), request(limits::REQUESTS)), Reply::Done);
+    assert_eq!(harness.apply(cancel(0), request(limits::REQUESTS)), refused);
+    assert_eq!(harness.apply(cancel(0), request(0)), Reply::Done);
+    harness.time = limits::REQUEST_TTL_MS - 1;
+    assert_eq!(harness.apply(cancel(0), request(limits::REQUESTS)), refused);
+    harness.time = limits::REQUEST_TTL_MS;
+    assert_eq!(harness.apply(cancel(0), request(limits::REQUESTS)), Reply::Done);
 }
 
 /// Local supervisors let a role wait before it gets there; whoever says that one went further is refused.
 #[test]
 fn no_recovery_has_to_look_at_more_than_the_limit() {
-    let mut bare = Bare::new();
-    bare.done(Command::RegisterProtocol { image: endless() });
-    bare.done(start(0));
-    acknowledge_all(&mut bare);
-    bare.done(failure(1, history(limits::HISTORY)));
-    acknowledge_all(&mut bare);
+    let mut harness = Harness::new();
+    harness.done(Command::RegisterProtocol { image: endless() });
+    harness.done(start(0));
+    acknowledge_all(&mut harness);
+    harness.done(failure(1, history(limits::HISTORY)));
+    acknowledge_all(&mut harness);
     let refused =
         Rejection::Limit { what: "events of a role since the stable line".to_owned(), limit: limits::HISTORY as u64 };
-    assert_eq!(bare.apply(failure(2, history(limits::HISTORY + 1)), None), Reply::Rejected(refused));
-    assert_eq!(bare.machine.session(&session(0)).expect("the session").phase, Phase::Running);
+    assert_eq!(harness.apply(failure(2, history(limits::HISTORY + 1)), None), Reply::Rejected(refused));
+    assert_eq!(harness.machine.session(&session(0)).expect("the session").phase, Phase::Running);
 }
 
 /// Each crash further on leaves a floor that no later one replaces, and records of recoveries and events.
 #[test]
 fn floors_are_never_forgotten_and_records_are() {
     const CRASHES: usize = 1_100;
-    let mut bare = Bare::new();
-    bare.done(Command::RegisterProtocol { image: endless() });
-    bare.done(start(0));
-    acknowledge_all(&mut bare);
+    let mut harness = Harness::new();
+    harness.done(Command::RegisterProtocol { image: endless() });
+    harness.done(start(0));
+    acknowledge_all(&mut harness);
     for crash in 1..=CRASHES {
-        bare.time += 10;
-        bare.done(failure(crash as u64, history(crash)));
-        acknowledge_all(&mut bare);
-        let session = bare.machine.session(&session(0)).expect("the session");
+        harness.time += 10;
+        harness.done(failure(crash as u64, history(crash)));
+        acknowledge_all(&mut harness);
+        let session = harness.machine.session(&session(0)).expect("the session");
         assert_eq!(session.phase, Phase::Running);
         assert_eq!(session.recoveries().count(), limits::RECOVERIES.min(crash + 1));
         assert!(session.events.len() <= limits::EVENTS);
     }
-    let last = bare.machine.session(&session(0)).expect("the session").events.back().expect("events").sequence;
+    let last = harness.machine.session(&session(0)).expect("the session").events.back().expect("events").sequence;
     assert_eq!(last, 2 + 4 * CRASHES as u64);
 }
 
 /// A session of two roles that save their states, and run.
-fn savers() -> Bare {
-    let mut bare = Bare::new();
-    bare.done(Command::RegisterProtocol { image: endless() });
-    bare.done(start_in(0, Mode::Checkpoint));
-    acknowledge_all(&mut bare);
-    bare
+fn savers() -> Harness {
+    let mut harness = Harness::new();
+    harness.done(Command::RegisterProtocol { image: endless() });
+    harness.done(start_in(0, Mode::Checkpoint));
+    acknowledge_all(&mut harness);
+    harness
 }
 
 fn save(role: u16, position: u64) -> Command {
@@ -311,28 +311,28 @@ fn save(role: u16, position: u64) -> Command {
     })
 }
 
-fn saved(bare: &Bare, role: usize) -> Vec<u64> {
-    bare.machine.session(&session(0)).expect("the session").roles[role].checkpoints().map(|(at, _)| at).collect()
+fn saved(harness: &Harness, role: usize) -> Vec<u64> {
+    harness.machine.session(&session(0)).expect("the session").roles[role].checkpoints().map(|(at, _)| at).collect()
 }
 
 /// Where the stable line stands still, old checkpoints are thinned out: all roles keep those at the same borders.
 #[test]
 fn all_roles_keep_the_same_old_checkpoints() {
-    let mut bare = savers();
+    let mut harness = savers();
     // B has saved nothing but what A has sent later: there is no line.
     let last = limits::CHECKPOINTS as u64 + 1;
-    (1..=last).for_each(|position| bare.done(save(0, position)));
+    (1..=last).for_each(|position| harness.done(save(0, position)));
     let expected: Vec<u64> = (1..=last).filter(|position| position % 4 == 0 || *position == last).collect();
-    assert_eq!(saved(&bare, 0), expected);
+    assert_eq!(saved(&harness, 0), expected);
 }
 
 /// Whatever fails, it may send a role back to the stable line: the state that it had there stays.
 #[test]
 fn the_checkpoint_on_the_stable_line_is_never_thinned_out() {
-    let mut bare = savers();
-    bare.done(save(0, 1));
-    bare.done(save(1, 1));
-    assert_eq!((saved(&bare, 0), saved(&bare, 1)), (vec![1], vec![1]), "the line has risen");
-    (2..=10 * limits::CHECKPOINTS as u64).for_each(|position| bare.done(save(0, position)));
-    assert_eq!(saved(&bare, 0)[0], 1);
+    let mut harness = savers();
+    harness.done(save(0, 1));
+    harness.done(save(1, 1));
+    assert_eq!((saved(&harness, 0), saved(&harness, 1)), (vec![1], vec![1]), "the line has risen");
+    (2..=10 * limits::CHECKPOINTS as u64).for_each(|position| harness.done(save(0, position)));
+    assert_eq!(saved(&harness, 0)[0], 1);
 }

@@ -14,7 +14,7 @@ use rekindle_statemachine::protocols::protocol_id;
 use rekindle_statemachine::spec::{
     Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy,
 };
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 
 use crate::fixture::Fixture;
 use crate::images::image;
@@ -63,7 +63,13 @@ fn ten_thousand_sessions_of_a_hundred_roles() {
     fixture.apply(Command::RegisterProtocol { image });
     let agent = AgentId("a1".to_owned());
     let (instance, address) = (AgentInstance(1), "a1:1".to_owned());
-    fixture.apply(Command::RegisterAgent { agent, instance, address, store: StoreId::NONE, traits: Traits::default() });
+    fixture.apply(Command::RegisterAgent {
+        agent,
+        instance,
+        address,
+        store: StoreId::NONE,
+        traits: AgentProfile::default(),
+    });
     for number in 0..SESSIONS {
         let (session, secret) = (SessionId(format!("s{number}")), Some(SessionSecret::new([7; 32])));
         let (protocol, spec, table) = (protocol.clone(), spec.clone(), table.clone());

@@ -15,12 +15,12 @@ use rekindle_statemachine::command::{AgentReport, Command, Reply};
 use rekindle_statemachine::ids::{AgentId, AgentInstance, RequestId, SessionId, StoreId, TokenName};
 use rekindle_statemachine::session::{Phase, Role, Session};
 use rekindle_statemachine::tokens::Token;
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 use rekindle_statemachine::{Applied, StateMachine};
 
 use self::arguments::Arguments;
 use crate::fixture::Fixture;
-use crate::images::{TALK, image};
+use crate::images::{EXAMPLE_PROTOCOL, image};
 use crate::{levels, trace};
 
 macro_rules! scripts {
@@ -118,7 +118,7 @@ scripts! {
     resume_without_states
     saved_role
     saved_session
-    sayings
+    signals
     scope_is_kept
     second_failure_gathering
     second_failure_restoring
@@ -145,7 +145,7 @@ fn run(name: &str) {
 
 /// The events of a protocol. Without any it is the one that `launch.txt` writes out.
 fn events(input: &str) -> &str {
-    if input.is_empty() { TALK } else { input }
+    if input.is_empty() { EXAMPLE_PROTOCOL } else { input }
 }
 
 #[derive(Default)]
@@ -173,14 +173,17 @@ impl Script {
             "tokens" => {
                 let view = self.fixture.machine.view();
                 let line = |(name, token): (&TokenName, &Token)| {
-                    format!("{name} {:?} {:?} since {}\n", token.access.right, token.access.sessions, token.created)
+                    format!(
+                        "{name} {:?} {:?} since {}\n",
+                        token.access.permission, token.access.sessions, token.created
+                    )
                 };
                 view.tokens().map(line).collect()
             }
             "agents" => {
                 let machine = &self.fixture.machine;
                 let line = |agent: &rekindle_statemachine::agents::Agent| {
-                    let shown = machine.shown_by(&agent.id).map(|token| format!(" token={}", token.0[0]));
+                    let shown = machine.agent_token(&agent.id).map(|token| format!(" token={}", token.0[0]));
                     let (id, instance, address, since) = (&agent.id, agent.instance, &agent.address, agent.registered);
                     format!("{id} instance={instance} {address} since {since}{}\n", shown.unwrap_or_default())
                 };
@@ -193,7 +196,7 @@ impl Script {
                 String::new()
             }
             "elsewhere" => {
-                self.fixture.go_on_elsewhere(arguments.number("node").expect("node="));
+                self.fixture.restore_into_new_cluster(arguments.number("node").expect("node="));
                 String::new()
             }
             _ => self.entry(&directive, &input, &mut arguments),
@@ -215,7 +218,7 @@ impl Script {
                 instance: AgentInstance(1),
                 address,
                 store: StoreId::NONE,
-                traits: Traits::default(),
+                traits: AgentProfile::default(),
             });
         }
         let start = self.start(arguments);
@@ -281,7 +284,7 @@ impl Script {
         }
         if arguments.flag("sayings") {
             let of = |(id, role): (RoleId, &Role)| {
-                let labels: Vec<_> = role.sayings(0).map(|saying| saying.label.clone()).collect();
+                let labels: Vec<_> = role.signals(0).map(|signal| signal.label.clone()).collect();
                 format!("{}: {}\n", image.role_name(id), labels.join(" "))
             };
             return session.numbered_roles().map(of).collect();
@@ -306,7 +309,7 @@ impl Script {
             | Command::App(_)
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }
-            | Command::KnowAgent { .. }
+            | Command::RecordAgentToken { .. }
             | Command::CatchUp => None,
             Command::Report(report) => Some(report.session().0.clone()),
             Command::DeleteSession { session, .. }
@@ -320,7 +323,7 @@ impl Script {
             | Command::MoveRole { session, .. }
             | Command::Answer { session, .. }
             | Command::StartSessionWithSteps { session, .. }
-            | Command::Say { session, .. } => Some(session.clone()),
+            | Command::SendSignal { session, .. } => Some(session.clone()),
         };
         let Applied { reply, effects, .. } = self.fixture.apply_request(command, request);
         let image = self.image(&session.unwrap_or_else(|| SessionId("s1".to_owned())));

@@ -11,15 +11,15 @@ use rekindle_statemachine::protocols::protocol_id;
 use rekindle_statemachine::spec::{
     Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy,
 };
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 
 use crate::fixture::Fixture;
 use crate::images::image;
 
-const TALK_OF_TWO: &str = "A: B!m\nB: A?m";
+const TWO_ROLE_PROTOCOL: &str = "A: B!m\nB: A?m";
 
 fn start(secret: Option<SessionSecret>) -> Command {
-    let image = image("P", TALK_OF_TWO);
+    let image = image("P", TWO_ROLE_PROTOCOL);
     let role = RoleSpec {
         mode: Mode::Restart,
         command: vec!["worker".to_owned()],
@@ -60,14 +60,14 @@ fn handed(fixture: &Fixture, agent: &AgentId) -> Vec<Option<SessionSecret>> {
 fn the_agents_of_a_session_get_its_secret_and_nobody_reads_it() {
     let (first, second) = (Some(SessionSecret::new([0xa5; 32])), Some(SessionSecret::new([0x5a; 32])));
     let mut fixture = Fixture::default();
-    fixture.apply(Command::RegisterProtocol { image: image("P", TALK_OF_TWO) });
+    fixture.apply(Command::RegisterProtocol { image: image("P", TWO_ROLE_PROTOCOL) });
     let (agent, instance, address) = (AgentId("a1".to_owned()), AgentInstance(1), "h:1".to_owned());
     fixture.apply(Command::RegisterAgent {
         agent: agent.clone(),
         instance,
         address,
         store: StoreId::NONE,
-        traits: Traits::default(),
+        traits: AgentProfile::default(),
     });
     let launched = fixture.apply(start(first));
     let session = SessionId("s1".to_owned());
@@ -86,8 +86,8 @@ fn the_agents_of_a_session_get_its_secret_and_nobody_reads_it() {
     }
 
     // In another cluster the agents of this one are not believed.
-    fixture.go_on_elsewhere(2);
-    let (instance, address, traits) = (AgentInstance(2), "h:2".to_owned(), Traits::default());
+    fixture.restore_into_new_cluster(2);
+    let (instance, address, traits) = (AgentInstance(2), "h:2".to_owned(), AgentProfile::default());
     let register = Command::RegisterAgent { agent: agent.clone(), instance, address, store: StoreId::NONE, traits };
     fixture.apply(register);
     let secrets = handed(&fixture, &agent);

@@ -7,7 +7,7 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::agents::{Awaited, Owed};
+use rekindle_statemachine::agents::{AckKind, AwaitedAck};
 use rekindle_statemachine::command::{Hold, Reply, Step};
 use rekindle_statemachine::effect::{Effect, Goal, Order, Place, Restore, RoleOrder};
 use rekindle_statemachine::events::SessionEventKind;
@@ -20,7 +20,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::Done => "reply: done\n".to_owned(),
         Reply::AlreadyRunning => "reply: already running\n".to_owned(),
         Reply::App(reply) => format!("reply: {reply:?}\n"),
-        Reply::TakenOver => "reply: taken over\n".to_owned(),
+        Reply::SpecUpdated => "reply: taken over\n".to_owned(),
         Reply::Protocol(id) => format!("reply: protocol {}\n", id.0.split('@').next().unwrap_or_default()),
         Reply::Rejected(rejection) => format!("refused: {rejection}\n"),
         Reply::Step(Step::New) => "reply: do it\n".to_owned(),
@@ -39,7 +39,7 @@ pub(crate) fn effects(machine: &StateMachine, effects: &[Effect], image: Option<
                 let Some(sent) = &machine.order(agent, session).next() else { continue };
                 let _ = write!(text, "{agent} <- {}", order(sent, image));
                 if let (Goal::Restore(restore), Some(image)) = (&sent.goal, image) {
-                    let checkpoints = let_go(restore, image) + &checkpoints(restore, image);
+                    let checkpoints = confirm_release(restore, image) + &checkpoints(restore, image);
                     let bare = without_checkpoints(restore);
                     if last.as_ref() == Some(&bare) {
                         let _ = writeln!(text, ", the same{checkpoints}");
@@ -103,16 +103,16 @@ fn checkpoints(restore: &Restore, image: &Image) -> String {
     (0..).zip(&restore.roles).filter_map(with).collect()
 }
 
-fn let_go(restore: &Restore, image: &Image) -> String {
+fn confirm_release(restore: &Restore, image: &Image) -> String {
     let roles: Vec<RoleId> =
-        (0..).map(RoleId).zip(&restore.roles).filter(|(_, it)| it.let_go).map(|(id, _)| id).collect();
+        (0..).map(RoleId).zip(&restore.roles).filter(|(_, it)| it.confirm_release).map(|(id, _)| id).collect();
     if roles.is_empty() { String::new() } else { format!(" let go of {}", names(&roles, Some(image))) }
 }
 
 /// What all agents are told.
 fn without_checkpoints(restore: &Restore) -> Restore {
     let mut restore = restore.clone();
-    restore.roles.iter_mut().for_each(|role| role.let_go = false);
+    restore.roles.iter_mut().for_each(|role| role.confirm_release = false);
     let restarts = restore.roles.iter_mut().filter_map(|role| role.restart.as_mut());
     restarts.for_each(|restart| {
         restart.checkpoint = None;
@@ -201,11 +201,11 @@ pub(crate) fn session(session: &Session, image: &Image) -> String {
         text.push('\n');
     }
     for (id, role) in session.numbered_roles() {
-        for agent in role.clings_to() {
+        for agent in role.agents_pending_release() {
             let _ = writeln!(text, "  {} waits for {agent} to let go of it", image.role_name(id));
         }
     }
-    let missed: BTreeSet<_> = image.role_ids().filter_map(|role| session.missed_agent(role)).collect();
+    let missed: BTreeSet<_> = image.role_ids().filter_map(|role| session.awaited_agent(role)).collect();
     for agent in missed {
         let _ = writeln!(text, "  waits for the disk of {agent}");
     }
@@ -230,13 +230,13 @@ pub(crate) fn events(session: &Session, image: &Image) -> String {
                 format!("{} {}", image.role_name(*role), awaits.sentence(image))
             }
             SessionEventKind::Held { role, hold } => format!("{} waits for {hold:?}", image.role_name(*role)),
-            SessionEventKind::StandsStill { because } => {
+            SessionEventKind::StableLineStalled { because } => {
                 format!("the stable line stands still because of {}", names(because, Some(image)))
             }
-            SessionEventKind::LastWords { role, incarnation, words } => {
+            SessionEventKind::StderrTail { role, incarnation, words } => {
                 format!("{} (incarnation {incarnation}) said last: {words}", image.role_name(*role))
             }
-            SessionEventKind::EndedBadly { role, fault } => format!("{} {fault} after that", image.role_name(*role)),
+            SessionEventKind::UncleanExit { role, fault } => format!("{} {fault} after that", image.role_name(*role)),
             SessionEventKind::Paused { reason } => format!("paused: {reason}"),
             SessionEventKind::Continued { from } => format!("continued from the {from:?}").to_lowercase(),
             SessionEventKind::Warned { role, warning } => format!("{} {warning:?}", image.role_name(*role)),
@@ -281,14 +281,14 @@ pub(crate) fn recovery(recovery: Record<'_>, image: &Image) -> String {
     text
 }
 
-pub(crate) fn awaited(awaited: &[Awaited], image: Option<&Image>) -> String {
-    let line = |awaited: &Awaited| {
-        let Awaited { agent, instance, session, recovery, roles, what, since, .. } = awaited;
+pub(crate) fn awaited(awaited: &[AwaitedAck], image: Option<&Image>) -> String {
+    let line = |awaited: &AwaitedAck| {
+        let AwaitedAck { agent, instance, session, recovery, roles, what, since, .. } = awaited;
         let roles = names(roles, image);
         let what = match what {
-            Owed::Positions => "",
-            Owed::Acknowledgements => "acknowledgements of ",
-            Owed::LettingGo => "its word on ",
+            AckKind::Positions => "",
+            AckKind::Acknowledgements => "acknowledgements of ",
+            AckKind::Release => "its word on ",
         };
         format!("{agent} instance={instance} owes {session} recovery={recovery} {what}{roles} since {since}\n")
     };

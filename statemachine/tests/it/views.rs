@@ -3,7 +3,7 @@
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, NodeId, RequestId, StoreId};
-use rekindle_statemachine::traits::Traits;
+use rekindle_statemachine::traits::AgentProfile;
 
 use crate::fixture::Fixture;
 use crate::images::image;
@@ -22,7 +22,7 @@ fn a_view_stays_as_it_was_when_it_was_taken() {
         instance: AgentInstance(1),
         address,
         store: StoreId::NONE,
-        traits: Traits::default(),
+        traits: AgentProfile::default(),
     });
     assert_ne!(fixture.machine.snapshot(), before);
     assert_eq!(view.snapshot(), before);

@@ -23,7 +23,7 @@ const ATTEMPTS: u32 = 6;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 const MAX_RETRY_AFTER: Duration = Duration::from_hours(1);
-const PEM_BYTES: u64 = 4 << 20;
+const MAX_PEM_BYTES: u64 = 4 << 20;
 
 /// The URL for traces at the collector with this base URL.
 pub fn collector(url: &str) -> Result<String, String> {
@@ -167,7 +167,7 @@ fn header((name, value): (String, String)) -> Option<(HeaderName, HeaderValue)> 
 
 fn tls(option: &dyn Fn(&str) -> Option<String>) -> Result<TlsConfig> {
     let read = |file: &str| {
-        rekindle_files::read_text(Path::new(file), PEM_BYTES, Links::Followed)
+        rekindle_files::read_text(Path::new(file), MAX_PEM_BYTES, Links::Followed)
             .with_context(|| format!("cannot read {file}"))
     };
     let certificates = |file: &str| -> Result<Vec<Certificate<'static>>> {

@@ -13,10 +13,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::error::ApiError;
-use crate::{Site, Visitor};
+use crate::{Site, UserClient};
 
 /// A payload of 256 MiB in base64, and the rest of its request.
-const BODY_BYTES: usize = 344 << 20;
+const MAX_BODY_BYTES: usize = 344 << 20;
 const SMALL_BODY_BYTES: usize = 6 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -27,8 +27,8 @@ impl FromRequestParts<Arc<Site>> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, ApiError> {
-        let status = match Visitor::from_request_parts(parts, site).await {
-            Ok(Visitor(client)) => return Ok(Caller(client)),
+        let status = match UserClient::from_request_parts(parts, site).await {
+            Ok(UserClient(client)) => return Ok(Caller(client)),
             Err(refusal) => refusal.status(),
         };
         Err(if status == StatusCode::UNAUTHORIZED {
@@ -90,7 +90,7 @@ async fn read_body(request: Request) -> Result<Vec<u8>, ApiError> {
     let (mut chunks, mut bytes, mut turn) = (request.into_body().into_data_stream(), Vec::new(), None);
     while let Some(chunk) = chunks.next().await {
         let chunk = chunk.map_err(|error| ApiError::invalid(&format!("cannot read the body: {error}")))?;
-        if bytes.len() + chunk.len() > BODY_BYTES {
+        if bytes.len() + chunk.len() > MAX_BODY_BYTES {
             let message = "the body exceeds 344 MiB; a payload has at most 256 MiB";
             return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "LIMIT", message));
         }

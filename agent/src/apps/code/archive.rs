@@ -10,7 +10,7 @@ use flate2::read::GzDecoder;
 use rekindle_files::format_size;
 use tar::EntryType;
 
-const UNPACKED_BUNDLE_BYTES: u64 = 512 << 20;
+const MAX_UNPACKED_BYTES: u64 = 512 << 20;
 
 /// The path and hash of each file.
 type Index = Vec<(Vec<u8>, [u8; 32])>;
@@ -28,8 +28,8 @@ fn entries<R: Read>(
         let descends = |path: &Path| path.components().all(|it| matches!(it, Component::Normal(_) | Component::CurDir));
         // Small files take a block each.
         total = total.saturating_add(entry.size()).saturating_add(1024);
-        if total > UNPACKED_BUNDLE_BYTES {
-            return refuse(&format!("exceeds the limit of {} for all files", format_size(UNPACKED_BUNDLE_BYTES)));
+        if total > MAX_UNPACKED_BYTES {
+            return refuse(&format!("exceeds the limit of {} for all files", format_size(MAX_UNPACKED_BYTES)));
         }
         if !descends(&path) {
             return refuse("is outside the bundle's directory");

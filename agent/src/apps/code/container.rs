@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rekindle_keeper::lookup::Places;
+use rekindle_keeper::lookup::SearchPath;
 
 use super::Launch;
 use crate::python::Variables;
@@ -17,7 +17,7 @@ const PACKAGE_MOUNT: &str = "/rekindle/python";
 
 /// Moves a launch into a container. `package` is the directory of the carried Python package.
 pub(super) fn wrap(launch: Launch, image: &str, package: &Path) -> io::Result<Launch> {
-    let docker = Places::new(Path::new("/"), std::env::var_os("PATH").as_deref()).find("docker");
+    let docker = SearchPath::new(Path::new("/"), std::env::var_os("PATH").as_deref()).find("docker");
     let docker = docker
         .map_err(|_| io::Error::other(format!("its image {image} needs `docker`, which is not in the agent's PATH")))?;
     let agent = std::fs::metadata("/proc/self")?;

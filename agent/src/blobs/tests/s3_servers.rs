@@ -49,7 +49,7 @@ fn answer(mut stream: &TcpStream, objects: &Objects) {
 
 fn open(variables: impl IntoIterator<Item = (String, String)>) -> Result<Blobs, String> {
     let url = "s3://checkpoints/jobs";
-    Ok(Blobs::new(Place::Bucket(Bucket::with(variables, url)?), url, PathBuf::new()))
+    Ok(Blobs::new(Backend::Bucket(Bucket::with(variables, url)?), url, PathBuf::new()))
 }
 
 fn with(endpoint: &str, name: &str, value: &str) -> HashMap<String, String> {
@@ -58,7 +58,7 @@ fn with(endpoint: &str, name: &str, value: &str) -> HashMap<String, String> {
     variables
 }
 
-async fn save(blobs: &Blobs) -> Result<Blob, NotSaved> {
+async fn save(blobs: &Blobs) -> Result<Blob, SaveError> {
     blobs.save(&session("s"), ROLE, name(1), &json(9), 1 << 10).await
 }
 
@@ -67,7 +67,7 @@ async fn a_restart_keeps_the_store_id_on_a_server_that_ignores_conditions() {
     let (endpoint, _) = serve();
     let saved = save(&open(s3_variables(&endpoint)).expect("a store")).await.expect("saved");
     let restarted = open(s3_variables(&endpoint)).expect("a store");
-    assert_eq!(restarted.0.place.id().await.expect("an id"), saved.store);
+    assert_eq!(restarted.0.backend.id().await.expect("an id"), saved.store);
     restarted.text(&session("s"), ROLE, &saved).await.expect("it is there");
 }
 
@@ -80,8 +80,8 @@ async fn a_missing_bucket_is_an_outage_and_the_error_names_it() {
     let fetched = blobs.text(&session("s"), ROLE, &saved).await;
     let is_named =
         |why: &str| why.starts_with("s3://checkpoints/jobs: NoSuchBucket: It is not there") && !why.contains('\n');
-    assert!(matches!(&fetched, Err(NotFetched::Failed(why)) if is_named(why)), "{fetched:?}");
-    assert!(matches!(save(&blobs).await, Err(NotSaved::Failed(why)) if is_named(&why)));
+    assert!(matches!(&fetched, Err(FetchError::Failed(why)) if is_named(why)), "{fetched:?}");
+    assert!(matches!(save(&blobs).await, Err(SaveError::Failed(why)) if is_named(&why)));
     *objects.lock().expect("no panic") = bucket;
     blobs.text(&session("s"), ROLE, &saved).await.expect("it was never lost");
 }

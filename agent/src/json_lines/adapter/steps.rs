@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use rekindle_apps::frames::FromWorker;
-use rekindle_session::worker_api::{StepState, SupervisorLine};
+use rekindle_session::worker_api::{AgentLine, StepState};
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::JSON;
@@ -98,11 +98,11 @@ impl Steps {
         let first = self.first.as_ref().filter(|_| !self.has_passed_border);
         let results = [self.open.as_ref().map(|open| &open.inner), Some(&self.known), first];
         if let Some(result) = results.iter().flatten().find_map(|results| results.get(&key)) {
-            out.line(&SupervisorLine::Step { key: &key, state: StepState::Done, result: Some(result) });
+            out.line(&AgentLine::Step { key: &key, state: StepState::Done, result: Some(result) });
             return Ok(false);
         }
         if self.open.as_ref().is_some_and(|open| idempotent && open.stage == Stage::Running && open.key != key) {
-            out.line(&SupervisorLine::Step { key: &key, state: StepState::New, result: None });
+            out.line(&AgentLine::Step { key: &key, state: StepState::New, result: None });
             return Ok(false);
         }
         self.check_closed()?;
@@ -121,7 +121,7 @@ impl Steps {
         if let Some(open) = &mut self.open {
             open.stage = Stage::Running;
             let state = if unknown { StepState::Unknown } else { StepState::New };
-            out.line(&SupervisorLine::Step { key: &open.key, state, result: None });
+            out.line(&AgentLine::Step { key: &open.key, state, result: None });
         }
     }
 
@@ -135,7 +135,7 @@ impl Steps {
         let open = self.open.as_mut().ok_or_else(not_begun)?;
         open.inner.insert(key.to_owned(), result);
         if open.key != key {
-            out.line(&SupervisorLine::Remembered { key });
+            out.line(&AgentLine::Remembered { key });
             return Ok(false);
         }
         open.stage = Stage::Recording;
@@ -151,9 +151,9 @@ impl Steps {
         let results: Results =
             serde_json::from_str(outcome.get()).map_err(|_| "has a step of another kind of worker")?;
         out.line(&if *stage == Stage::Requested {
-            SupervisorLine::Step { key, state: StepState::Done, result: results.get(key).map(|result| &**result) }
+            AgentLine::Step { key, state: StepState::Done, result: results.get(key).map(|result| &**result) }
         } else {
-            SupervisorLine::Remembered { key }
+            AgentLine::Remembered { key }
         });
         self.known.extend(results);
         Ok(())

@@ -17,19 +17,19 @@ use rekindle_statemachine::ids::Incarnation;
 
 use super::Process;
 use super::line::{self, millis};
-use super::medium::{Content, Found, Medium, Part, label};
-use crate::channel::carrier::Named;
+use super::medium::{FoundSegment, Medium, SegmentKey, SegmentPath, label};
+use crate::channel::carrier::SessionKey;
 
-/// Lines that are written at once.
-const CHUNK: u64 = 64 << 10;
-/// What each part costs beside its bytes: an empty log takes room too.
-const PART_COST: u64 = 16 << 10;
-/// Most of the text in one answer.
-const PAGE: usize = 64 << 10;
+/// Buffered lines are written when they reach this size.
+const FLUSH_BYTES: u64 = 64 << 10;
+/// Charged for each segment in addition to its content, because an empty log takes space too.
+const SEGMENT_OVERHEAD_BYTES: u64 = 16 << 10;
+/// Maximum size of the text in one reply.
+const MAX_PAGE_BYTES: usize = 64 << 10;
 
-/// How much is kept; sizes are in bytes.
+/// Retention limits. Sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Room {
+pub(super) struct Capacity {
     /// Of one role.
     pub(super) role: u64,
     /// Of all together.
@@ -41,7 +41,7 @@ pub(super) struct Room {
 #[derive(Debug)]
 pub(super) struct Logs {
     medium: Medium,
-    room: Room,
+    capacity: Capacity,
     processes: BTreeMap<Process, Log>,
     /// Processes with lines that are not written yet.
     unwritten: Vec<Process>,
@@ -56,7 +56,7 @@ pub(super) struct Logs {
 struct Log {
     label: String,
     /// Oldest first.
-    parts: VecDeque<Span>,
+    segments: VecDeque<SegmentInfo>,
     /// Number of its next line. Of what an earlier agent left, which is over, it is looked up when somebody asks.
     next: Option<u64>,
     /// Lines that are not written yet, and the number of the first.
@@ -67,9 +67,9 @@ struct Log {
     over: bool,
 }
 
-/// A part of a log.
+/// Metadata of one segment of a log.
 #[derive(Debug)]
-struct Span {
+struct SegmentInfo {
     first: u64,
     bytes: u64,
     written_ms: u64,
@@ -77,30 +77,30 @@ struct Span {
 
 impl Logs {
     /// With what an earlier agent left there.
-    pub(super) fn open(medium: Medium, room: Room) -> Self {
+    pub(super) fn open(medium: Medium, capacity: Capacity) -> Self {
         let found = medium.found().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the worker logs of an earlier agent");
             Vec::new()
         });
         let mut logs =
-            Logs { medium, room, processes: BTreeMap::new(), unwritten: Vec::new(), cost: 0, failing: false };
-        for Found { content, bytes, written_ms } in found {
-            let Content { session, role, label, incarnation, first } = content;
+            Logs { medium, capacity, processes: BTreeMap::new(), unwritten: Vec::new(), cost: 0, failing: false };
+        for FoundSegment { content, bytes, written_ms } in found {
+            let SegmentKey { session, role, label, incarnation, first } = content;
             let log = logs.processes.entry(Process { session: Arc::new(session), role, incarnation }).or_default();
-            log.parts.push_back(Span { first, bytes, written_ms });
+            log.segments.push_back(SegmentInfo { first, bytes, written_ms });
             (log.label, log.over) = (label, true);
-            logs.cost += bytes + PART_COST;
+            logs.cost += bytes + SEGMENT_OVERHEAD_BYTES;
         }
         for log in logs.processes.values_mut() {
-            log.parts.make_contiguous().sort_by_key(|part| part.first);
+            log.segments.make_contiguous().sort_by_key(|segment| segment.first);
         }
-        logs.make_room();
+        logs.enforce_total_capacity();
         logs.limit_exited();
         logs
     }
 
     /// Sessions of which something is kept.
-    pub(super) fn sessions(&self) -> impl Iterator<Item = &Arc<Named>> {
+    pub(super) fn sessions(&self) -> impl Iterator<Item = &Arc<SessionKey>> {
         self.processes.keys().map(|process| &process.session)
     }
 
@@ -108,11 +108,11 @@ impl Logs {
     pub(super) fn begin(&mut self, process: &Process, role: &str) {
         let log = self.processes.entry(process.clone()).or_default();
         log.over = false;
-        if log.parts.is_empty() {
+        if log.segments.is_empty() {
             log.label = label(role);
             let next = *log.next.get_or_insert(1);
             self.write(process, next, &[]);
-            self.make_room_of(process);
+            self.enforce_role_capacity(process);
         }
     }
 
@@ -127,7 +127,7 @@ impl Logs {
         }
         line::write(lines, next, at_ms, text);
         log.next = Some(next + 1);
-        if lines.len() as u64 >= CHUNK.min(self.room.part()) {
+        if lines.len() as u64 >= FLUSH_BYTES.min(self.capacity.segment()) {
             self.flush();
         }
     }
@@ -149,7 +149,7 @@ impl Logs {
     }
 
     /// Forgets a session.
-    pub(super) fn forget(&mut self, session: &Arc<Named>) {
+    pub(super) fn forget(&mut self, session: &Arc<SessionKey>) {
         let gone: Vec<_> = self.processes.range(Process::all_of(session)).map(|(process, _)| process.clone()).collect();
         for process in gone {
             while self.drop_oldest(&process) {}
@@ -163,28 +163,28 @@ impl Logs {
             let Some(log) = self.processes.get_mut(&process) else { continue };
             let (first, lines) = std::mem::take(&mut log.unwritten);
             self.write(&process, first, &lines);
-            self.make_room_of(&process);
+            self.enforce_role_capacity(&process);
         }
-        self.make_room();
+        self.enforce_total_capacity();
     }
 
     /// Lines from these places on, as many as fit; without places, which processes there are. A process that the answer
     /// does not name had no room in it.
-    pub(super) fn read(&mut self, session: &Arc<Named>, from: &[v1::LogPlace]) -> Vec<v1::ProcessLog> {
+    pub(super) fn read(&mut self, session: &Arc<SessionKey>, from: &[v1::LogPlace]) -> Vec<v1::ProcessLog> {
         self.flush();
         if from.is_empty() {
             let all: Vec<_> =
                 self.processes.range(Process::all_of(session)).map(|(process, _)| process.clone()).collect();
             return all.iter().map(|process| self.describe(process)).collect();
         }
-        let (mut room, mut answer) = (PAGE, Vec::new());
+        let (mut capacity, mut answer) = (MAX_PAGE_BYTES, Vec::new());
         for place in from {
             let role = RoleId(u16::try_from(place.role).unwrap_or(u16::MAX));
             let process = Process { session: Arc::clone(session), role, incarnation: Incarnation(place.incarnation) };
             let mut log = self.describe(&process);
-            log.lines = self.lines(&process, place.line, &mut room);
+            log.lines = self.lines(&process, place.line, &mut capacity);
             answer.push(log);
-            if room == 0 {
+            if capacity == 0 {
                 break;
             }
         }
@@ -197,7 +197,7 @@ impl Logs {
         v1::ProcessLog {
             role: process.role.0.into(),
             incarnation: process.incarnation.0,
-            first: log.and_then(|log| log.parts.front()).map_or(next, |part| part.first),
+            first: log.and_then(|log| log.segments.front()).map_or(next, |segment| segment.first),
             next,
             over: log.is_none_or(|log| log.over),
             lines: Vec::new(),
@@ -205,22 +205,22 @@ impl Logs {
     }
 
     /// Lines of one process from a number on: what there is in the first part that has any.
-    fn lines(&self, process: &Process, from: u64, room: &mut usize) -> Vec<v1::LogLine> {
+    fn lines(&self, process: &Process, from: u64, capacity: &mut usize) -> Vec<v1::LogLine> {
         let Some(log) = self.processes.get(process).filter(|log| log.next.is_none_or(|next| from < next)) else {
             return Vec::new();
         };
         // The part before the first that begins later has the line, if any has.
-        let begin = log.parts.partition_point(|part| part.first <= from).saturating_sub(1);
+        let begin = log.segments.partition_point(|segment| segment.first <= from).saturating_sub(1);
         let mut lines = Vec::new();
-        for part in log.parts.range(begin..) {
-            let bytes = self.bytes_of(process, log, part);
+        for segment in log.segments.range(begin..) {
+            let bytes = self.bytes_of(process, log, segment);
             for (number, rest) in line::numbered(&bytes).skip_while(|(number, _)| *number < from) {
-                if rest.len() > *room && !lines.is_empty() {
-                    *room = 0;
+                if rest.len() > *capacity && !lines.is_empty() {
+                    *capacity = 0;
                     break;
                 }
                 lines.extend(line::read(number, rest));
-                *room = room.saturating_sub(rest.len());
+                *capacity = capacity.saturating_sub(rest.len());
             }
             if !lines.is_empty() {
                 break;
@@ -229,10 +229,10 @@ impl Logs {
         lines
     }
 
-    fn bytes_of(&self, process: &Process, log: &Log, part: &Span) -> Vec<u8> {
+    fn bytes_of(&self, process: &Process, log: &Log, segment: &SegmentInfo) -> Vec<u8> {
         // A line may begin before the end of a part and end after it.
-        let longest = 2 * (self.room.part() + CHUNK);
-        self.medium.read(&name(process, log, part.first), longest).unwrap_or_else(|error| {
+        let longest = 2 * (self.capacity.segment() + FLUSH_BYTES);
+        self.medium.read(&name(process, log, segment.first), longest).unwrap_or_else(|error| {
             tracing::warn!(%error, session = %process.session.0, "cannot read a segment of a worker log");
             Vec::new()
         })
@@ -244,9 +244,9 @@ impl Logs {
         if let Some(next) = log.next {
             return next;
         }
-        let next = log.parts.back().map_or(1, |part| {
-            let bytes = self.bytes_of(process, log, part);
-            line::numbered(&bytes).last().map_or(part.first, |(number, _)| number + 1)
+        let next = log.segments.back().map_or(1, |segment| {
+            let bytes = self.bytes_of(process, log, segment);
+            line::numbered(&bytes).last().map_or(segment.first, |(number, _)| number + 1)
         });
         if let Some(log) = self.processes.get_mut(process) {
             log.next = Some(next);
@@ -257,10 +257,10 @@ impl Logs {
     /// Writes lines to the last part of a log, or to a new one.
     fn write(&mut self, process: &Process, first: u64, lines: &[u8]) {
         let Some(log) = self.processes.get_mut(process) else { return };
-        let fits = |part: &Span| !log.torn && part.bytes < self.room.part();
-        let at = log.parts.back().filter(|part| fits(part)).map_or(first, |part| part.first);
+        let fits = |segment: &SegmentInfo| !log.torn && segment.bytes < self.capacity.segment();
+        let at = log.segments.back().filter(|segment| fits(segment)).map_or(first, |segment| segment.first);
         let place = name(process, log, at);
-        let written = if self.medium.has_room() {
+        let written = if self.medium.has_free_space() {
             self.medium.append(&place, lines)
         } else {
             Err(io::Error::new(io::ErrorKind::StorageFull, "the disk is nearly full"))
@@ -274,39 +274,39 @@ impl Logs {
         }
         self.failing = false;
         let (bytes, written_ms) = (lines.len() as u64, millis(SystemTime::now()));
-        if let Some(part) = log.parts.back_mut().filter(|part| part.first == at) {
-            (part.bytes, part.written_ms) = (part.bytes + bytes, written_ms);
+        if let Some(segment) = log.segments.back_mut().filter(|segment| segment.first == at) {
+            (segment.bytes, segment.written_ms) = (segment.bytes + bytes, written_ms);
         } else {
-            log.parts.push_back(Span { first: at, bytes, written_ms });
-            self.cost += PART_COST;
+            log.segments.push_back(SegmentInfo { first: at, bytes, written_ms });
+            self.cost += SEGMENT_OVERHEAD_BYTES;
         }
         self.cost += bytes;
     }
 
-    /// Holds a role to what it may take.
-    fn make_room_of(&mut self, process: &Process) {
+    /// Deletes a role's oldest segments until its logs fit their limit.
+    fn enforce_role_capacity(&mut self, process: &Process) {
         let Process { session, role, .. } = process;
         loop {
             let mut all = self.processes.range(Process::all_in(session, *role));
             let Some((newest, log)) = all.next_back() else { return };
-            let excess = if log.parts.len() > 1 && log.cost() > self.room.role / 2 {
+            let excess = if log.segments.len() > 1 && log.cost() > self.capacity.role / 2 {
                 Some(newest.clone())
             } else {
                 let earlier: u64 = all.clone().map(|(_, log)| log.cost()).sum();
-                let oldest = all.find(|(_, log)| !log.parts.is_empty());
-                oldest.filter(|_| earlier > self.room.role / 2).map(|(process, _)| process.clone())
+                let oldest = all.find(|(_, log)| !log.segments.is_empty());
+                oldest.filter(|_| earlier > self.capacity.role / 2).map(|(process, _)| process.clone())
             };
             let Some(excess) = excess else { return };
             self.drop_oldest(&excess);
         }
     }
 
-    /// Holds all logs to what they may take together.
-    fn make_room(&mut self) {
-        while self.cost > self.room.total {
-            let parts =
-                self.processes.iter().filter_map(|(process, log)| Some((log.parts.front()?.written_ms, process)));
-            let Some(oldest) = parts.min().map(|(_, process)| process.clone()) else { return };
+    /// Deletes the oldest segments until all logs together fit their limit.
+    fn enforce_total_capacity(&mut self) {
+        while self.cost > self.capacity.total {
+            let segments =
+                self.processes.iter().filter_map(|(process, log)| Some((log.segments.front()?.written_ms, process)));
+            let Some(oldest) = segments.min().map(|(_, process)| process.clone()) else { return };
             self.drop_oldest(&oldest);
         }
     }
@@ -314,16 +314,20 @@ impl Logs {
     /// Deletes the oldest logs of exited processes when there are too many. An eighth goes at once, so that sorting is rare.
     fn limit_exited(&mut self) {
         let exited = || self.processes.iter().filter(|(_, log)| log.over);
-        if self.processes.len() <= self.room.exited || exited().count() <= self.room.exited {
+        if self.processes.len() <= self.capacity.exited || exited().count() <= self.capacity.exited {
             return;
         }
         let written = |log: &Log| {
-            if log.unwritten.1.is_empty() { log.parts.back().map_or(0, |part| part.written_ms) } else { u64::MAX }
+            if log.unwritten.1.is_empty() {
+                log.segments.back().map_or(0, |segment| segment.written_ms)
+            } else {
+                u64::MAX
+            }
         };
         let mut oldest: Vec<_> =
             exited().map(|(process, log)| (written(log), process.session.1, process.clone())).collect();
         oldest.sort();
-        oldest.truncate(oldest.len() - (self.room.exited - self.room.exited / 8));
+        oldest.truncate(oldest.len() - (self.capacity.exited - self.capacity.exited / 8));
         for (.., process) in oldest {
             while self.drop_oldest(&process) {}
             self.processes.remove(&process);
@@ -333,34 +337,34 @@ impl Logs {
     /// Removes the oldest part of a log, and the log with its last one if nothing more comes; whether there was one.
     fn drop_oldest(&mut self, process: &Process) -> bool {
         let Some(log) = self.processes.get_mut(process) else { return false };
-        let Some(part) = log.parts.pop_front() else { return false };
-        self.cost -= part.bytes + PART_COST;
-        if let Err(error) = self.medium.remove(&name(process, log, part.first)) {
+        let Some(segment) = log.segments.pop_front() else { return false };
+        self.cost -= segment.bytes + SEGMENT_OVERHEAD_BYTES;
+        if let Err(error) = self.medium.remove(&name(process, log, segment.first)) {
             tracing::warn!(%error, session = %process.session.0, "cannot delete a segment of a worker log");
         }
-        if log.parts.is_empty() && log.over {
+        if log.segments.is_empty() && log.over {
             self.processes.remove(process);
         }
         true
     }
 }
 
-impl Room {
-    /// Size at which a part is full.
-    fn part(self) -> u64 {
+impl Capacity {
+    /// Size at which a segment is full.
+    fn segment(self) -> u64 {
         self.role / 8
     }
 }
 
 impl Log {
     fn cost(&self) -> u64 {
-        self.parts.iter().map(|part| part.bytes + PART_COST).sum()
+        self.segments.iter().map(|segment| segment.bytes + SEGMENT_OVERHEAD_BYTES).sum()
     }
 }
 
-fn name(process: &Process, log: &Log, first: u64) -> Part {
-    let (session, label) = (Named::clone(&process.session), log.label.clone());
-    Content { session, role: process.role, label, incarnation: process.incarnation, first }.part()
+fn name(process: &Process, log: &Log, first: u64) -> SegmentPath {
+    let (session, label) = (SessionKey::clone(&process.session), log.label.clone());
+    SegmentKey { session, role: process.role, label, incarnation: process.incarnation, first }.segment()
 }
 
 #[cfg(test)]
@@ -369,19 +373,19 @@ mod tests {
 
     use super::*;
 
-    const ROOM: Room = Room { role: 2 << 20, total: 1 << 30, exited: 16 };
+    const CAPACITY: Capacity = Capacity { role: 2 << 20, total: 1 << 30, exited: 16 };
 
     fn process(role: u16, incarnation: u64) -> Process {
         let session = Arc::new((SessionId("s".to_owned()), Generation(7)));
         Process { session, role: RoleId(role), incarnation: Incarnation(incarnation) }
     }
 
-    fn in_memory(room: Room) -> Logs {
-        Logs::open(Medium::Memory(std::collections::HashMap::new()), room)
+    fn in_memory(capacity: Capacity) -> Logs {
+        Logs::open(Medium::Memory(std::collections::HashMap::new()), capacity)
     }
 
-    /// A process that says so many lines of 1 KiB, and ends.
-    fn speak(logs: &mut Logs, process: &Process, lines: u64) {
+    /// Logs `lines` lines of 1 KiB for a process, and ends it.
+    fn write_lines(logs: &mut Logs, process: &Process, lines: u64) {
         logs.begin(process, "Buyer");
         for number in 1..=lines {
             logs.add(process, number, &format!("{number:01000}"));
@@ -397,7 +401,7 @@ mod tests {
             let place = v1::LogPlace { role: process.role.0.into(), incarnation: process.incarnation.0, line: next };
             let mut read = logs.read(&process.session, &[place]).remove(0);
             let Some(last) = read.lines.last() else { return (lines, pieces) };
-            assert!(read.lines.iter().map(|line| line.text.len()).sum::<usize>() <= PAGE);
+            assert!(read.lines.iter().map(|line| line.text.len()).sum::<usize>() <= MAX_PAGE_BYTES);
             next = last.number + 1;
             lines.append(&mut read.lines);
             pieces += 1;
@@ -406,27 +410,27 @@ mod tests {
 
     #[test]
     fn the_process_before_keeps_its_last_words_however_much_the_next_one_says() {
-        let mut logs = in_memory(ROOM);
+        let mut logs = in_memory(CAPACITY);
         for incarnation in 1..=3 {
-            speak(&mut logs, &process(0, incarnation), 10_000);
+            write_lines(&mut logs, &process(0, incarnation), 10_000);
         }
         let known: Vec<_> = logs.read(&process(0, 1).session, &[]).iter().map(|log| log.incarnation).collect();
-        assert!(known.ends_with(&[2, 3]) && logs.cost <= ROOM.role, "{known:?} in {} bytes", logs.cost);
+        assert!(known.ends_with(&[2, 3]) && logs.cost <= CAPACITY.role, "{known:?} in {} bytes", logs.cost);
         for incarnation in [2, 3] {
             let (lines, _) = read_all(&mut logs, &process(0, incarnation));
             assert_eq!(lines.last().map(|line| line.number), Some(10_000));
             let kept = lines.len() as u64 * 1_024;
-            assert!(kept > ROOM.role / 4 && kept <= ROOM.role / 2, "{kept} of incarnation {incarnation}");
+            assert!(kept > CAPACITY.role / 4 && kept <= CAPACITY.role / 2, "{kept} of incarnation {incarnation}");
         }
     }
 
     #[test]
     fn all_logs_together_have_their_bound_and_the_oldest_go_first() {
-        let mut logs = in_memory(Room { total: 3 << 20, ..ROOM });
+        let mut logs = in_memory(Capacity { total: 3 << 20, ..CAPACITY });
         for role in 0..8 {
-            speak(&mut logs, &process(role, 1), 900);
+            write_lines(&mut logs, &process(role, 1), 900);
             // Times have a resolution.
-            logs.processes.values_mut().flat_map(|log| &mut log.parts).for_each(|part| part.written_ms -= 1);
+            logs.processes.values_mut().flat_map(|log| &mut log.segments).for_each(|segment| segment.written_ms -= 1);
         }
         assert!(logs.cost <= 3 << 20, "{}", logs.cost);
         let known: Vec<_> = logs.read(&process(0, 1).session, &[]).iter().map(|log| log.role).collect();
@@ -436,11 +440,11 @@ mod tests {
     #[test]
     fn the_next_agent_on_the_folder_finds_everything_and_forgets_what_it_is_told_to() {
         let folder = tempfile::tempdir().expect("a folder");
-        let open = || Logs::open(Medium::Folder(folder.path().to_owned()), ROOM);
+        let open = || Logs::open(Medium::Directory(folder.path().to_owned()), CAPACITY);
         let (loud, silent) = (process(0, 1), process(1, 4));
         let mut logs = open();
         logs.begin(&silent, "Seller");
-        speak(&mut logs, &loud, 500);
+        write_lines(&mut logs, &loud, 500);
         logs.skip(&loud, 10);
         logs.add(&loud, 1_797_509_776_123, "after ten that are missing");
         logs.flush();
@@ -464,7 +468,7 @@ mod tests {
     #[test]
     fn the_number_of_files_does_not_grow_with_the_number_of_sessions() {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut logs = Logs::open(Medium::Folder(folder.path().to_owned()), ROOM);
+        let mut logs = Logs::open(Medium::Directory(folder.path().to_owned()), CAPACITY);
         let running = process(0, 1);
         logs.begin(&running, "Seller");
         let finished = |number| Process {
@@ -472,8 +476,8 @@ mod tests {
             ..process(0, 1)
         };
         for number in 100..200 {
-            speak(&mut logs, &finished(number), 1);
-            assert!(std::fs::read_dir(folder.path()).expect("it is there").count() <= ROOM.exited + 1);
+            write_lines(&mut logs, &finished(number), 1);
+            assert!(std::fs::read_dir(folder.path()).expect("it is there").count() <= CAPACITY.exited + 1);
         }
         let kept = [running, finished(100), finished(199)].map(|process| logs.processes.contains_key(&process));
         assert_eq!(kept, [true, false, true]);

@@ -13,32 +13,32 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 
 use super::line::millis;
-use crate::channel::carrier::Named;
+use crate::channel::carrier::SessionKey;
 
-/// Letters of a role's name that are in the names of its files, for people.
-const LABEL: usize = 64;
-/// With less than this free, or less than a sixteenth of a small disk, nothing is written: others need it more.
-const KEEP_FREE: u64 = 128 << 20;
+/// Characters of a role's name that appear in its file names, for readability.
+const MAX_LABEL_CHARS: usize = 64;
+/// No logs are written with less free space than this, or than a sixteenth of a small disk: other data has priority.
+const MIN_FREE_BYTES: u64 = 128 << 20;
 
 #[derive(Debug)]
 pub(super) enum Medium {
-    Folder(PathBuf),
-    Memory(HashMap<Part, Vec<u8>>),
+    Directory(PathBuf),
+    Memory(HashMap<SegmentPath, Vec<u8>>),
 }
 
-/// A part of the log of one process.
+/// The location of one segment of a process's log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Part {
+pub(super) struct SegmentPath {
     /// Which session, as a folder.
     pub(super) folder: String,
     /// Which role, incarnation, and first line.
     pub(super) file: String,
 }
 
-/// What the name of a part says.
+/// The fields that a segment's path encodes.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Content {
-    pub(super) session: Named,
+pub(super) struct SegmentKey {
+    pub(super) session: SessionKey,
     pub(super) role: RoleId,
     pub(super) label: String,
     pub(super) incarnation: Incarnation,
@@ -46,25 +46,25 @@ pub(super) struct Content {
     pub(super) first: u64,
 }
 
-/// A part that was found.
+/// A segment that an earlier agent left on disk.
 #[derive(Debug)]
-pub(super) struct Found {
-    pub(super) content: Content,
+pub(super) struct FoundSegment {
+    pub(super) content: SegmentKey,
     pub(super) bytes: u64,
     pub(super) written_ms: u64,
 }
 
 impl Medium {
     /// Adds to a part, which begins with this if it is not there.
-    pub(super) fn append(&mut self, part: &Part, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn append(&mut self, segment: &SegmentPath, bytes: &[u8]) -> io::Result<()> {
         match self {
-            Medium::Memory(parts) => parts.entry(part.clone()).or_default().extend_from_slice(bytes),
-            Medium::Folder(root) => {
-                let folder = root.join(&part.folder);
-                let open = || rekindle_files::open_own(&folder.join(&part.file), File::options().append(true));
+            Medium::Memory(segments) => segments.entry(segment.clone()).or_default().extend_from_slice(bytes),
+            Medium::Directory(root) => {
+                let folder = root.join(&segment.folder);
+                let open = || rekindle_files::open_private(&folder.join(&segment.file), File::options().append(true));
                 let opened = match open() {
                     Err(error) if error.kind() == ErrorKind::NotFound => {
-                        rekindle_files::own_folder(&folder, &[], Links::Refused)?;
+                        rekindle_files::ensure_private_dir(&folder, &[], Links::Refused)?;
                         open()
                     }
                     opened => opened,
@@ -76,22 +76,22 @@ impl Medium {
     }
 
     /// A part of at most `longest` bytes.
-    pub(super) fn read(&self, part: &Part, longest: u64) -> io::Result<Vec<u8>> {
+    pub(super) fn read(&self, segment: &SegmentPath, longest: u64) -> io::Result<Vec<u8>> {
         match self {
-            Medium::Memory(parts) => Ok(parts.get(part).cloned().unwrap_or_default()),
-            Medium::Folder(root) => {
-                rekindle_files::read(&root.join(&part.folder).join(&part.file), longest, Links::Refused)
+            Medium::Memory(segments) => Ok(segments.get(segment).cloned().unwrap_or_default()),
+            Medium::Directory(root) => {
+                rekindle_files::read(&root.join(&segment.folder).join(&segment.file), longest, Links::Refused)
             }
         }
     }
 
     /// Removes a part, and its folder with the last one.
-    pub(super) fn remove(&mut self, part: &Part) -> io::Result<()> {
+    pub(super) fn remove(&mut self, segment: &SegmentPath) -> io::Result<()> {
         match self {
-            Medium::Memory(parts) => drop(parts.remove(part)),
-            Medium::Folder(root) => {
-                let folder = root.join(&part.folder);
-                match fs::remove_file(folder.join(&part.file)) {
+            Medium::Memory(segments) => drop(segments.remove(segment)),
+            Medium::Directory(root) => {
+                let folder = root.join(&segment.folder);
+                match fs::remove_file(folder.join(&segment.file)) {
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                     Ok(()) | Err(_) => {}
                 }
@@ -102,16 +102,16 @@ impl Medium {
         Ok(())
     }
 
-    /// Whether there is room for more, beside what others need.
-    pub(super) fn has_room(&self) -> bool {
-        let Medium::Folder(root) = self else { return true };
+    /// Whether the disk has free space beyond the reserve for other data.
+    pub(super) fn has_free_space(&self) -> bool {
+        let Medium::Directory(root) = self else { return true };
         // A disk that does not say so is tried.
-        volume(root).map_or(true, |disk| disk.free >= KEEP_FREE.min(disk.total / 16))
+        volume(root).map_or(true, |disk| disk.free >= MIN_FREE_BYTES.min(disk.total / 16))
     }
 
     /// What an earlier agent left here.
-    pub(super) fn found(&self) -> io::Result<Vec<Found>> {
-        let Medium::Folder(root) = self else { return Ok(Vec::new()) };
+    pub(super) fn found(&self) -> io::Result<Vec<FoundSegment>> {
+        let Medium::Directory(root) = self else { return Ok(Vec::new()) };
         let mut found = Vec::new();
         for folder in fs::read_dir(root)? {
             let folder = folder?;
@@ -123,34 +123,34 @@ impl Medium {
                 };
                 let about = file.metadata()?;
                 let written_ms = about.modified().map_or(0, millis);
-                found.push(Found { content, bytes: about.len(), written_ms });
+                found.push(FoundSegment { content, bytes: about.len(), written_ms });
             }
         }
         Ok(found)
     }
 }
 
-impl Content {
+impl SegmentKey {
     /// The name of the part.
-    pub(super) fn part(&self) -> Part {
-        let Content { session: (session, generation), role, label, incarnation, first } = self;
+    pub(super) fn segment(&self) -> SegmentPath {
+        let SegmentKey { session: (session, generation), role, label, incarnation, first } = self;
         let folder = format!("{generation}.{}", escaped(&session.0));
-        Part { folder, file: format!("{label}.{}.{incarnation}.{first}", role.0) }
+        SegmentPath { folder, file: format!("{label}.{}.{incarnation}.{first}", role.0) }
     }
 }
 
 /// What of a role's name stands in file names. The role's number is what counts.
 pub(super) fn label(role: &str) -> String {
     let fits = |char: char| if char.is_ascii_alphanumeric() { char } else { '_' };
-    role.chars().take(LABEL).map(fits).collect()
+    role.chars().take(MAX_LABEL_CHARS).map(fits).collect()
 }
 
-fn content(session: &Named, file: &str) -> Option<Content> {
+fn content(session: &SessionKey, file: &str) -> Option<SegmentKey> {
     let mut parts = file.rsplitn(4, '.');
     let (first, incarnation, role) = (parts.next()?, parts.next()?, parts.next()?);
     let (first, incarnation, role) = (first.parse().ok()?, incarnation.parse().ok()?, role.parse().ok()?);
     let (session, label) = (session.clone(), parts.next()?.to_owned());
-    Some(Content { session, role: RoleId(role), label, incarnation: Incarnation(incarnation), first })
+    Some(SegmentKey { session, role: RoleId(role), label, incarnation: Incarnation(incarnation), first })
 }
 
 /// Every byte but letters, digits and `-` as `%` and two digits.
@@ -162,7 +162,7 @@ fn escaped(name: &str) -> String {
     name.bytes().map(escape).collect()
 }
 
-fn session_of(folder: &str) -> Option<Named> {
+fn session_of(folder: &str) -> Option<SessionKey> {
     let (generation, escaped) = folder.split_once('.')?;
     let mut pieces = escaped.split('%');
     let mut name = pieces.next()?.as_bytes().to_vec();
@@ -182,19 +182,19 @@ mod tests {
     fn names_cannot_leave_the_folder_and_are_found_again() {
         for (session, role) in [("s-1", "Buyer"), ("../../etc", "../B"), ("a%2fb.7", ""), ("é\n", &"x".repeat(256))] {
             let session = (SessionId(session.to_owned()), Generation(57));
-            let content = Content {
+            let content = SegmentKey {
                 session: session.clone(),
                 role: RoleId(3),
                 label: label(role),
                 incarnation: Incarnation(12),
                 first: 4_001,
             };
-            let part = content.part();
-            for name in [&part.folder, &part.file] {
+            let segment = content.segment();
+            for name in [&segment.folder, &segment.file] {
                 assert!(!name.contains('/') && !name.starts_with("..") && name.len() < 255, "{name}");
             }
-            assert_eq!(session_of(&part.folder).as_ref(), Some(&session));
-            assert_eq!(super::content(&session, &part.file), Some(content));
+            assert_eq!(session_of(&segment.folder).as_ref(), Some(&session));
+            assert_eq!(super::content(&session, &segment.file), Some(content));
         }
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 const SAMPLE: u64 = 100;
 
 /// A role sends a message, and the stable line passes it.
-fn add_round(batch: &mut Batch, session: &Named, round: u64) {
+fn add_round(batch: &mut Batch, session: &SessionKey, round: u64) {
     let (role, peer) = (RoleId(0), RoleId(1));
     let base = Base { position: round, sent: [(peer, round)].into_iter().collect(), ..Base::default() };
     batch.add(session, &Change::Event { role, position: round, event: (0, None) });

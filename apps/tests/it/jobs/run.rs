@@ -108,7 +108,7 @@ impl Run {
                     let report = self.agent.report(&mut self.cluster);
                     self.agent.workers.seen.extend(report.map(Seen::Committed));
                 }
-                720..900 => self.agent.obey(&self.cluster),
+                720..900 => self.agent.handle_directive(&self.cluster),
                 900..940 => self.cluster.now.0 += self.random.random_range(1..60),
                 940..985 => self.wake(),
                 985..994 => client(self),

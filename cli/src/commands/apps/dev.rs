@@ -19,14 +19,14 @@ use rekindle_proto::client::{Client, normalise};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::BUNDLE_BYTES;
 use rekindle_statemachine::printable;
-use rekindle_web::{Site, Visitors};
+use rekindle_web::{Access, Site};
 use serde_json::json;
 
 use super::{embedded, text};
 use crate::args::Global;
 use crate::args::apps::Dev;
 use crate::commands::run::data_dir::DataFolder;
-use crate::commands::{Interrupts, block_on_beside_workers};
+use crate::commands::{Interrupts, block_on_agent};
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
 /// Other files, such as logs and databases, may change all the time.
@@ -42,7 +42,7 @@ pub(crate) fn run(args: &Dev, global: &Global, output: &Output) -> Result<ExitCo
     }
     // A mistyped path is an error, and not the place for a new secret.
     global.secret_file.as_deref().map(ClusterSecret::read).transpose()?;
-    block_on_beside_workers(async {
+    block_on_agent(async {
         let loaded = SystemTime::now();
         let app = AppFile::read(&args.app.file).await?;
         let mut interrupts = Interrupts::new()?;
@@ -133,8 +133,8 @@ impl Server<'_> {
 
     fn announce(&self, deployed: &v1::DeployReply, web: TcpListener) -> Result<()> {
         let (endpoints, url) = (self.site.endpoints(), format!("http://{}", web.local_addr()?));
-        let visitors = Visitors::OfTheCluster { guarded: self.global.secret_file.is_some() };
-        let site = Site::new(&web, Client::connect(endpoints)?, visitors, None)?;
+        let access = Access::Cluster { guarded: self.global.secret_file.is_some() };
+        let site = Site::new(&web, Client::connect(endpoints)?, access, None)?;
         rekindle_web::serve(web, site)?;
         let v1::DeployReply { app, revision, .. } = deployed;
         let ready = json!({"event": "ready", "app": app, "revision": revision, "endpoints": endpoints, "web": url});

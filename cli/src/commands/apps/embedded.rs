@@ -11,7 +11,7 @@ use rekindle_proto::v1;
 use tokio::sync::mpsc;
 
 use crate::args::Global;
-use crate::commands::run::OWN_CLUSTER;
+use crate::commands::run::EMBEDDED_TIMEOUT;
 
 /// A worker that stands at a breakpoint confirms no abort.
 const DEBUG_ABORT_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -36,7 +36,7 @@ pub(super) async fn start(config: SiteConfig) -> Result<LocalSite> {
 }
 
 pub(super) fn client(site: &LocalSite, global: &Global) -> Result<Client> {
-    Ok(site.client()?.with_timeout(global.timeout.max(OWN_CLUSTER)))
+    Ok(site.client()?.with_timeout(global.timeout.max(EMBEDDED_TIMEOUT)))
 }
 
 /// Connects `breakpoint()` to this process's standard input and error.
@@ -49,7 +49,7 @@ pub(super) fn allow_debugging(app: &mut AppFile, data_dir: &Path) -> Result<()> 
 
 /// Deploys once the agent is attached and the cluster has the feature level for it.
 pub(super) async fn deploy(site: &LocalSite, global: &Global, request: v1::DeployRequest) -> Result<v1::DeployReply> {
-    let deployed = app_file::deploy(&client(site, global)?, request, OWN_CLUSTER).await?;
+    let deployed = app_file::deploy(&client(site, global)?, request, EMBEDDED_TIMEOUT).await?;
     // If the agent takes longer, sessions are queued with that reason.
     let _ = tokio::time::timeout(global.timeout, site.attached()).await;
     Ok(deployed)

@@ -14,7 +14,7 @@ use rekindle_client::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::client::Client;
 use rekindle_proto::v1::{self, AppAction};
-use rekindle_web::{Site, Visitors};
+use rekindle_web::{Access, Site};
 
 use super::session::conclude;
 use super::start::Launch;
@@ -22,13 +22,13 @@ use super::watch::{self, Event};
 use super::{embedded, refuse_flags};
 use crate::args::{Global, Run};
 use crate::commands::run::data_dir::DataFolder;
-use crate::commands::{Interrupts, block_on_beside_workers};
+use crate::commands::{Interrupts, block_on_agent};
 
 pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCode> {
     refuse_flags(&[("--crash", !args.crash.is_empty())], "`rekindle test` crashes each role of an app at each event")?;
     let launch = Launch::read(args.session.as_deref(), args.input.as_deref(), &args.sizes, args.from.as_deref())?;
     let id = launch.request.id.clone();
-    block_on_beside_workers(async {
+    block_on_agent(async {
         let mut app = AppFile::read(&args.file).await?;
         let mut interrupts = Interrupts::new()?;
         let web = args.web.map(rekindle_web::listen).transpose()?;
@@ -85,7 +85,7 @@ async fn play(
     }
     if let Some(web) = web {
         say(&format!("HTTP API: http://{}/api/v1/sessions/{}", web.local_addr()?, shown(&id)));
-        let served = Site::new(&web, site.client()?, Visitors::OwnUser, None)?;
+        let served = Site::new(&web, site.client()?, Access::OwnUser, None)?;
         rekindle_web::serve(web, served)?;
     }
     let tracebacks = RefCell::new(BTreeMap::new());

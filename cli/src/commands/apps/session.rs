@@ -56,7 +56,7 @@ pub(super) fn conclude(session: &v1::AppSession, output: &Output) -> Result<Exit
 }
 
 /// Waits for a session's result. With `watches`, its events are printed meanwhile.
-pub(super) async fn attend(client: &Client, id: &str, watches: bool, output: &Output) -> Result<ExitCode> {
+pub(super) async fn await_result(client: &Client, id: &str, watches: bool, output: &Output) -> Result<ExitCode> {
     let mut interrupts = Interrupts::new()?;
     let report = |event: watch::Event| {
         output.line(if output.is_text() { event.text() } else { event.json()? })?;
@@ -84,7 +84,7 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
     block_on(async {
         let client = client(global)?;
         match command {
-            AppSession::Result { session } => return attend(&client, session, false, output).await,
+            AppSession::Result { session } => return await_result(&client, session, false, output).await,
             AppSession::Stream { session, role, after } => {
                 let role = role.clone().unwrap_or_default();
                 feeds::stream(&client, v1::AppStreamRequest { id: session.clone(), role, after: *after }, output)
@@ -160,7 +160,7 @@ async fn shared(command: &Session, session: &v1::AppSession, client: &Client, ou
     let refuse = |flags: &[(&str, bool)]| refuse_flags(flags, &format!("{id} is a session of app {}", session.app));
     match command {
         Session::Show { .. } => print(session, output, || text::session(session, output))?,
-        Session::Watch { .. } => return attend(client, id, true, output).await,
+        Session::Watch { .. } => return await_result(client, id, true, output).await,
         Session::Output(args) => feeds::outputs(client, session, args, output).await?,
         Session::Logs(args) => {
             refuse(&[("--previous", args.previous)])?;

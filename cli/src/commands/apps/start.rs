@@ -14,7 +14,7 @@ use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 use serde_json::json;
 
-use super::session::attend;
+use super::session::await_result;
 use super::{read_payload, refuse_flags};
 use crate::args::{Global, Session, Sizes};
 use crate::commands::{block_on, client};
@@ -81,7 +81,7 @@ pub(in crate::commands) fn run(command: &Session, global: &Global, output: &Outp
         launch.request.app.clone_from(&app);
         let created = launch.start(&client).await?;
         if *watch || args.wait {
-            return attend(&client, &id, *watch, output).await;
+            return await_result(&client, &id, *watch, output).await;
         }
         let started = json!({"session": id, "id": id, "app": app, "created": created, "already_running": !created});
         output.value(&started, |_| shown(&id))?;

@@ -14,10 +14,10 @@ use rekindle_statemachine::printable::{excerpt, printable};
 /// Characters of a value in `session show`; `-o json` prints all of it.
 const VALUE_CHARS: usize = 2_000;
 /// The end of the year 9999, the last time that RFC 3339 can express.
-const LAST_MS: u64 = 253_402_300_799_000;
+const MAX_TIME_MS: u64 = 253_402_300_799_000;
 
 pub(super) fn time(ms: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MS))).to_string()
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(MAX_TIME_MS))).to_string()
 }
 
 pub(super) fn deployed(reply: &v1::DeployReply) -> String {

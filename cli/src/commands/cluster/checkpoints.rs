@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use blake3::Hasher;
 use futures::future::join_all;
-use rekindle_agent::{BlobError, BlobStore, Owner};
+use rekindle_agent::{BlobError, BlobOwner, BlobStore};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_files::Links;
 use rekindle_node::backup::{CHECKPOINTS, Contents, StoredBlob};
@@ -107,9 +107,9 @@ impl Stores {
         for (url, store) in &self.open {
             let copied = match stored {
                 StoredBlob::Checkpoint { session, role, blob } => {
-                    store.take_out(&owner(identity, session, *role), blob, to).await
+                    store.export_blob(&owner(identity, session, *role), blob, to).await
                 }
-                StoredBlob::Value(reference) => store.take_out_value(reference, to).await,
+                StoredBlob::Value(reference) => store.export_value(reference, to).await,
             };
             let Err(error) = copied else { return Ok(url) };
             drop(std::fs::remove_file(to));
@@ -142,7 +142,7 @@ pub(super) fn verify<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Incl
 }
 
 fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
-    const CUT: &str = "it is truncated: its checkpoints are incomplete";
+    const TRUNCATED: &str = "it is truncated: its checkpoints are incomplete";
     let mut file = rekindle_files::open(path, Links::Followed)?;
     let mut included = Vec::new();
     if file.metadata()?.len() == contents.state_end {
@@ -150,15 +150,15 @@ fn read<'a>(path: &Path, contents: &'a Contents) -> Result<Vec<Included<'a>>> {
     }
     file.seek(SeekFrom::Start(contents.state_end))?;
     let mut file = Hashed::new(BufReader::new(file));
-    file.read_exact(&mut [0; CHECKPOINTS.len()]).context(CUT)?;
+    file.read_exact(&mut [0; CHECKPOINTS.len()]).context(TRUNCATED)?;
     for stored in &contents.blobs {
         let mut length = [0; 2];
-        file.read_exact(&mut length).context(CUT)?;
+        file.read_exact(&mut length).context(TRUNCATED)?;
         let mut url = vec![0; u16::from_le_bytes(length).into()];
-        file.read_exact(&mut url).context(CUT)?;
+        file.read_exact(&mut url).context(TRUNCATED)?;
         if !url.is_empty() {
             let offset = contents.state_end + file.hasher.count();
-            ensure!(io::copy(&mut (&mut file).take(stored.bytes()), &mut io::sink())? == stored.bytes(), CUT);
+            ensure!(io::copy(&mut (&mut file).take(stored.bytes()), &mut io::sink())? == stored.bytes(), TRUNCATED);
             included.push(Included { stored, url: String::from_utf8_lossy(&url).into_owned(), offset });
         }
     }
@@ -187,10 +187,10 @@ pub(super) async fn restore(path: &Path, included: &[&Included<'_>], identity: &
 }
 
 /// `identity` is in hexadecimal digits.
-fn owner(identity: &str, session: &(SessionId, Generation), role: u16) -> Owner {
+fn owner(identity: &str, session: &(SessionId, Generation), role: u16) -> BlobOwner {
     let byte = |at| u8::from_str_radix(identity.get(at..at + 2)?, 16).ok();
     let cluster = (0..identity.len()).step_by(2).filter_map(byte).collect();
-    Owner { cluster, session: session.clone(), role: rekindle_protocol::image::RoleId(role) }
+    BlobOwner { cluster, session: session.clone(), role: rekindle_protocol::image::RoleId(role) }
 }
 
 /// Hashes all bytes that pass through.

@@ -7,16 +7,16 @@ use anyhow::{Context, Result};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::{Client, ClientError, normalise};
-use rekindle_proto::convert::closed::{Closed, NoValue, NodeRole};
+use rekindle_proto::convert::closed::{EnumError, NodeRole, WireEnum};
 use rekindle_proto::v1;
 use serde::Serialize;
 use tokio::time::sleep;
 
 use super::node_command;
-use crate::args::{Global, Newcomer};
+use crate::args::{Global, JoinFlags};
 use crate::commands::{block_on, client};
 
-/// Between two looks at a node that catches up.
+/// How often a node that is catching up is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Serialize)]
@@ -37,9 +37,9 @@ struct Member {
 }
 
 impl TryFrom<v1::Node> for Member {
-    type Error = NoValue;
+    type Error = EnumError;
 
-    fn try_from(node: v1::Node) -> Result<Self, NoValue> {
+    fn try_from(node: v1::Node) -> Result<Self, EnumError> {
         let v1::Node { id, endpoint, role, matched_index, heard_ms_ago } = node;
         let role = NodeRole::from_wire(role)?;
         Ok(Member { id, endpoint, role: role.word(), votes: role != NodeRole::Learner, matched_index, heard_ms_ago })
@@ -73,18 +73,18 @@ struct Changed {
     votes: bool,
 }
 
-pub(super) fn add(endpoint: &str, newcomer: &Newcomer, global: &Global, output: &Output) -> Result<ExitCode> {
+pub(super) fn add(endpoint: &str, newcomer: &JoinFlags, global: &Global, output: &Output) -> Result<ExitCode> {
     block_on(async {
         let client = client(global)?;
         let node = client.add_node(endpoint).await?;
-        await_newcomer(&client, node, endpoint, newcomer, global, output).await
+        await_new_node(&client, node, endpoint, newcomer, global, output).await
     })
 }
 
 pub(super) fn replace(
     node: u64,
     at: Option<&str>,
-    newcomer: &Newcomer,
+    newcomer: &JoinFlags,
     global: &Global,
     output: &Output,
 ) -> Result<ExitCode> {
@@ -104,16 +104,16 @@ pub(super) fn replace(
         };
         let new = client.replace_node(node, &endpoint).await?;
         say(&format!("node {node} is no longer a member"));
-        await_newcomer(&client, new, &endpoint, newcomer, global, output).await
+        await_new_node(&client, new, &endpoint, newcomer, global, output).await
     })
 }
 
-/// Says how to start a node for which there is a place, and waits until it votes.
-async fn await_newcomer(
+/// Prints how to start a node that was added, and waits until it is a voter.
+async fn await_new_node(
     client: &Client,
     node: u64,
     endpoint: &str,
-    newcomer: &Newcomer,
+    newcomer: &JoinFlags,
     global: &Global,
     output: &Output,
 ) -> Result<ExitCode> {
@@ -196,12 +196,12 @@ pub(super) fn remove(node: u64, global: &Global, output: &Output) -> Result<Exit
 }
 
 #[derive(Serialize)]
-struct Led {
+struct NewLeader {
     leader_id: u64,
 }
 
 pub(super) fn transfer(to: Option<u64>, global: &Global, output: &Output) -> Result<ExitCode> {
     let leader_id = block_on(async { Ok(client(global)?.transfer_leader(to).await?) })?;
-    output.value(&Led { leader_id }, |_| format!("node {leader_id} leads"))?;
+    output.value(&NewLeader { leader_id }, |_| format!("node {leader_id} leads"))?;
     Ok(ExitCode::SUCCESS)
 }

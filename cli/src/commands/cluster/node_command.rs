@@ -19,7 +19,7 @@ pub(super) fn joining(node: u64, endpoint: &str, through: &[String], global: &Gl
 }
 
 /// The command of the only node of a restored cluster.
-pub(super) fn founding(
+pub(super) fn bootstrap(
     node: impl std::fmt::Display,
     endpoint: &str,
     cluster: &str,

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::checkpoints::Stores;
-use super::snapshots::{about_checkpoints, how_it_begins, restore_checkpoints};
+use super::snapshots::{about_checkpoints, restore_checkpoints, start_hint};
 use crate::args::{Global, Rebuild};
 use crate::commands::block_on;
 
@@ -34,7 +34,7 @@ pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<Ex
     let (stores, missing) = block_on(copy_checkpoints(&survivor, args))?;
     let restored = survivor.rebuild(&endpoint)?;
     let notes = about_checkpoints(&restored, &stores, missing);
-    output.value(&restored, |restored| how_it_begins(restored, &args.data_dir, &endpoint, global) + &notes)?;
+    output.value(&restored, |restored| start_hint(restored, &args.data_dir, &endpoint, global) + &notes)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -42,7 +42,7 @@ pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<Ex
 async fn check_quorum_is_lost(survivor: &Survivor, global: &Global) -> Result<()> {
     let others: Vec<_> = survivor.voters.iter().filter(|(id, _)| **id != survivor.node).map(|(_, it)| it).collect();
     let answers = match Client::connect(others) {
-        Ok(client) => client.with_approach(global.approach()?).statuses(false).await,
+        Ok(client) => client.with_dialer(global.dialer()?).statuses(false).await,
         Err(_) => Vec::new(),
     };
     let (from, mut running, mut unidentified) = (&survivor.cluster().from, Vec::new(), 0);

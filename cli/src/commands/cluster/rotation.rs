@@ -62,7 +62,7 @@ pub(super) fn run(step: &RotateSecret, global: &Global, output: &Output) -> Resu
 async fn check_accepted(new: &ClusterSecret, global: &Global) -> Result<()> {
     let cluster = client(global)?;
     let status = cluster.get_status(v1::GetStatusRequest::default()).await?;
-    let probe = cluster.towards(status.nodes.iter().map(|node| &node.endpoint))?.with_secret(Some(new));
+    let probe = cluster.for_endpoints(status.nodes.iter().map(|node| &node.endpoint))?.with_secret(Some(new));
     let nodes = probe.statuses(false).await.into_iter();
     let nodes = nodes.filter_map(|(endpoint, answer)| Some((format!("the node at {endpoint}"), answer.err()?)));
     let agents = status

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use rekindle_client::terminal::output::{Output, shell_word};
 use rekindle_client::terminal::stderr_log;
-use rekindle_files::Draft;
+use rekindle_files::AtomicFile;
 use rekindle_net::backoff::Backoff;
 use rekindle_node::backup::{self, Contents, Restoration, Restored};
 use rekindle_proto::client::{Client, normalise};
@@ -24,8 +24,8 @@ use crate::commands::{block_on, client};
 
 /// An agent of an earlier release ignores holds, and may delete a checkpoint before it is copied.
 const ATTEMPTS: u32 = 3;
-const FIRST_RETRY: Duration = Duration::from_millis(500);
-const LAST_RETRY: Duration = Duration::from_secs(2);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {
@@ -45,7 +45,7 @@ pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -
             let (stores, missing) = block_on(restore_checkpoints(file, restoration.cluster(), blobs.as_deref()))?;
             let restored = restoration.write(&endpoint)?;
             let notes = about_checkpoints(&restored, &stores, missing);
-            output.value(&restored, |restored| how_it_begins(restored, data_dir, &endpoint, global) + &notes)?;
+            output.value(&restored, |restored| start_hint(restored, data_dir, &endpoint, global) + &notes)?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -79,18 +79,18 @@ fn report(file: &Path, contents: &Contents, missing: usize, output: &Output) -> 
 async fn save(file: &Path, blobs: &[String], allow_incomplete: bool, global: &Global) -> Result<(Contents, usize)> {
     let client = client(global)?;
     // Without large checkpoints no store is contacted. With them, the state is read again once the stores are held.
-    let mut draft = Draft::begin(file).with_context(|| unwritten(file))?;
+    let mut draft = AtomicFile::begin(file).with_context(|| write_error(file))?;
     let contents = download(&client, &mut draft, file, global).await?;
     if contents.blobs.is_empty() {
-        draft.finish().with_context(|| unwritten(file))?;
+        draft.finish().with_context(|| write_error(file))?;
         return Ok((contents, 0));
     }
     drop(draft);
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut urls: BTreeSet<String> = blobs.iter().cloned().collect();
-    let (mut attempt, mut backoff) = (1, Backoff::new(FIRST_RETRY, LAST_RETRY));
+    let (mut attempt, mut backoff) = (1, Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF));
     loop {
-        let mut draft = Draft::begin(file).with_context(|| unwritten(file))?;
+        let mut draft = AtomicFile::begin(file).with_context(|| write_error(file))?;
         if blobs.is_empty() {
             let agents = client.get_status(v1::GetStatusRequest::default()).await?.agents;
             urls.extend(agents.into_iter().map(|agent| agent.blobs).filter(|url| !url.is_empty()));
@@ -98,7 +98,7 @@ async fn save(file: &Path, blobs: &[String], allow_incomplete: bool, global: &Gl
         let stores = Stores::open(urls.clone());
         let copy = async {
             let contents = download(&client, &mut draft, file, global).await?;
-            let missing = stores.append(&contents, &mut draft, directory).await.with_context(|| unwritten(file))?;
+            let missing = stores.append(&contents, &mut draft, directory).await.with_context(|| write_error(file))?;
             anyhow::Ok((contents, missing))
         };
         let (contents, missing) = stores.while_held(copy).await?;
@@ -118,12 +118,12 @@ async fn save(file: &Path, blobs: &[String], allow_incomplete: bool, global: &Gl
         for Missing { message, .. } in &missing {
             stderr_log::say(&format!("warning: {message}"));
         }
-        draft.finish().with_context(|| unwritten(file))?;
+        draft.finish().with_context(|| write_error(file))?;
         return Ok((contents, missing.len()));
     }
 }
 
-async fn download(client: &Client, draft: &mut Draft, file: &Path, global: &Global) -> Result<Contents> {
+async fn download(client: &Client, draft: &mut AtomicFile, file: &Path, global: &Global) -> Result<Contents> {
     let mut pieces = client.save_cluster().await?;
     loop {
         let next = timeout(global.timeout, pieces.message()).await;
@@ -131,12 +131,12 @@ async fn download(client: &Client, draft: &mut Draft, file: &Path, global: &Glob
             next.context("the download of the snapshot timed out\nhint: a large state needs a longer --timeout")?;
         let next = next.map_err(|status| anyhow!("the download of the snapshot failed: {}", status.message()));
         let Some(piece) = next? else { break };
-        draft.write_all(&piece.data).with_context(|| unwritten(file))?;
+        draft.write_all(&piece.data).with_context(|| write_error(file))?;
     }
     Ok(backup::verify(draft.path())?)
 }
 
-fn unwritten(file: &Path) -> String {
+fn write_error(file: &Path) -> String {
     format!("cannot write {}", file.display())
 }
 
@@ -179,9 +179,9 @@ pub(super) fn about_checkpoints(restored: &Restored, stores: &[String], missing:
     text
 }
 
-pub(super) fn how_it_begins(restored: &Restored, folder: &Path, endpoint: &str, global: &Global) -> String {
+pub(super) fn start_hint(restored: &Restored, folder: &Path, endpoint: &str, global: &Global) -> String {
     let Restored { node, cluster, from, .. } = restored;
-    let command = super::node_command::founding(*node, endpoint, cluster, folder, global);
+    let command = super::node_command::bootstrap(*node, endpoint, cluster, folder, global);
     let folder = shell_word(folder);
     format!(
         "{folder} is the data directory of node {node}, the first node of a new cluster `{cluster}` with {} \

@@ -8,13 +8,13 @@ use anyhow::Result;
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_net::secret::Token;
 use rekindle_proto::client::ClientError;
-use rekindle_proto::convert::closed::{Closed, NoValue};
+use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;
 use rekindle_statemachine::access;
 use rekindle_statemachine::ids::TokenName;
 use serde::Serialize;
 
-use crate::args::{Global, Right, TokenCommand};
+use crate::args::{Global, Permission, TokenCommand};
 use crate::commands::{block_on, client};
 
 pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> Result<ExitCode> {
@@ -27,18 +27,18 @@ pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> R
     }
 }
 
-impl From<Right> for access::Right {
-    fn from(right: Right) -> Self {
+impl From<Permission> for access::Permission {
+    fn from(right: Permission) -> Self {
         match right {
-            Right::Read => access::Right::Read,
-            Right::Operate => access::Right::Operate,
-            Right::Admin => access::Right::Admin,
+            Permission::Read => access::Permission::Read,
+            Permission::Operate => access::Permission::Operate,
+            Permission::Admin => access::Permission::Admin,
         }
     }
 }
 
 #[derive(Serialize)]
-struct Made<'a> {
+struct Created<'a> {
     token: &'a str,
     token_file: &'a Path,
     right: &'static str,
@@ -48,7 +48,7 @@ struct Made<'a> {
 fn create(
     name: &str,
     file: &Path,
-    right: access::Right,
+    right: access::Permission,
     sessions: &str,
     global: &Global,
     output: &Output,
@@ -72,7 +72,7 @@ fn create(
         }
         return Err(error.into());
     }
-    let made = Made { token: name, token_file: file, right: right.word(), sessions };
+    let made = Created { token: name, token_file: file, right: right.word(), sessions };
     output.value(&made, |made| {
         format!("{} holds token `{}`: pass it with --token-file", made.token_file.display(), made.token)
     })?;
@@ -88,11 +88,11 @@ struct Row {
 }
 
 impl TryFrom<v1::Token> for Row {
-    type Error = NoValue;
+    type Error = EnumError;
 
-    fn try_from(token: v1::Token) -> Result<Self, NoValue> {
+    fn try_from(token: v1::Token) -> Result<Self, EnumError> {
         let v1::Token { name, right, sessions, created_at_ms } = token;
-        Ok(Row { token: name, right: access::Right::from_wire(right)?.word(), sessions, created_at_ms })
+        Ok(Row { token: name, right: access::Permission::from_wire(right)?.word(), sessions, created_at_ms })
     }
 }
 

@@ -21,8 +21,8 @@ use serde::Serialize;
 
 use crate::args::{Deny, ProtocolCheck};
 
-/// Most of the size of a manifest or a baseline.
-const LIST_BYTES: u64 = 16 << 20;
+/// Maximum size of a manifest or a baseline.
+const MAX_LIST_BYTES: u64 = 16 << 20;
 
 pub(super) fn run(args: &ProtocolCheck, output: &Output) -> Result<ExitCode> {
     if let Some(manifest) = &args.corpus {
@@ -209,7 +209,7 @@ struct Disagreement {
 }
 
 fn against_corpus(manifest: &Path, baseline: Option<&Path>, output: &Output) -> Result<ExitCode> {
-    let text = rekindle_files::read_document(manifest, LIST_BYTES)
+    let text = rekindle_files::read_document(manifest, MAX_LIST_BYTES)
         .with_context(|| format!("cannot read {}", manifest.display()))?;
     let root = manifest.parent().unwrap_or(Path::new("")).to_str().context("the path of the corpus is not UTF-8")?;
     let root = if root.is_empty() { "." } else { root };
@@ -222,8 +222,8 @@ fn against_corpus(manifest: &Path, baseline: Option<&Path>, output: &Output) -> 
 
 /// Paths at the start of the lines of a list; lines that start with `#` are comments.
 fn known_disagreements(list: &Path) -> Result<BTreeSet<String>> {
-    let text =
-        rekindle_files::read_document(list, LIST_BYTES).with_context(|| format!("cannot read {}", list.display()))?;
+    let text = rekindle_files::read_document(list, MAX_LIST_BYTES)
+        .with_context(|| format!("cannot read {}", list.display()))?;
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     Ok(lines.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect())
 }

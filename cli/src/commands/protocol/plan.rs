@@ -10,11 +10,10 @@ use rekindle_protocol::recovery::plan::{Plan, PlanInput, plan};
 
 use crate::args::Sizes;
 
-/// Most of a run's size.
-const RUN_BYTES: u64 = 64 << 20;
+const MAX_RUN_BYTES: u64 = 64 << 20;
 
 pub(super) fn run(file: &Path, sizes: &Sizes, output: &Output) -> Result<()> {
-    let text = rekindle_files::read_document(file, RUN_BYTES)
+    let text = rekindle_files::read_document(file, MAX_RUN_BYTES)
         .with_context(|| format!("cannot read the run {}", file.display()))?;
     let invalid = |message: String| anyhow!("{}: {message}", file.display());
     let input: PlanInput = serde_json::from_str(&text)

@@ -14,15 +14,15 @@ use rekindle_client::terminal::output::shell_word;
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_client::watch::Summary;
 use rekindle_files::Links;
-use rekindle_local::LOCK;
+use rekindle_local::LOCK_FILE;
 use tempfile::TempDir;
 
 use crate::args::Run;
 
-/// How the names of temporary folders begin.
-const TEMPORARY: &str = "rekindle-";
-/// Is in every temporary folder, and in no other.
-const MARK: &str = "temporary";
+/// The name prefix of temporary directories.
+const TEMP_PREFIX: &str = "rekindle-";
+/// Exists in every temporary directory, and in no other.
+const MARKER_FILE: &str = "temporary";
 /// Whoever has made a folder has locked it after so long.
 const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(30);
 
@@ -37,15 +37,15 @@ impl DataFolder {
     pub(in crate::commands) fn new(given: Option<PathBuf>) -> Result<Self> {
         let Some(folder) = given else {
             remove_leftovers(&std::env::temp_dir());
-            let folder = tempfile::Builder::new().prefix(TEMPORARY).tempdir();
+            let folder = tempfile::Builder::new().prefix(TEMP_PREFIX).tempdir();
             let folder = folder.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
-            rekindle_files::create_new(&folder.path().join(MARK))?;
+            rekindle_files::create_new(&folder.path().join(MARKER_FILE))?;
             return Ok(DataFolder::Temporary(folder));
         };
-        rekindle_files::own_folder(&folder, &["addresses", "agent", "node-1"], Links::Followed)
+        rekindle_files::ensure_private_dir(&folder, &["addresses", "agent", "node-1"], Links::Followed)
             .with_context(|| format!("cannot use the directory {}", folder.display()))?;
         // It may be what a killed run has left. Whoever names it wants to keep it.
-        drop(fs::remove_file(folder.join(MARK)));
+        drop(fs::remove_file(folder.join(MARKER_FILE)));
         // Workers have another current folder.
         Ok(DataFolder::Given(folder.canonicalize().with_context(|| format!("cannot find {}", folder.display()))?))
     }
@@ -58,7 +58,7 @@ impl DataFolder {
     }
 
     /// Of a session that did not end, whose data is kept here. It was run with these arguments.
-    pub(super) fn say_how_it_goes_on(&self, args: &Run, summary: &mut Summary) {
+    pub(super) fn add_resume_hint(&self, args: &Run, summary: &mut Summary) {
         let hint = match self {
             DataFolder::Given(folder) => {
                 let (file, folder) = (shell_word(&args.file), shell_word(folder));
@@ -85,19 +85,19 @@ impl DataFolder {
 fn remove_leftovers(folder: &Path) {
     // What cannot be read or removed here is somebody else's business.
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-        if entry.file_name().to_str().is_some_and(|name| name.starts_with(TEMPORARY)) {
+        if entry.file_name().to_str().is_some_and(|name| name.starts_with(TEMP_PREFIX)) {
             drop(remove_leftover(&entry.path()));
         }
     }
 }
 
 fn remove_leftover(folder: &Path) -> std::io::Result<()> {
-    let mark = fs::symlink_metadata(folder.join(MARK))?;
+    let mark = fs::symlink_metadata(folder.join(MARKER_FILE))?;
     let is_old = mark.modified()?.elapsed().is_ok_and(|age| age > MIN_LEFTOVER_AGE);
     if !is_old || mark.uid() != fs::metadata("/proc/self")?.uid() {
         return Ok(());
     }
-    let lock = rekindle_files::open(&folder.join(LOCK), Links::Refused)?;
+    let lock = rekindle_files::open(&folder.join(LOCK_FILE), Links::Refused)?;
     lock.try_lock()?;
     fs::remove_dir_all(folder)
 }
@@ -114,9 +114,9 @@ mod tests {
         let make = |name: &str, mark: Option<Duration>| {
             let folder = place.path().join(name);
             fs::create_dir(&folder).expect("a folder");
-            let lock = fs::File::create(folder.join(LOCK)).expect("a file");
+            let lock = fs::File::create(folder.join(LOCK_FILE)).expect("a file");
             if let Some(age) = mark {
-                let mark = fs::File::create(folder.join(MARK)).expect("a file");
+                let mark = fs::File::create(folder.join(MARKER_FILE)).expect("a file");
                 mark.set_modified(SystemTime::now() - age).expect("ours");
             }
             lock

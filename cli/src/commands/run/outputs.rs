@@ -3,12 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use anyhow::Result;
-use rekindle_client::outputs::{GivenOut, POLL_INTERVAL, Reader};
+use rekindle_client::outputs::{POLL_INTERVAL, Reader, RoleOutput};
 use rekindle_client::terminal::output::shown;
 use rekindle_client::terminal::queue::Queue;
 use rekindle_proto::client::Client;
 
-use super::GAP;
+use super::NO_TIME;
 
 /// Bytes that are printed before the follower waits for the reader of standard output.
 const BATCH_BYTES: usize = 256 << 10;
@@ -21,7 +21,7 @@ pub(super) struct Follower<'a> {
     /// Where text goes; `None` if the outputs are collected.
     lines: Option<&'a Queue>,
     /// Outputs that are read and not printed.
-    pending: VecDeque<GivenOut>,
+    pending: VecDeque<RoleOutput>,
     /// Whether the session had outputs before this run. An earlier run has printed the deleted ones.
     is_resumed: Option<bool>,
     roles_seen: BTreeSet<String>,
@@ -41,7 +41,7 @@ impl<'a> Follower<'a> {
             let more = self.reader.more(client).await.unwrap_or_default();
             if self.lines.is_none() {
                 collected_bytes +=
-                    more.iter().map(|output| output.data.get().len() + size_of::<GivenOut>()).sum::<usize>();
+                    more.iter().map(|output| output.data.get().len() + size_of::<RoleOutput>()).sum::<usize>();
             }
             let is_idle = more.is_empty();
             self.take(more);
@@ -57,14 +57,14 @@ impl<'a> Follower<'a> {
     }
 
     /// Reads the remaining outputs. Returns those that were not printed, and the number of missed ones.
-    pub(super) async fn finish(mut self, client: &Client) -> Result<(Vec<GivenOut>, u64)> {
+    pub(super) async fn finish(mut self, client: &Client) -> Result<(Vec<RoleOutput>, u64)> {
         let rest = self.reader.rest(client).await?;
         self.take(rest);
         self.print(usize::MAX);
         Ok((self.pending.into(), self.missed))
     }
 
-    fn take(&mut self, outputs: Vec<GivenOut>) {
+    fn take(&mut self, outputs: Vec<RoleOutput>) {
         let is_resumed = *self.is_resumed.get_or_insert(!outputs.is_empty());
         for output in outputs {
             let is_first = self.roles_seen.insert(output.role.clone());
@@ -82,10 +82,10 @@ impl<'a> Follower<'a> {
         while bytes < most_bytes
             && let Some(output) = self.pending.pop_front()
         {
-            let gap = output.gap().map(|gap| format!("{GAP}… {gap}\n")).unwrap_or_default();
-            let text = format!("{gap}{GAP}{} emits {}\n", shown(&output.role), shown(output.data.get()));
+            let gap = output.gap().map(|gap| format!("{NO_TIME}… {gap}\n")).unwrap_or_default();
+            let text = format!("{gap}{NO_TIME}{} emits {}\n", shown(&output.role), shown(output.data.get()));
             bytes += text.len();
-            lines.insist(text.into_bytes());
+            lines.force_push(text.into_bytes());
         }
     }
 }

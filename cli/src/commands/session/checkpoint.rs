@@ -17,13 +17,12 @@ use tokio::time::{Instant, sleep};
 use super::client;
 use crate::args::Global;
 
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(50);
-/// Once all have passed a border, what they saved there is stored within this.
-const STORING: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Time allowed for storing the checkpoints once all roles have passed a border.
+const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where a session is at one moment.
-struct Look<'a> {
+/// A session's progress at one moment.
+struct Sample<'a> {
     session: v1::Session,
     /// Only this role has to save its state; what others have to save for that, the cluster knows.
     role: Option<&'a str>,
@@ -31,11 +30,11 @@ struct Look<'a> {
     border: u64,
 }
 
-impl<'a> Look<'a> {
+impl<'a> Sample<'a> {
     async fn at(client: &Client, session: &str, role: Option<&'a str>) -> Result<Self> {
         let session = client.get_session(session, false).await?;
         let border = session.roles.iter().filter_map(|role| role.now.as_ref()).map(|now| now.border).max();
-        Ok(Look { border: border.unwrap_or(0), role, session })
+        Ok(Sample { border: border.unwrap_or(0), role, session })
     }
 
     /// Those that have to save their state.
@@ -44,7 +43,7 @@ impl<'a> Look<'a> {
     }
 
     /// Roles whose stable line lies before where they stood `earlier`, although they went on since.
-    fn behind<'b>(&'b self, earlier: &'b Look<'_>) -> impl Iterator<Item = &'b v1::Role> {
+    fn behind<'b>(&'b self, earlier: &'b Sample<'_>) -> impl Iterator<Item = &'b v1::Role> {
         let position = |role: &v1::Role| role.now.as_ref().map(|now| now.position);
         self.roles().zip(earlier.roles()).filter_map(move |(role, before)| {
             let (now, then) = (position(role)?, position(before)?);
@@ -76,15 +75,15 @@ pub(super) async fn checkpoint(
     }
     let client = client(global)?;
     let end = Instant::now() + global.timeout;
-    let first = Look::at(&client, session, role).await?;
-    let asked = Look::at(&client, session, role).await?;
+    let first = Sample::at(&client, session, role).await?;
+    let asked = Sample::at(&client, session, role).await?;
     let mut ahead = 2 + 4 * asked.border.saturating_sub(first.border);
     let mut border = asked.border + ahead;
     ask(&client, &asked, border).await?;
     let mut passed: Option<Instant> = None;
     loop {
-        sleep(PAUSE).await;
-        let now = Look::at(&client, session, role).await?;
+        sleep(POLL_INTERVAL).await;
+        let now = Sample::at(&client, session, role).await?;
         if now.session.ended_at_ms > 0 {
             bail!("session {session} has ended");
         }
@@ -99,7 +98,7 @@ pub(super) async fn checkpoint(
             })?;
             return Ok(ExitCode::SUCCESS);
         }
-        if now.border >= border && passed.get_or_insert_with(Instant::now).elapsed() > STORING {
+        if now.border >= border && passed.get_or_insert_with(Instant::now).elapsed() > STORE_TIMEOUT {
             ahead *= 8;
             border = now.border + ahead;
             ask(&client, &now, border).await?;
@@ -122,11 +121,11 @@ pub(super) async fn checkpoint(
     }
 }
 
-async fn ask(client: &Client, look: &Look<'_>, border: u64) -> Result<()> {
-    let (session, generation) = match &look.session.summary {
+async fn ask(client: &Client, sample: &Sample<'_>, border: u64) -> Result<()> {
+    let (session, generation) = match &sample.session.summary {
         Some(summary) => (summary.session.clone(), summary.generation),
         None => bail!("the answer names no session"),
     };
-    let role = look.role.unwrap_or_default().to_owned();
+    let role = sample.role.unwrap_or_default().to_owned();
     Ok(client.save_session(v1::SaveSessionRequest { session, generation, border, role, ..Default::default() }).await?)
 }

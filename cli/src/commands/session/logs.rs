@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use rekindle_client::logs::{Reader, Said, Until, Wanted, Words};
+use rekindle_client::logs::{LogContent, LogEntry, LogQuery, Reader, Until};
 use rekindle_client::terminal::output::{Output, Tone, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_client::views::log::LogRow;
@@ -15,19 +15,19 @@ use crate::commands::{block_on, client};
 pub(super) fn logs(asked: SessionLogs, global: &Global, output: &Output) -> Result<ExitCode> {
     let SessionLogs { session, role: roles, previous, follow, tail } = asked;
     block_on(async {
-        let mut reader = Reader::open(client(global)?, &session, Wanted { roles, previous, tail }).await?;
+        let mut reader = Reader::open(client(global)?, &session, LogQuery { roles, previous, tail }).await?;
         let (generation, mut any) = (reader.generation(), false);
-        let mut tell = |said: &Said| {
+        let mut emit = |entry: &LogEntry| {
             any = true;
-            output.line(row(&session, generation, said, output)?)?;
+            output.line(row(&session, generation, entry, output)?)?;
             Ok(!output.is_closed())
         };
         if follow {
-            reader.follow(Until::Ended, tell).await?;
+            reader.follow(Until::Ended, emit).await?;
             return Ok(ExitCode::SUCCESS);
         }
-        while let Some(said) = reader.next().await? {
-            if !tell(&said)? {
+        while let Some(entry) = reader.next().await? {
+            if !emit(&entry)? {
                 return Ok(ExitCode::SUCCESS);
             }
         }
@@ -43,19 +43,19 @@ pub(super) fn logs(asked: SessionLogs, global: &Global, output: &Output) -> Resu
     })
 }
 
-fn row(session: &str, generation: u64, said: &Said, output: &Output) -> Result<String> {
+fn row(session: &str, generation: u64, entry: &LogEntry, output: &Output) -> Result<String> {
     if output.is_text() {
-        return Ok(text(said));
+        return Ok(text(entry));
     }
-    Ok(serde_json::to_string(&LogRow::new(session, generation, said))?)
+    Ok(serde_json::to_string(&LogRow::new(session, generation, entry))?)
 }
 
 /// As the agent of `run` prints it.
-pub(super) fn text(said: &Said) -> String {
-    let role = shown(&said.role);
-    match &said.words {
-        Words::Line(line) => format!("{role}: {}", printable(&line.text)),
-        Words::Missing(1) => format!("{role}: … 1 line is not kept"),
-        Words::Missing(count) => format!("{role}: … {count} lines are not kept"),
+pub(super) fn text(entry: &LogEntry) -> String {
+    let role = shown(&entry.role);
+    match &entry.content {
+        LogContent::Line(line) => format!("{role}: {}", printable(&line.text)),
+        LogContent::Missing(1) => format!("{role}: … 1 line is not kept"),
+        LogContent::Missing(count) => format!("{role}: … {count} lines are not kept"),
     }
 }

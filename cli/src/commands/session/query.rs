@@ -12,7 +12,7 @@ use crate::args::Global;
 use crate::commands::{block_on, client};
 
 #[derive(Serialize)]
-struct Said<'a> {
+struct QueryResult<'a> {
     role: &'a str,
     incarnation: u64,
     ms_ago: u64,
@@ -29,8 +29,8 @@ pub(super) fn query(session: &str, role: &str, global: &Global, output: &Output)
                 shown(role)
             );
         };
-        let said = Said { role, incarnation, ms_ago, data: serde_json::from_str(&data)? };
-        output.value(&said, |_| data.clone())?;
+        let result = QueryResult { role, incarnation, ms_ago, data: serde_json::from_str(&data)? };
+        output.value(&result, |_| data.clone())?;
         Ok(ExitCode::SUCCESS)
     })
 }

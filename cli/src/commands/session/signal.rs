@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rekindle_client::exit;
 use rekindle_client::terminal::output::{Output, shown};
-use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
-use rekindle_statemachine::spec::OUTSIDE;
+use rekindle_statemachine::spec::EXTERNAL_COMMAND;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::time::sleep;
@@ -16,12 +16,11 @@ use tokio::time::sleep;
 use super::{block_on, client};
 use crate::args::Global;
 
-/// Between two looks at where the role stands.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Who says what.
+/// A message that an external role is to send.
 #[derive(Serialize)]
-pub(super) struct Words {
+pub(super) struct Signal {
     pub(super) role: String,
     pub(super) to: Option<String>,
     pub(super) label: String,
@@ -31,12 +30,12 @@ pub(super) struct Words {
 /// `after`: how many messages the role has sent before, if whoever says it knows.
 pub(super) fn say(
     session: &str,
-    words: &Words,
+    signal: &Signal,
     after: Option<u64>,
     global: &Global,
     output: &Output,
 ) -> Result<ExitCode> {
-    let Words { role, to, label, payload } = words;
+    let Signal { role, to, label, payload } = signal;
     serde_json::from_str::<&RawValue>(payload).map_err(|error| {
         exit::usage(format!("the payload is not JSON: {error}\nhint: a string needs quotes: '\"yes\"'"))
     })?;
@@ -57,7 +56,7 @@ pub(super) fn say(
                 bail!("session {session} has ended and accepts no signals: it is {phase}");
             }
             if !found.outside {
-                let outside = format!("{OUTSIDE:?}");
+                let outside = format!("{EXTERNAL_COMMAND:?}");
                 bail!(
                     "{} is not an external role: only a role whose `command` is {outside} accepts signals",
                     shown(role)
@@ -99,14 +98,14 @@ pub(super) fn say(
                     if next.is_empty() { "not known".to_owned() } else { next.join(" or ") }
                 );
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         };
         let saying = Some(v1::Saying { to, label: label.clone(), payload: payload.clone() });
         let (session_id, role_name) = (session.to_owned(), role.clone());
         let request =
             v1::SayRequest { session: session_id, generation, role: role_name, saying, after, ..Default::default() };
         client.say(request).await?;
-        output.value(words, |_| format!("{} will send `{}`", shown(role), shown(label)))?;
+        output.value(signal, |_| format!("{} will send `{}`", shown(role), shown(label)))?;
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -16,8 +16,8 @@ use serde::Serialize;
 use super::{block_on, client};
 use crate::args::Global;
 
-/// How often a session may go on to later states while its large ones are copied.
-const TRIES: usize = 20;
+/// A copy is retried when the session replaces its large checkpoints meanwhile.
+const MAX_ATTEMPTS: usize = 20;
 
 pub(super) fn snapshot(
     session: &str,
@@ -57,7 +57,7 @@ async fn write(client: &Client, session: &str, file: &Path, blobs: Option<&str>)
              hint: `rekindle session checkpoint {session}` requests checkpoints"
         );
     }
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let Err(error) = snapshot::write(&saved, file, blobs).await else { return Ok(saved) };
         if !matches!(error.downcast_ref(), Some(BlobError::Gone(_))) {
             return Err(error);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use tokio::process::Command;
 
-use super::{Description, run_beside};
+use super::{Description, run_in_directory_of};
 
 /// Judges by content, because some file systems mark every file as executable.
 pub(super) fn is_program(file: &Path) -> bool {
@@ -20,7 +20,7 @@ pub(super) fn is_program(file: &Path) -> bool {
 
 pub(super) async fn describe(file: &Path, out: &Path) -> Result<()> {
     let mut command = Command::new(file);
-    run_beside(file, command.args(["describe", "--out"]).arg(out), "make it executable with `chmod +x`").await
+    run_in_directory_of(file, command.args(["describe", "--out"]).arg(out), "make it executable with `chmod +x`").await
 }
 
 /// An executable is built far from its sources, so the app's directory is where its protocol is, unless the manifest names one.

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use tokio::process::Command;
 
-use super::run_beside;
+use super::run_in_directory_of;
 
 const PACKAGE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/typescript.rs"));
 
@@ -21,5 +21,5 @@ pub(super) async fn describe(file: &Path, out: &Path) -> Result<()> {
     }
     let mut command = Command::new("node");
     command.arg(package.path().join("bin/prepare.js")).args([file, out]);
-    run_beside(file, &mut command, "install Node 20 or later").await
+    run_in_directory_of(file, &mut command, "install Node 20 or later").await
 }

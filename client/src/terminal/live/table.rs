@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use rekindle_proto::convert::closed::{Closed, SessionPhase};
+use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 
 use crate::terminal::output::{Tone, paint, shown};
@@ -16,15 +16,14 @@ pub(super) struct Size {
 
 /// Lines that are left to what happens above the table.
 const EVENT_LINES: usize = 4;
-/// Between two columns.
-const GAP: usize = 2;
+const COLUMN_GAP: usize = 2;
 
 /// A column: its heading, as narrow as it may become, and how soon it is left out where there is no room.
 struct Column {
     heading: &'static str,
     least: usize,
     rank: u8,
-    cell: fn(&Seen<'_>) -> String,
+    cell: fn(&RoleRow<'_>) -> String,
 }
 
 const COLUMNS: [Column; 8] = [
@@ -39,46 +38,46 @@ const COLUMNS: [Column; 8] = [
 ];
 
 /// One role, in its session.
-struct Seen<'a> {
+struct RoleRow<'a> {
     session: &'a v1::Session,
     role: &'a v1::Role,
 }
 
-fn of_now(seen: &Seen<'_>, what: impl FnOnce(&v1::RoleNow) -> String) -> String {
+fn of_now(seen: &RoleRow<'_>, what: impl FnOnce(&v1::RoleNow) -> String) -> String {
     seen.role.now.as_ref().filter(|_| !seen.role.done).map(what).unwrap_or_default()
 }
 
-fn process(seen: &Seen<'_>) -> String {
+fn process(seen: &RoleRow<'_>) -> String {
     of_now(seen, |now| if now.pid == 0 { String::new() } else { now.pid.to_string() })
 }
 
-fn position(seen: &Seen<'_>) -> String {
+fn position(seen: &RoleRow<'_>) -> String {
     if seen.role.done { "done".to_owned() } else { of_now(seen, |now| now.position.to_string()) }
 }
 
-fn next(seen: &Seen<'_>) -> String {
+fn next(seen: &RoleRow<'_>) -> String {
     of_now(seen, |now| now.next.join(" or "))
 }
 
-fn waits(seen: &Seen<'_>) -> String {
+fn waits(seen: &RoleRow<'_>) -> String {
     let role = seen.role;
     let what = role.waiting.strip_prefix("waits for ").unwrap_or(&role.waiting);
     let since = role.now.as_ref().filter(|now| !now.waits_for.is_empty() && now.waits_ms >= 1_000);
     match since {
         _ if role.done || what.is_empty() => String::new(),
-        Some(now) => format!("{}: {what}", lasting(Duration::from_millis(now.waits_ms))),
+        Some(now) => format!("{}: {what}", format_duration(Duration::from_millis(now.waits_ms))),
         None => what.to_owned(),
     }
 }
 
-fn restarts(seen: &Seen<'_>) -> String {
+fn restarts(seen: &RoleRow<'_>) -> String {
     match seen.role.incarnation.saturating_sub(1) {
         0 => String::new(),
         restarts => restarts.to_string(),
     }
 }
 
-fn failure(seen: &Seen<'_>) -> String {
+fn failure(seen: &RoleRow<'_>) -> String {
     let failed = seen.session.recoveries.iter().rev().flat_map(|recovery| &recovery.failed);
     let mut last = failed.filter(|failed| failed.role == seen.role.name);
     last.next().map(|failed| failed.cause.clone()).unwrap_or_default()
@@ -117,10 +116,10 @@ pub(super) fn lines(session: &v1::Session, size: Size, colour: bool) -> Vec<Stri
 }
 
 fn headline(session: &v1::Session, summary: &v1::SessionSummary, width: usize, colour: bool) -> String {
-    let phase = SessionPhase::from_wire(summary.phase).map_or("unknown phase", Closed::word);
+    let phase = SessionPhase::from_wire(summary.phase).map_or("unknown phase", WireEnum::word);
     let done = session.roles.iter().filter(|role| role.done).count();
     let begun = SystemTime::UNIX_EPOCH + Duration::from_millis(summary.started_at_ms);
-    let age = begun.elapsed().map(|age| format!(" for {}", lasting(age))).unwrap_or_default();
+    let age = begun.elapsed().map(|age| format!(" for {}", format_duration(age))).unwrap_or_default();
     let text = format!(
         "{}: {phase}{age}, {} recoveries, {done} of {} roles done",
         shown(&summary.session),
@@ -131,13 +130,13 @@ fn headline(session: &v1::Session, summary: &v1::SessionSummary, width: usize, c
 }
 
 /// As many roles as there are lines, in the protocol's order; those that are done make room first. And how many are left out.
-fn chosen(session: &v1::Session, room: usize) -> (Vec<Seen<'_>>, usize) {
+fn chosen(session: &v1::Session, room: usize) -> (Vec<RoleRow<'_>>, usize) {
     let count = session.roles.len();
     let mut surplus = if count > room { count - room.saturating_sub(1).max(1) } else { 0 };
     let left_out = surplus;
     let mut done = session.roles.iter().filter(|role| role.done).count().min(surplus);
     surplus -= done;
-    let mut roles: Vec<Seen<'_>> = session
+    let mut roles: Vec<RoleRow<'_>> = session
         .roles
         .iter()
         .filter(|role| {
@@ -145,7 +144,7 @@ fn chosen(session: &v1::Session, room: usize) -> (Vec<Seen<'_>>, usize) {
             done -= usize::from(leaves);
             !leaves
         })
-        .map(|role| Seen { session, role })
+        .map(|role| RoleRow { session, role })
         .collect();
     roles.truncate(roles.len() - surplus);
     (roles, left_out)
@@ -159,16 +158,16 @@ fn widths(rows: &[Vec<String>], width: usize) -> Vec<usize> {
     };
     let natural: Vec<usize> = COLUMNS.iter().enumerate().map(natural).collect();
     let mut widths: Vec<usize> = natural.iter().zip(&COLUMNS).map(|(wide, column)| column.least.min(*wide)).collect();
-    let total = |widths: &[usize]| widths.iter().filter(|wide| **wide > 0).map(|wide| wide + GAP).sum::<usize>();
+    let total = |widths: &[usize]| widths.iter().filter(|wide| **wide > 0).map(|wide| wide + COLUMN_GAP).sum::<usize>();
     let mut order: Vec<usize> = (0..COLUMNS.len()).collect();
     order.sort_by_key(|at| COLUMNS[*at].rank);
     for at in order.iter().skip(1).rev() {
-        if total(&widths) > width + GAP {
+        if total(&widths) > width + COLUMN_GAP {
             widths[*at] = 0;
         }
     }
     for at in order {
-        let room = (width + GAP).saturating_sub(total(&widths));
+        let room = (width + COLUMN_GAP).saturating_sub(total(&widths));
         if widths[at] > 0 {
             widths[at] += room.min(natural[at] - widths[at]);
         }
@@ -184,7 +183,7 @@ fn line(cells: &[String], widths: &[usize]) -> String {
         let missing = wide - width(&cell);
         cell + &" ".repeat(missing)
     });
-    padded.collect::<Vec<_>>().join(&" ".repeat(GAP)).trim_end().to_owned()
+    padded.collect::<Vec<_>>().join(&" ".repeat(COLUMN_GAP)).trim_end().to_owned()
 }
 
 /// The beginning of a text that is too long.
@@ -216,7 +215,7 @@ fn columns_of(char: char) -> usize {
     if char < '\u{1100}' || ('\u{2000}'..'\u{2e80}').contains(&char) { 1 } else { 2 }
 }
 
-fn lasting(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     let seconds = time.as_secs();
     match (seconds / 3_600, seconds / 60 % 60) {
         (0, 0) => format!("{seconds} s"),

@@ -9,7 +9,6 @@ use rekindle_statemachine::ids::RequestId;
 
 use super::broken;
 
-/// See the head of the file.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     given: BTreeMap<RequestId, Reply>,
@@ -30,7 +29,9 @@ impl Answers {
         // These are answered by what is known now, however often they come: see `steps` and `outputs`.
         let outside = matches!(
             command,
-            Command::Report(AgentReport::BeginStep { .. } | AgentReport::EndStep { .. } | AgentReport::GiveOut { .. })
+            Command::Report(
+                AgentReport::BeginStep { .. } | AgentReport::EndStep { .. } | AgentReport::EmitOutput { .. }
+            )
         );
         let Some(request) = request.filter(|_| !outside) else { return };
         match self.given.get(&request) {

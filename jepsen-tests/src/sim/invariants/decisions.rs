@@ -9,7 +9,6 @@ use rekindle_statemachine::session::Session;
 
 use super::broken;
 
-/// See the head of the file.
 #[derive(Debug, Default)]
 pub(crate) struct Decisions {
     made: BTreeMap<RecoveryNumber, (RecoveryLine, Vec<FailedRole>)>,

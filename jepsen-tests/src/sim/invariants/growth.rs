@@ -4,7 +4,6 @@ use rekindle_statemachine::session::{Role, Session};
 
 use super::broken;
 
-/// See the head of the file.
 #[derive(Debug, Default)]
 pub(crate) struct Growth {
     counters: Vec<u64>,

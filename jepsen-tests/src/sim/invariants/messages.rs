@@ -4,10 +4,10 @@
 use rekindle_protocol::image::{Direction, RoleId};
 
 use super::broken;
-use crate::sim::truth::{Payload, Truth};
+use crate::sim::truth::{GroundTruth, Payload};
 
 /// `received`: messages of this peer that the process has received before.
-pub(crate) fn check(truth: &Truth, from: RoleId, to: RoleId, received: u32, payload: Payload) {
+pub(crate) fn check(truth: &GroundTruth, from: RoleId, to: RoleId, received: u32, payload: Payload) {
     let next = received + 1;
     if payload.index != next {
         broken("fifo", format!("{to:?} receives message {} of {from:?}; expected message {next}", payload.index));
@@ -28,7 +28,7 @@ pub(crate) fn check(truth: &Truth, from: RoleId, to: RoleId, received: u32, payl
 }
 
 /// The session is over: everybody has received all that was sent to it.
-pub(crate) fn check_all(truth: &Truth, roles: &(impl Iterator<Item = RoleId> + Clone)) {
+pub(crate) fn check_all(truth: &GroundTruth, roles: &(impl Iterator<Item = RoleId> + Clone)) {
     for from in roles.clone() {
         for to in roles.clone() {
             let (sent, received) =

@@ -9,7 +9,6 @@ use rekindle_statemachine::session::{Phase, Session};
 
 use super::broken;
 
-/// See the head of the file.
 #[derive(Debug, Default)]
 pub(crate) struct Orders {
     sent: BTreeMap<AgentId, Order>,
@@ -54,7 +53,7 @@ impl Orders {
                 order.save_every = None;
             }
             if let Goal::Restore(restore) = &mut order.goal {
-                restore.roles.iter_mut().for_each(|role| role.let_go = false);
+                restore.roles.iter_mut().for_each(|role| role.confirm_release = false);
             }
             order
         };

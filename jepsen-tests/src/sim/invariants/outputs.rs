@@ -8,10 +8,10 @@ use rekindle_statemachine::events::SessionEventKind;
 use rekindle_statemachine::session::Session;
 
 use super::broken;
-use crate::sim::truth::{Deed, Truth};
+use crate::sim::truth::{GroundTruth, RoleEvent};
 
-/// Of the messages of each channel, one in so many is given out.
-const SELDOM: u32 = 4;
+/// One in this many messages of each channel is emitted as an output.
+const OUTPUT_ONE_IN: u32 = 4;
 
 /// What was released of each role.
 #[derive(Debug, Default)]
@@ -22,13 +22,13 @@ pub(crate) struct Outputs {
 }
 
 /// What a role gives out after an event, if it does.
-pub(crate) fn after(deed: &Deed) -> Option<u64> {
-    let gives = deed.direction == Direction::Receive && deed.payload.index % SELDOM == 1;
+pub(crate) fn after(deed: &RoleEvent) -> Option<u64> {
+    let gives = deed.direction == Direction::Receive && deed.payload.index % OUTPUT_ONE_IN == 1;
     gives.then(|| deed.payload.number())
 }
 
 fn ended_badly(session: &Session, id: RoleId) -> bool {
-    let badly = |kind: &SessionEventKind| matches!(kind, SessionEventKind::EndedBadly { role, .. } if *role == id);
+    let badly = |kind: &SessionEventKind| matches!(kind, SessionEventKind::UncleanExit { role, .. } if *role == id);
     session.events.iter().any(|event| badly(&event.kind))
 }
 
@@ -55,7 +55,7 @@ impl Outputs {
     ///
     /// The manual names two cases in which an output is never emitted, both after a worker died between an event and that output: the
     /// next process starts right after the event without a state, or the event was the role's last and any exit status is accepted.
-    pub(crate) fn check_all(&self, session: &Session, truth: &Truth, gives: impl Fn(RoleId) -> bool) {
+    pub(crate) fn check_all(&self, session: &Session, truth: &GroundTruth, gives: impl Fn(RoleId) -> bool) {
         for ((id, role), seen) in session.numbered_roles().zip(&self.released).filter(|((id, _), _)| gives(*id)) {
             let released: Vec<u64> =
                 role.outputs(0).map(|(_, data)| serde_json::from_slice(data).expect("a number")).collect();

@@ -3,10 +3,10 @@
 use rekindle_protocol::image::{Direction, RoleId};
 
 use super::broken;
-use crate::sim::truth::Deed;
+use crate::sim::truth::RoleEvent;
 
 /// Identifies the question that a role faces after these events: the last message that it received.
-pub(crate) fn current(deeds: &[Deed]) -> u32 {
+pub(crate) fn current(deeds: &[RoleEvent]) -> u32 {
     let last = deeds.iter().rfind(|deed| deed.direction == Direction::Receive);
     last.map_or(0, |deed| deed.payload.mark.wrapping_mul(65_599) ^ deed.payload.index)
 }

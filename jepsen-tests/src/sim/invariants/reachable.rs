@@ -4,18 +4,18 @@
 use rekindle_protocol::image::{Direction, RoleId};
 
 use super::broken;
-use crate::sim::truth::Truth;
+use crate::sim::truth::GroundTruth;
 
-/// Messages of a channel that are compared; the ones before were when they came.
-const NEWEST: usize = 8;
+/// The newest messages of a channel that are compared; earlier ones were compared when they arrived.
+const COMPARED_MESSAGES: usize = 8;
 
 /// When a session resumes.
-pub(crate) fn check(truth: &Truth, roles: &(impl Iterator<Item = RoleId> + Clone)) {
+pub(crate) fn check(truth: &GroundTruth, roles: &(impl Iterator<Item = RoleId> + Clone)) {
     for from in roles.clone() {
         for to in roles.clone() {
             let (sent, received) =
                 (truth.messages(from, Direction::Send, to), truth.messages(to, Direction::Receive, from));
-            let newest = received.len().saturating_sub(NEWEST)..received.len();
+            let newest = received.len().saturating_sub(COMPARED_MESSAGES)..received.len();
             if sent.get(newest.clone()) != received.get(newest) {
                 let (sent, received) = (sent.len(), received.len());
                 broken(

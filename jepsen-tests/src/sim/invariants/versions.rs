@@ -9,10 +9,10 @@ use super::broken;
 
 /// The code of each role, and which code did what stands.
 #[derive(Debug, Default)]
-pub(crate) struct Versions(BTreeMap<RoleId, Known>);
+pub(crate) struct Versions(BTreeMap<RoleId, RoleVersions>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct RoleVersions {
     /// What a process that starts now runs.
     now: u64,
     /// From which position on which code did it.

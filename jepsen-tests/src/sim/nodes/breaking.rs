@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use super::faults::{Fault, Planned};
+use super::faults::{Fault, PlannedFault};
 use super::operator;
 use super::world::World;
 use crate::netns::cuts::{Hosts, pairs};
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
-/// A program that is started again at once needs so long at least.
-const AT_ONCE: Duration = Duration::from_millis(2);
-/// By how much a slow network and a slow disk are slow.
-const SLOW_WAY: Duration = Duration::from_millis(40);
-const SLOW_SYNC: Duration = Duration::from_millis(300);
+/// The minimum time that an immediate restart takes.
+const MIN_RESTART_DELAY: Duration = Duration::from_millis(2);
+/// The delays of a slow network and of a slow disk.
+const SLOW_NETWORK_DELAY: Duration = Duration::from_millis(40);
+const SLOW_SYNC_DELAY: Duration = Duration::from_millis(300);
 /// A disk as slow as this hangs.
-const HANGING_SYNC: Duration = Duration::from_secs(3);
-const YEARS: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+const HANGING_SYNC_DELAY: Duration = Duration::from_secs(3);
+const CLOCK_JUMP: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// The end of a fault.
 #[derive(Clone, Debug)]
@@ -29,8 +29,8 @@ pub(super) enum End {
 
 impl World {
     /// Does a fault. Whether it has an effect.
-    pub(super) fn do_fault(&mut self, planned: &Planned) -> bool {
-        let mut dice = Dice::new(planned.draw);
+    pub(super) fn do_fault(&mut self, planned: &PlannedFault) -> bool {
+        let mut dice = SeededRng::new(planned.draw);
         let (nodes, leader) = (self.nodes.len(), self.leader());
         // Every other time it is the leader that something happens to.
         let at = leader.filter(|_| dice.below(2) == 0).unwrap_or_else(|| dice.below(nodes));
@@ -48,7 +48,7 @@ impl World {
             }
             Fault::Reconnect => self.net.tear(at) > 0,
             Fault::SlowNetwork => {
-                self.net.slow(SLOW_WAY);
+                self.net.slow(SLOW_NETWORK_DELAY);
                 self.ends.push((end, End::FastNetwork));
                 true
             }
@@ -58,17 +58,17 @@ impl World {
                 runs
             }
             Fault::Kill => self.kill(at, end),
-            Fault::KillLeader => leader.is_some_and(|leader| self.kill(leader, self.now() + AT_ONCE)),
+            Fault::KillLeader => leader.is_some_and(|leader| self.kill(leader, self.now() + MIN_RESTART_DELAY)),
             Fault::KillAll => {
                 // The old leader is back first.
-                let back = |at| self.now() + AT_ONCE * if Some(at) == leader { 1 } else { 5 };
+                let back = |at| self.now() + MIN_RESTART_DELAY * if Some(at) == leader { 1 } else { 5 };
                 let backs: Vec<Duration> = (0..nodes).map(back).collect();
                 backs.into_iter().enumerate().filter(|(at, back)| self.kill(*at, *back)).count() > 0
             }
             Fault::PowerLoss => self.lose_power(at, end),
             Fault::Blackout => (0..nodes).filter(|at| self.lose_power(*at, end)).count() > 0,
             Fault::SlowDisk => {
-                self.nodes[at].disk.slow(if dice.below(3) == 0 { HANGING_SYNC } else { SLOW_SYNC });
+                self.nodes[at].disk.slow(if dice.below(3) == 0 { HANGING_SYNC_DELAY } else { SLOW_SYNC_DELAY });
                 self.ends.push((end, End::HealDisk(at)));
                 runs
             }
@@ -84,7 +84,7 @@ impl World {
             Fault::ClockJump => {
                 let clocks = &mut self.machines[at].clocks;
                 let ahead = dice.below(2) == 0;
-                clocks.wall = if ahead { clocks.wall + YEARS } else { clocks.wall.saturating_sub(YEARS) };
+                clocks.wall = if ahead { clocks.wall + CLOCK_JUMP } else { clocks.wall.saturating_sub(CLOCK_JUMP) };
                 runs
             }
             Fault::Transfer => {
@@ -175,7 +175,7 @@ impl World {
     }
 
     /// Breaks every node that is not in the core, each in its own way, for good.
-    pub(super) fn break_others(&mut self, core: &[usize], dice: &mut Dice) {
+    pub(super) fn break_others(&mut self, core: &[usize], dice: &mut SeededRng) {
         for at in (0..self.nodes.len()).filter(|at| !core.contains(at)) {
             let from_core: Vec<(usize, usize)> = core.iter().map(|from| (at, *from)).collect();
             let to_core: Vec<(usize, usize)> = core.iter().map(|to| (*to, at)).collect();

@@ -13,28 +13,28 @@ use super::super::invariants::broken;
 use super::invariants::CLIENTS;
 use super::machine::Machine;
 use super::network::{Net, endpoint};
-use super::setting::Setting;
+use super::setting::Scenario;
 use crate::checkers::names::Call;
 use crate::history::Outcome;
-use crate::load::commands::{Asked, Clients, History};
+use crate::load::commands::{Clients, History, NameOperation};
 
 /// The clients, on a machine of their own.
 pub(super) struct Load {
     clients: Clients,
     count: u32,
-    ended: Ended,
+    ended: TaskResult,
     operating: Arc<AtomicBool>,
     /// What was heard so far.
-    pub(super) heard: Vec<Asked>,
+    pub(super) heard: Vec<NameOperation>,
 }
 
 /// How a task ended, once it has.
-type Ended = Arc<Mutex<Option<anyhow::Result<()>>>>;
+type TaskResult = Arc<Mutex<Option<anyhow::Result<()>>>>;
 
 impl Load {
-    pub(super) fn begin(machine: &mut Machine, net: &Net, at: usize, setting: &Setting, seed: u64) -> Self {
+    pub(super) fn begin(machine: &mut Machine, net: &Net, at: usize, setting: &Scenario, seed: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let ended = Ended::default();
+        let ended = TaskResult::default();
         // The machine reads its clocks from the moment on at which it has a program.
         machine.start(std::future::ready(()));
         let clients = Clients {
@@ -95,7 +95,7 @@ impl Load {
     }
 
     /// Takes over what was heard lately.
-    pub(super) fn listen(&mut self) -> &[Asked] {
+    pub(super) fn listen(&mut self) -> &[NameOperation] {
         let known = self.heard.len();
         self.heard.extend(self.clients.history.take());
         &self.heard[known..]
@@ -130,6 +130,6 @@ impl Load {
 }
 
 /// Whether something was changed, or refused, by an entry of the log.
-pub(super) fn is_acknowledged(asked: &Asked) -> bool {
+pub(super) fn is_acknowledged(asked: &NameOperation) -> bool {
     matches!(asked.outcome, Outcome::Known(_)) && !matches!(asked.call, Call::Get { .. })
 }

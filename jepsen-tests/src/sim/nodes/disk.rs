@@ -15,13 +15,13 @@ use rekindle_node::{Disk as NodeDisk, Durability, FreeSpace, Op, Table, Visit, V
 use super::machine::Time;
 use super::network::Net;
 use super::setting::{Span, within};
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 type Pairs = BTreeMap<(Table, Bytes), Bytes>;
 
 const SIZE: u64 = 1 << 40;
-/// What is said to who reads what is damaged.
-pub(super) const DAMAGE: &str = "checksum mismatch";
+/// The error for a read of corrupted data.
+pub(super) const CORRUPTION_ERROR: &str = "checksum mismatch";
 
 /// Clones are the same disk.
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub(super) struct Disk {
 }
 
 struct State {
-    dice: Dice,
+    dice: SeededRng,
     /// As whoever runs sees it.
     pairs: Pairs,
     /// What survives in any case.
@@ -82,7 +82,7 @@ impl Damage {
     fn read(&mut self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
         if self.pair.as_ref().is_some_and(|((of, at), its)| (*of, &at[..], &its[..]) == (table, key, value)) {
             self.shown = true;
-            return Err(io::Error::new(io::ErrorKind::InvalidData, DAMAGE));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, CORRUPTION_ERROR));
         }
         Ok(())
     }
@@ -100,7 +100,7 @@ impl State {
 }
 
 impl Disk {
-    pub(super) fn new(time: Time, net: Net, machine: usize, dice: Dice, sync: Span) -> Self {
+    pub(super) fn new(time: Time, net: Net, machine: usize, dice: SeededRng, sync: Span) -> Self {
         let state = State {
             dice,
             pairs: Pairs::new(),
@@ -139,7 +139,7 @@ impl Disk {
     }
 
     /// A pair cannot be read from now on, of each table as likely as of the others. Whether there is one.
-    pub(super) fn damage(&self, dice: &mut Dice) -> bool {
+    pub(super) fn damage(&self, dice: &mut SeededRng) -> bool {
         let mut state = self.state();
         let mut tables: Vec<Table> = state.pairs.keys().map(|(table, _)| *table).collect();
         tables.dedup();

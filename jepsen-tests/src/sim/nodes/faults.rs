@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::faults::Fault as Shape;
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 /// A kind of fault. Those with a duration end by themselves, or when a node is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,12 +47,12 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// Of these a run has one at most.
-    const OF_MEMBERS: [Fault; 4] = [Fault::Transfer, Fault::Remove, Fault::Replace, Fault::Damage];
+    /// A run has at most one of these.
+    const MEMBERSHIP_FAULTS: [Fault; 4] = [Fault::Transfer, Fault::Remove, Fault::Replace, Fault::Damage];
 
     /// Those that make sense with so many nodes.
     pub(super) fn all(nodes: usize) -> Vec<Fault> {
-        Fault::accidents(nodes).into_iter().chain(Fault::OF_MEMBERS).collect()
+        Fault::accidents(nodes).into_iter().chain(Fault::MEMBERSHIP_FAULTS).collect()
     }
 
     fn accidents(nodes: usize) -> Vec<Fault> {
@@ -88,7 +88,7 @@ impl fmt::Display for Fault {
 
 /// One fault of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Planned {
+pub(super) struct PlannedFault {
     /// Its number, by which it can be left out.
     pub(super) number: usize,
     /// When it comes, after the cluster has begun.
@@ -100,25 +100,25 @@ pub(super) struct Planned {
     pub(super) lasts: Duration,
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Planned { number, fault, draw, lasts, .. } = self;
+        let PlannedFault { number, fault, draw, lasts, .. } = self;
         write!(f, "fault {number}: {fault} (draw {}, {} ms)", draw % 1_000, lasts.as_millis())
     }
 }
 
-/// For how long faults come.
-pub(super) const LAST: Duration = Duration::from_secs(3);
+/// How long faults are injected.
+pub(super) const FAULT_PERIOD: Duration = Duration::from_secs(3);
 
 /// All faults of a run but those left out, in order.
-pub(super) fn plan(dice: &mut Dice, nodes: usize, without: &BTreeSet<usize>) -> Vec<Planned> {
+pub(super) fn plan(dice: &mut SeededRng, nodes: usize, without: &BTreeSet<usize>) -> Vec<PlannedFault> {
     let possible = Fault::accidents(nodes);
     let count = [0, 1, 2, 3, 4, 6, 8, 12][dice.below(8)];
-    let mut faults: Vec<Planned> = (0..count)
+    let mut faults: Vec<PlannedFault> = (0..count)
         .map(|number| {
             let fault = possible[dice.below(possible.len())];
             let lasts = Duration::from_millis([5, 100, 400, 1_500, 5_000][dice.below(5)]);
-            Planned { number, at: dice.between(Duration::ZERO, LAST), fault, draw: dice.roll(), lasts }
+            PlannedFault { number, at: dice.between(Duration::ZERO, FAULT_PERIOD), fault, draw: dice.roll(), lasts }
         })
         .collect();
     // Two at once find more than two far apart.
@@ -127,11 +127,11 @@ pub(super) fn plan(dice: &mut Dice, nodes: usize, without: &BTreeSet<usize>) -> 
             faults[at].at = faults[at - 1].at + dice.between(Duration::ZERO, Duration::from_millis(30));
         }
     }
-    if let Some(&fault) = Fault::OF_MEMBERS.get(dice.below(9)) {
+    if let Some(&fault) = Fault::MEMBERSHIP_FAULTS.get(dice.below(9)) {
         // Just before another one, which then meets it half done.
-        let before = faults.first().map_or(LAST, |other| other.at.min(LAST));
+        let before = faults.first().map_or(FAULT_PERIOD, |other| other.at.min(FAULT_PERIOD));
         let at = before.saturating_sub(dice.between(Duration::ZERO, Duration::from_millis(300)));
-        faults.push(Planned { number: count, at, fault, draw: dice.roll(), lasts: Duration::from_millis(100) });
+        faults.push(PlannedFault { number: count, at, fault, draw: dice.roll(), lasts: Duration::from_millis(100) });
     }
     faults.retain(|planned| !without.contains(&planned.number));
     faults.sort_by_key(|planned| planned.at);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rekindle_node::{NodeNow, Observer, Reign};
+use rekindle_node::{LeaderTerm, Observer, RaftStatus};
 
 use self::decided::Decided;
 use self::leaders::Leaders;
@@ -10,7 +10,7 @@ use self::logs::Logs;
 use super::super::invariants::broken;
 use super::coverage::Coverage;
 use super::node::Node;
-use crate::load::commands::Asked;
+use crate::load::commands::NameOperation;
 
 pub(super) mod completeness;
 pub(super) mod damage;
@@ -49,12 +49,12 @@ pub(super) const ALL: [&str; 13] = [
     states::NAME,
 ];
 
-/// What was seen of one run of a node.
+/// What was observed of one run of a node.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
-    now: Option<NodeNow>,
+pub(super) struct NodeObservations {
+    now: Option<RaftStatus>,
     /// Whose entry the last one is that it has applied, if that was seen.
-    before: Option<Reign>,
+    before: Option<LeaderTerm>,
     /// Its turns since it has met damage on its disk.
     damaged: u32,
 }
@@ -74,7 +74,7 @@ impl Checks {
         at: usize,
         run: u32,
         observer: &Observer,
-        seen: &mut Seen,
+        seen: &mut NodeObservations,
         coverage: &mut Coverage,
     ) -> Option<String> {
         let now = observer.now()?;
@@ -96,16 +96,16 @@ impl Checks {
         }
         if now.applied > applied {
             let done = entries.iter().take_while(|entry| Some(entry.index) <= now.applied);
-            let last = self.decided.check(at, now.reign, done);
+            let last = self.decided.check(at, now.leader_term, done);
             coverage.snapshots += u64::from(last.is_none());
             seen.before = last;
             states::check(at, observer, &self.decided, false);
         }
-        begins.then(|| format!("leads in term {}, with entries up to {:?}", now.reign.term, now.last_log))
+        begins.then(|| format!("leads in term {}, with entries up to {:?}", now.leader_term.term, now.last_log))
     }
 
     /// All nodes have applied everything. Whether what clients have heard could be judged within bounds.
-    pub(super) fn finish(&self, nodes: &[Node], heard: &[Asked]) -> bool {
+    pub(super) fn finish(&self, nodes: &[Node], heard: &[NameOperation]) -> bool {
         for (at, node) in nodes.iter().enumerate() {
             if let Some(observer) = node.observer() {
                 states::check(at, &observer, &self.decided, true);
@@ -116,7 +116,7 @@ impl Checks {
 
     pub(super) fn count(&self, coverage: &mut Coverage) {
         let reigns = self.leaders.reigns();
-        let terms: BTreeSet<u64> = reigns.clone().map(|reign| reign.term).collect();
+        let terms: BTreeSet<u64> = reigns.clone().map(|leader_term| leader_term.term).collect();
         let leaders = reigns.count() as u64;
         coverage.leaders += leaders;
         coverage.not_first += leaders.saturating_sub(terms.len() as u64);

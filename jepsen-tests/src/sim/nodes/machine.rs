@@ -45,7 +45,6 @@ impl Clocks {
     }
 }
 
-/// See the head of the file.
 pub(super) struct Machine {
     time: Time,
     pub(super) clocks: Clocks,

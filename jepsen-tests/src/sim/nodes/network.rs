@@ -16,23 +16,23 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures::future::BoxFuture;
-use rekindle_net::transport::{Line, Network};
+use rekindle_net::transport::{ByteStream, Network};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
 use super::machine::Time;
 use super::setting::{Span, within};
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
-/// Bytes that are on their way, or not read, before a sender has to wait.
-const WINDOW: usize = 256 << 10;
-/// Between two tries to reach somebody who does not answer.
-const AGAIN: Duration = Duration::from_secs(1);
-/// What was held up by a cut is sent again within this after its end.
-const RESENT: Span = (Duration::ZERO, Duration::from_millis(200));
+/// Bytes that may be in flight or unread before a sender has to wait.
+const WINDOW_BYTES: usize = 256 << 10;
+/// Between two attempts to connect to a peer that does not answer.
+const CONNECT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Data delayed by a partition is retransmitted within this time after it heals.
+const RETRANSMIT_DELAY_RANGE: Span = (Duration::ZERO, Duration::from_millis(200));
 
-/// Connections to a machine.
-pub(super) type Door = UnboundedReceiver<io::Result<Pipe>>;
+/// Incoming connections of a machine.
+pub(super) type Listener = UnboundedReceiver<io::Result<Pipe>>;
 
 /// Clones are the same network.
 #[derive(Clone)]
@@ -42,7 +42,7 @@ pub(super) struct Net {
 }
 
 struct State {
-    dice: Dice,
+    dice: SeededRng,
     way: Span,
     slow: Duration,
     machines: Vec<Machine>,
@@ -84,7 +84,7 @@ struct Wire {
 
 #[derive(Default)]
 struct Flow {
-    under_way: VecDeque<(Duration, Parcel)>,
+    under_way: VecDeque<(Duration, Segment)>,
     here: VecDeque<Bytes>,
     /// When the last parcel arrives: none overtakes another.
     last: Duration,
@@ -95,7 +95,7 @@ struct Flow {
     writer: Option<Waker>,
 }
 
-enum Parcel {
+enum Segment {
     Bytes(Bytes),
     End,
 }
@@ -130,7 +130,7 @@ impl State {
         within(&mut self.dice, self.way) + self.slow
     }
 
-    fn send(&mut self, now: Duration, id: u64, end: usize, parcel: Parcel) {
+    fn send(&mut self, now: Duration, id: u64, end: usize, parcel: Segment) {
         let at = now + self.delay();
         let Some(wire) = self.wires.get_mut(&id) else { return };
         if self.machines[wire.machines[1 - end]].dark {
@@ -155,8 +155,8 @@ impl State {
         let flow = &mut wire.to[end];
         while flow.under_way.front().is_some_and(|(at, _)| *at <= now) {
             match flow.under_way.pop_front() {
-                Some((_, Parcel::Bytes(bytes))) => flow.here.push_back(bytes),
-                Some((_, Parcel::End)) | None => flow.ended = true,
+                Some((_, Segment::Bytes(bytes))) => flow.here.push_back(bytes),
+                Some((_, Segment::End)) | None => flow.ended = true,
             }
         }
         self.machines[at].ready = true;
@@ -177,7 +177,7 @@ impl State {
         let Some(Dial { from, to, .. }) = self.dials.get(&id) else { return Work::Nothing };
         let (from, to) = (*from, *to);
         if self.cut.contains(&(to, from)) || self.cut.contains(&(from, to)) || self.machines[to].dark {
-            self.schedule(now + AGAIN, Event::Dial(id));
+            self.schedule(now + CONNECT_RETRY_INTERVAL, Event::Dial(id));
             return Work::Nothing;
         }
         let door = self.machines[to].door.clone();
@@ -207,7 +207,7 @@ impl State {
 }
 
 impl Net {
-    pub(super) fn new(time: Time, dice: Dice, machines: usize, way: Span) -> Self {
+    pub(super) fn new(time: Time, dice: SeededRng, machines: usize, way: Span) -> Self {
         let state = State {
             dice,
             way,
@@ -228,11 +228,11 @@ impl Net {
 
     /// How a machine reaches others.
     pub(super) fn card(&self, machine: usize) -> Arc<dyn Network> {
-        Arc::new(Card { net: self.clone(), machine })
+        Arc::new(NetworkInterface { net: self.clone(), machine })
     }
 
     /// The program of a machine begins to listen.
-    pub(super) fn listen(&self, machine: usize) -> Door {
+    pub(super) fn listen(&self, machine: usize) -> Listener {
         let (door, connections) = unbounded();
         let mut state = self.state();
         let known = &mut state.machines[machine];
@@ -275,7 +275,7 @@ impl Net {
         let wires = state.wires.iter().flat_map(|(id, wire)| [0, 1].map(|end| (*id, end, waits(wire, end))));
         let waiting: Vec<(u64, usize)> = wires.filter(|(.., waits)| *waits).map(|(id, end, _)| (id, end)).collect();
         for (id, end) in waiting {
-            let again = now + within(&mut state.dice, RESENT);
+            let again = now + within(&mut state.dice, RETRANSMIT_DELAY_RANGE);
             state.schedule(again, Event::Arrival(id, end));
         }
     }
@@ -335,14 +335,14 @@ impl Net {
     }
 }
 
-/// The way of a machine into the network.
-struct Card {
+/// Connects a machine to the network.
+struct NetworkInterface {
     net: Net,
     machine: usize,
 }
 
-impl Network for Card {
-    fn connect(&self, to: &str) -> BoxFuture<'static, io::Result<Box<dyn Line>>> {
+impl Network for NetworkInterface {
+    fn connect(&self, to: &str) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         let (net, from, now) = (self.net.clone(), self.machine, self.net.time.now());
         let mut state = net.state();
         let Some(to) = (0..state.machines.len()).find(|machine| endpoint(*machine) == to) else {
@@ -364,7 +364,7 @@ struct Dialling {
 }
 
 impl Future for Dialling {
-    type Output = io::Result<Box<dyn Line>>;
+    type Output = io::Result<Box<dyn ByteStream>>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let mut state = self.net.state();
@@ -453,7 +453,7 @@ impl AsyncWrite for Pipe {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
         let flow = &mut wire.to[1 - self.end];
-        let length = bytes.len().min(WINDOW.saturating_sub(flow.unread));
+        let length = bytes.len().min(WINDOW_BYTES.saturating_sub(flow.unread));
         if length == 0 && !bytes.is_empty() {
             let old = flow.writer.replace(context.waker().clone());
             drop(state);
@@ -461,7 +461,7 @@ impl AsyncWrite for Pipe {
             return Poll::Pending;
         }
         flow.unread += length;
-        state.send(now, self.wire, 1 - self.end, Parcel::Bytes(Bytes::copy_from_slice(&bytes[..length])));
+        state.send(now, self.wire, 1 - self.end, Segment::Bytes(Bytes::copy_from_slice(&bytes[..length])));
         Poll::Ready(Ok(length))
     }
 
@@ -471,7 +471,7 @@ impl AsyncWrite for Pipe {
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         let now = self.net.time.now();
-        self.net.state().send(now, self.wire, 1 - self.end, Parcel::End);
+        self.net.state().send(now, self.wire, 1 - self.end, Segment::End);
         Poll::Ready(Ok(()))
     }
 }
@@ -480,7 +480,7 @@ impl Drop for Pipe {
     fn drop(&mut self) {
         let now = self.net.time.now();
         let mut state = self.net.state();
-        state.send(now, self.wire, 1 - self.end, Parcel::End);
+        state.send(now, self.wire, 1 - self.end, Segment::End);
         let Some(wire) = state.wires.get_mut(&self.wire) else { return };
         wire.gone[self.end] = true;
         let flow = std::mem::take(&mut wire.to[self.end]);

@@ -9,36 +9,35 @@ use std::time::Duration;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_node::clock::SystemClock;
-use rekindle_node::{FailureCause, NodeConfig, NodeId, Observer, Refusal, Seams, WriterMode};
+use rekindle_node::{Environment, FailureCause, NodeConfig, NodeId, Observer, Refusal, WriterMode};
 use tokio::sync::OnceCell;
 
 use super::disk::Disk;
-use super::invariants::Seen;
-use super::network::{Door, Net, endpoint};
-use super::operator::PAUSE;
-use super::setting::Setting;
+use super::invariants::NodeObservations;
+use super::network::{Listener, Net, endpoint};
+use super::operator::RETRY_DELAY;
+use super::setting::Scenario;
 
 /// So that a new node gets its vote while faults still come.
 const VOTE_AFTER: Duration = Duration::from_millis(250);
 
-/// See the head of the file.
 pub(super) struct Node {
     pub(super) disk: Disk,
     /// How often it was started.
     pub(super) run: u32,
     /// Of this run.
-    life: Arc<Mutex<Life>>,
+    life: Arc<Mutex<NodeState>>,
     /// What was seen of this run.
-    pub(super) seen: Seen,
+    pub(super) seen: NodeObservations,
     /// An operator wants another one in its place.
     pub(super) may_leave: bool,
     /// Of one that joins: what its folder was made for.
     joined: Option<Arc<OnceCell<NodeConfig>>>,
 }
 
-/// How far a run has got.
+/// The state of one run of a node.
 #[derive(Clone)]
-pub(super) enum Life {
+pub(super) enum NodeState {
     Begins,
     Runs(Observer),
     /// It cannot go on, for this reason.
@@ -52,8 +51,8 @@ impl Node {
         Node {
             disk,
             run: 0,
-            life: Arc::new(Mutex::new(Life::Begins)),
-            seen: Seen::default(),
+            life: Arc::new(Mutex::new(NodeState::Begins)),
+            seen: NodeObservations::default(),
             may_leave: false,
             joined: None,
         }
@@ -65,14 +64,14 @@ impl Node {
         self.joined = Some(Arc::default());
     }
 
-    pub(super) fn life(&self) -> Life {
+    pub(super) fn life(&self) -> NodeState {
         self.life.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(super) fn observer(&self) -> Option<Observer> {
         match self.life() {
-            Life::Runs(observer) => Some(observer),
-            Life::Begins | Life::Ended(_) | Life::Out(_) => None,
+            NodeState::Runs(observer) => Some(observer),
+            NodeState::Begins | NodeState::Ended(_) | NodeState::Out(_) => None,
         }
     }
 
@@ -81,13 +80,13 @@ impl Node {
         &mut self,
         at: usize,
         net: &Net,
-        setting: &Setting,
+        setting: &Scenario,
         secret: ClusterSecret,
     ) -> impl Future<Output = ()> + Send + use<> {
         self.run += 1;
-        self.seen = Seen::default();
+        self.seen = NodeObservations::default();
         self.disk.open();
-        self.life = Arc::new(Mutex::new(Life::Begins));
+        self.life = Arc::new(Mutex::new(NodeState::Begins));
         let id = |at: usize| NodeId(at as u64 + 1);
         let peers: BTreeMap<NodeId, String> = (0..setting.nodes).map(|at| (id(at), endpoint(at))).collect();
         let (transport, disk) = (Transport::over(net.card(at)), Arc::new(self.disk.clone()));
@@ -118,16 +117,16 @@ async fn join(config: NodeConfig, at: usize) -> NodeConfig {
         let (secret, transport) = (config.secret.clone(), config.transport.clone());
         match rekindle_node::join(&config.data_dir, &here, others.clone(), secret, transport).await {
             Ok(NodeConfig { id, peers, join, .. }) => return NodeConfig { id, peers, join, ..config },
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
 }
 
-async fn live(config: NodeConfig, disk: Arc<Disk>, transport: Transport, door: Door, life: Arc<Mutex<Life>>) {
-    let seams = Seams {
+async fn live(config: NodeConfig, disk: Arc<Disk>, transport: Transport, door: Listener, life: Arc<Mutex<NodeState>>) {
+    let seams = Environment {
         clock: Arc::new(SystemClock::default()),
         disk: Some(Arc::clone(&disk) as Arc<_>),
-        room: Some(disk),
+        free_space: Some(disk),
         writer: WriterMode::Task,
         connector: Arc::new(transport),
     };
@@ -136,13 +135,13 @@ async fn live(config: NodeConfig, disk: Arc<Disk>, transport: Transport, door: D
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let end = match rekindle_node::start_with(config, seams, address, door).await {
         Ok(mut node) => {
-            set(Life::Runs(node.observer()));
+            set(NodeState::Runs(node.observer()));
             let failure = node.failed().await;
             let is_out =
                 matches!(failure.cause, FailureCause::Refused(Refusal::Removed { .. } | Refusal::NoPlace { .. }));
-            if is_out { Life::Out(failure.to_string()) } else { Life::Ended(failure.to_string()) }
+            if is_out { NodeState::Out(failure.to_string()) } else { NodeState::Ended(failure.to_string()) }
         }
-        Err(error) => Life::Ended(error.to_string()),
+        Err(error) => NodeState::Ended(error.to_string()),
     };
     set(end);
 }

@@ -8,8 +8,7 @@ use tokio::time::sleep;
 
 use super::network::endpoint;
 
-/// Between two tries.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Has the node of a machine replaced if it `is_lost`, else removed. Returns when a new one votes there.
 pub(super) async fn renew(client: Client, at: usize, is_lost: bool) {
@@ -24,6 +23,6 @@ pub(super) async fn renew(client: Client, at: usize, is_lost: bool) {
                 Some(_) | None => {}
             }
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }

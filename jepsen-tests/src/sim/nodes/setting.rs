@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use rekindle_node::Compaction;
 
-use crate::schedule::Dice;
+use crate::schedule::SeededRng;
 
 /// From the shortest to the longest.
 pub(super) type Span = (Duration, Duration);
 
-/// See the head of the file.
+/// The parameters of one run.
 #[derive(Clone, Debug)]
-pub(super) struct Setting {
+pub(super) struct Scenario {
     pub(super) nodes: usize,
     pub(super) clients: u32,
     /// From one machine to another.
@@ -25,13 +25,13 @@ pub(super) struct Setting {
 }
 
 /// A span is drawn to the microsecond.
-pub(super) fn within(dice: &mut Dice, (shortest, longest): Span) -> Duration {
+pub(super) fn within(dice: &mut SeededRng, (shortest, longest): Span) -> Duration {
     let spread = u64::try_from(longest.saturating_sub(shortest).as_micros()).unwrap_or(u64::MAX);
     shortest + Duration::from_micros(dice.roll() % spread.max(1))
 }
 
-impl Setting {
-    pub(super) fn draw(dice: &mut Dice, nodes: usize) -> Self {
+impl Scenario {
+    pub(super) fn draw(dice: &mut SeededRng, nodes: usize) -> Self {
         let micros = Duration::from_micros;
         let ways = [(50, 300), (200, 2_000), (1_000, 10_000), (50, 20_000)];
         let syncs = [(100, 500), (1_000, 4_000), (200, 20_000)];
@@ -41,7 +41,7 @@ impl Setting {
             Compaction { snapshot_after: 100, replay: Duration::ZERO, keep: 40, purge_batch: 1 },
             Compaction { snapshot_after: 30, replay: Duration::ZERO, keep: 10, purge_batch: 1 },
         ];
-        Setting {
+        Scenario {
             nodes,
             clients: 3 + u32::try_from(dice.below(2)).unwrap_or_default(),
             way: (micros(way.0), micros(way.1)),
@@ -52,9 +52,9 @@ impl Setting {
     }
 }
 
-impl fmt::Display for Setting {
+impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Setting { nodes, clients, way, sync, drift, compaction } = self;
+        let Scenario { nodes, clients, way, sync, drift, compaction } = self;
         write!(
             f,
             "{nodes} nodes, {clients} clients; network latency {way:?}, sync latency {sync:?}, clock drift up \

@@ -18,31 +18,30 @@ use super::breaking::End;
 use super::clients::{Load, is_acknowledged};
 use super::coverage::Coverage;
 use super::disk::Disk;
-use super::faults::{LAST, Planned};
+use super::faults::{FAULT_PERIOD, PlannedFault};
 use super::invariants::{ASSERT, CONVERGENCE, Checks, PROCESS, PROGRESS, damage};
 use super::machine::{Clocks, Machine, Time};
 use super::network::Net;
-use super::node::{Life, Node};
-use super::setting::Setting;
-use crate::schedule::Dice;
+use super::node::{Node, NodeState};
+use super::setting::Scenario;
+use crate::schedule::SeededRng;
 
-/// A cluster without faults has begun, and answered, within this.
-const FOUNDING: Duration = Duration::from_secs(10);
-/// A majority that has healed acknowledges a change within this. Clients wait for up to 3 s for what they asked before.
-const BOUND: Duration = Duration::from_secs(10);
-/// For how long the majority then goes on alone.
-const LEFT_BEHIND: Duration = Duration::from_millis(500);
-/// Once everything has healed, all nodes come to the same entry within this.
-const SETTLED: Duration = Duration::from_secs(20);
-/// Turns without any time passing.
-const TURNS: usize = 100_000;
-const BOOT: Duration = Duration::from_secs(24 * 3600);
-/// When the world begins, for people.
-const WALL: Duration = Duration::from_secs(56 * 365 * 24 * 3600);
-/// Of a process that ended by itself.
-const RESTART: Duration = Duration::from_millis(50);
+/// A cluster without faults bootstraps and responds within this.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A majority that has healed acknowledges a change within this. Clients wait up to 3 s for their earlier requests.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the majority then continues alone.
+const MAJORITY_ONLY_DURATION: Duration = Duration::from_millis(500);
+/// Once everything has healed, all nodes reach the same entry within this.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of turns without any time passing.
+const MAX_TURNS_PER_INSTANT: usize = 100_000;
+const INITIAL_UPTIME: Duration = Duration::from_secs(24 * 3600);
+/// The wall-clock time at which the simulation starts.
+const INITIAL_WALL_TIME: Duration = Duration::from_secs(56 * 365 * 24 * 3600);
+/// For a process that exited by itself.
+const RESTART_DELAY: Duration = Duration::from_millis(50);
 
-/// See the head of the file.
 pub(super) struct World {
     pub(super) time: Time,
     pub(super) net: Net,
@@ -50,30 +49,30 @@ pub(super) struct World {
     pub(super) machines: Vec<Machine>,
     pub(super) nodes: Vec<Node>,
     pub(super) load: Load,
-    setting: Setting,
+    setting: Scenario,
     /// What still breaks, in order; times are counted from `begun`.
-    faults: VecDeque<Planned>,
+    faults: VecDeque<PlannedFault>,
     begun: Option<Duration>,
     pub(super) ends: Vec<(Duration, End)>,
     /// Of what is decided after the faults.
-    dice: Dice,
+    dice: SeededRng,
     pub(super) trace: Trace,
     checks: Checks,
     coverage: Coverage,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, setting: Setting, faults: Vec<Planned>, trace: Trace) -> Self {
-        let (time, mut dice) = (Time::default(), Dice::new(!seed));
-        let net = Net::new(time.clone(), Dice::new(dice.roll()), setting.nodes + 1, setting.way);
+    pub(super) fn new(seed: u64, setting: Scenario, faults: Vec<PlannedFault>, trace: Trace) -> Self {
+        let (time, mut dice) = (Time::default(), SeededRng::new(!seed));
+        let net = Net::new(time.clone(), SeededRng::new(dice.roll()), setting.nodes + 1, setting.way);
         let mut machines: Vec<Machine> = (0..=setting.nodes)
             .map(|at| {
                 // That of the clients is right: what they heard is judged by it.
                 let fast = if at == setting.nodes { 0 } else { dice.roll() % (setting.drift + 1) };
-                Machine::new(time.clone(), Clocks { boot: BOOT, fast, wall: WALL })
+                Machine::new(time.clone(), Clocks { boot: INITIAL_UPTIME, fast, wall: INITIAL_WALL_TIME })
             })
             .collect();
-        let disk = |at| Disk::new(time.clone(), net.clone(), at, Dice::new(dice.roll()), setting.sync);
+        let disk = |at| Disk::new(time.clone(), net.clone(), at, SeededRng::new(dice.roll()), setting.sync);
         let nodes = (0..setting.nodes).map(disk).map(Node::new).collect();
         let load = Load::begin(&mut machines[setting.nodes], &net, setting.nodes, &setting, seed);
         let ends = (0..setting.nodes).map(|at| (Duration::from_millis(dice.roll() % 50), End::Start(at))).collect();
@@ -88,18 +87,20 @@ impl World {
 
     /// The whole run.
     pub(super) fn run(&mut self) {
-        if !self.pass(FOUNDING, |world| world.load.heard.iter().any(is_acknowledged)) {
-            broken(PROGRESS, format!("a fault-free cluster did not bootstrap within {FOUNDING:?}"));
+        if !self.pass(BOOTSTRAP_TIMEOUT, |world| world.load.heard.iter().any(is_acknowledged)) {
+            broken(PROGRESS, format!("a fault-free cluster did not bootstrap within {BOOTSTRAP_TIMEOUT:?}"));
         }
         self.begun = Some(self.now());
-        self.pass(LAST, |_| false);
+        self.pass(FAULT_PERIOD, |_| false);
         let everyone: Vec<usize> = (0..self.nodes.len()).collect();
         if self.nodes.iter().any(|node| node.may_leave) {
             // Half of the machines are a majority only once all know who votes.
             self.faults.clear();
             self.heal(&everyone);
             let is_whole = |world: &World| !world.nodes.iter().any(|node| node.disk.has_shown_damage());
-            if !self.pass(SETTLED, |world| is_whole(world) && !world.load.is_operating() && world.know_the_members()) {
+            if !self.pass(CONVERGENCE_TIMEOUT, |world| {
+                is_whole(world) && !world.load.is_operating() && world.know_the_members()
+            }) {
                 broken(
                     PROGRESS,
                     format!("a node is not replaced, although all faults have healed: {}", self.standing()),
@@ -109,12 +110,12 @@ impl World {
         self.heal_a_majority();
         self.heal(&everyone);
         self.load.stop();
-        if !self.pass(SETTLED, |world| world.load.has_ended()) {
+        if !self.pass(CONVERGENCE_TIMEOUT, |world| world.load.has_ended()) {
             broken(PROGRESS, "clients are still blocked, although all faults have healed".to_owned());
         }
         let clients = self.nodes.len();
         self.load.look_at_all(&mut self.machines[clients]);
-        if !self.pass(SETTLED, |world| world.load.has_ended() && world.have_converged()) {
+        if !self.pass(CONVERGENCE_TIMEOUT, |world| world.load.has_ended() && world.have_converged()) {
             broken(CONVERGENCE, format!("healed nodes did not converge: {}", self.standing()));
         }
         self.coverage.undecided += u64::from(!self.checks.finish(&self.nodes, &self.load.heard));
@@ -138,14 +139,17 @@ impl World {
         let goes_on = |world: &mut World| {
             world.load.heard.iter().rev().take(64).any(|asked| is_acknowledged(asked) && asked.invoked >= since)
         };
-        if !self.pass(BOUND, goes_on) {
+        if !self.pass(PROGRESS_TIMEOUT, goes_on) {
             let (names, standing) = (names.join(", "), self.standing());
-            broken(PROGRESS, format!("{names} have healed, but acknowledged no write within {BOUND:?}: {standing}"));
+            broken(
+                PROGRESS,
+                format!("{names} have healed, but acknowledged no write within {PROGRESS_TIMEOUT:?}: {standing}"),
+            );
         }
         let waited = u64::try_from(self.now().saturating_sub(from).as_millis()).unwrap_or(u64::MAX);
         self.coverage.longest_wait_ms = self.coverage.longest_wait_ms.max(waited);
         // Whoever is left behind may yet say something wrong.
-        self.pass(LEFT_BEHIND, |_| false);
+        self.pass(MAJORITY_ONLY_DURATION, |_| false);
     }
 
     /// Lets so much time pass, or less if there is enough. Whether there was.
@@ -190,7 +194,7 @@ impl World {
 
     /// Lets every machine run that has something to do.
     fn take_turns(&mut self) {
-        for _ in 0..TURNS {
+        for _ in 0..MAX_TURNS_PER_INSTANT {
             let now = self.now();
             let is_due = |at: &usize| {
                 let machine = &self.machines[*at];
@@ -218,7 +222,7 @@ impl World {
         };
         if node.disk.has_failed() {
             self.trace.tell(self.time.now(), &name(at), || "a write fails, and the process exits".to_owned());
-            self.kill(at, self.now() + RESTART);
+            self.kill(at, self.now() + RESTART_DELAY);
             return;
         }
         if let Some(what) = panicked {
@@ -229,25 +233,25 @@ impl World {
             damage::goes_on(at, &mut node.seen);
         }
         match node.life() {
-            Life::Begins => {}
-            Life::Runs(observer) => {
+            NodeState::Begins => {}
+            NodeState::Runs(observer) => {
                 let look = || self.checks.look(at, node.run, &observer, &mut node.seen, &mut self.coverage);
                 let news = node.disk.undamaged(look);
                 if let Some(news) = news {
                     self.trace.tell(self.time.now(), &name(at), || news);
                 }
             }
-            Life::Ended(reason) if is_damaged => {
+            NodeState::Ended(reason) if is_damaged => {
                 damage::ends(at, &reason);
                 self.trace.tell(self.time.now(), &name(at), || reason);
                 self.coverage.damaged += 1;
-                self.replace(at, self.now() + RESTART);
+                self.replace(at, self.now() + RESTART_DELAY);
             }
-            Life::Out(reason) if node.may_leave => {
+            NodeState::Out(reason) if node.may_leave => {
                 self.trace.tell(self.time.now(), &name(at), || reason);
-                self.wipe(at, self.now() + RESTART);
+                self.wipe(at, self.now() + RESTART_DELAY);
             }
-            Life::Ended(reason) | Life::Out(reason) => {
+            NodeState::Ended(reason) | NodeState::Out(reason) => {
                 broken(PROCESS, format!("n{} exits unexpectedly: {reason}", at + 1))
             }
         }
@@ -268,7 +272,7 @@ impl World {
     pub(super) fn leader(&self) -> Option<usize> {
         let now = |at: &usize| self.nodes[*at].observer()?.now().filter(|now| now.leads);
         let leaders = (0..self.nodes.len()).filter(|at| self.machines[*at].runs());
-        leaders.filter_map(|at| Some((now(&at)?.reign, at))).max().map(|(_, at)| at)
+        leaders.filter_map(|at| Some((now(&at)?.leader_term, at))).max().map(|(_, at)| at)
     }
 
     pub(super) fn start(&mut self, at: usize) {
@@ -326,10 +330,10 @@ thread_local! {
     static LINES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Takes down what the product logs.
-struct Pen;
+/// Captures what the product logs.
+struct LogCapture;
 
-impl Write for Pen {
+impl Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         LINES.with_borrow_mut(|lines| lines.push(String::from_utf8_lossy(bytes).trim().to_owned()));
         Ok(bytes.len())
@@ -348,6 +352,6 @@ pub(super) fn hear_the_log() -> Result<(), String> {
         .unwrap_or_else(|_| "rekindle_node=info,rekindle_proto=info,rekindle_net=info".to_owned());
     let filter: Targets = wanted.parse().map_err(|error| format!("SIM_LOG: {error}"))?;
     let log = tracing_subscriber::fmt::layer().with_ansi(false).without_time().with_target(false);
-    tracing_subscriber::registry().with(filter).with(log.with_writer(|| Pen)).init();
+    tracing_subscriber::registry().with(filter).with(log.with_writer(|| LogCapture)).init();
     Ok(())
 }

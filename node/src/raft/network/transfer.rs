@@ -1,4 +1,4 @@
-//! A snapshot on its way to a node that the log does not reach back for; [`reception`](crate::raft::snapshot_receiver) is the other end.
+//! A snapshot on its way to a node that the log does not reach back for; [`receiver`](crate::raft::snapshot_receiver) is the other end.
 
 use std::pin::pin;
 
@@ -16,14 +16,14 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::{Addressed, Error, Peer};
+use super::{Error, Peer, TargetStamp};
 use crate::raft::SNAPSHOT_HEADER;
-use crate::raft::snapshot_receiver::{Header, patience};
+use crate::raft::snapshot_receiver::{Header, transfer_timeout};
 use crate::raft::snapshots::Data;
 use crate::raft::types::{Snapshot, TypeConfig, Vote};
-use crate::runtime::threads::last;
+use crate::runtime::threads::run_low_priority;
 
-const CHUNK: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 impl NetSnapshot<TypeConfig> for Peer {
     type SnapshotData = Data;
@@ -50,25 +50,29 @@ impl Peer {
         option: &RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, Error> {
         let Snapshot { meta, snapshot: data } = snapshot;
-        let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
+        let turn = self
+            .peer_state
+            .call_after_backoff(self.timings.replication_timeout)
+            .await
+            .ok_or_else(|| self.backing_off())?;
         // Not read and hashed anew at each try for a node that is away, or has no room.
         let (mut client, soon) = (self.client()?, self.timings.replication_timeout);
         let nothing: Bytes = SNAPSHOT_HEADER.encode(&Header::of(vote, meta.clone(), &[])).into();
         self.outcome(turn, RPCTypes::InstallSnapshot, soon, timeout(soon, find(&mut client, nothing.clone())).await)?;
         self.transfer_history(nothing, option).await?;
-        let read = last(move || Ok(data.read()?.map(|data| (Header::of(vote, meta, &data), data)))).await;
+        let read = run_low_priority(move || Ok(data.read()?.map(|data| (Header::of(vote, meta, &data), data)))).await;
         let read = read.flatten().map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         let replaced = || RPCError::Network(NetworkError::from_string("there is a newer snapshot"));
         let (header, data) = read.ok_or_else(replaced)?;
-        let lasts = patience(option.hard_ttl(), data.len() as u64);
+        let time_limit = transfer_timeout(option.hard_ttl(), data.len() as u64);
         let header = Bytes::from(SNAPSHOT_HEADER.encode(&header));
-        let turn = self.reach.call_in_turn(soon).await.ok_or_else(|| self.away())?;
+        let turn = self.peer_state.call_after_backoff(soon).await.ok_or_else(|| self.backing_off())?;
         let sending = async {
             let found = find(&mut client, header.clone()).await?;
             client.install_snapshot(stream::iter(chunks(header, &data, found))).await
         };
-        let answer = timeout(lasts, sending).await;
-        self.read(self.outcome(turn, RPCTypes::InstallSnapshot, lasts, answer)?.get_ref())
+        let answer = timeout(time_limit, sending).await;
+        self.read(self.outcome(turn, RPCTypes::InstallSnapshot, time_limit, answer)?.get_ref())
     }
 
     /// Sends every record of the history. Those that the snapshot does not refer to yet are committed too, so they do no harm.
@@ -76,19 +80,28 @@ impl Peer {
         let (mut client, mut from) = (self.client()?, Vec::new());
         loop {
             let history = self.history.clone();
-            let page = last(move || history.export(&from)).await.flatten();
+            let page = run_low_priority(move || history.export(&from)).await.flatten();
             let Some(page) = page.map_err(|error| RPCError::Network(NetworkError::new(&error)))? else { return Ok(()) };
-            let lasts = patience(option.hard_ttl(), page.records.len() as u64);
-            let turn = self.reach.call_in_turn(self.timings.replication_timeout).await.ok_or_else(|| self.away())?;
+            let time_limit = transfer_timeout(option.hard_ttl(), page.records.len() as u64);
+            let turn = self
+                .peer_state
+                .call_after_backoff(self.timings.replication_timeout)
+                .await
+                .ok_or_else(|| self.backing_off())?;
             let chunk = SnapshotChunk { header: header.clone(), data: page.records, offset: 0 };
-            self.outcome(turn, RPCTypes::InstallSnapshot, lasts, timeout(lasts, client.store_history(chunk)).await)?;
+            self.outcome(
+                turn,
+                RPCTypes::InstallSnapshot,
+                time_limit,
+                timeout(time_limit, client.store_history(chunk)).await,
+            )?;
             from = page.next;
         }
     }
 }
 
 /// Bytes that a node has of the snapshot with this header.
-async fn find(client: &mut RaftClient<InterceptedService<Channel, Addressed>>, header: Bytes) -> Result<u64, Status> {
+async fn find(client: &mut RaftClient<InterceptedService<Channel, TargetStamp>>, header: Bytes) -> Result<u64, Status> {
     match client.find_snapshot(SnapshotChunk { header, ..Default::default() }).await {
         Ok(found) => Ok(found.into_inner().bytes),
         // The release before keeps nothing of a snapshot that broke off.
@@ -101,7 +114,8 @@ async fn find(client: &mut RaftClient<InterceptedService<Channel, Addressed>>, h
 fn chunks(header: Bytes, data: &Bytes, found: u64) -> Vec<SnapshotChunk> {
     let from = usize::try_from(found).unwrap_or(usize::MAX).min(data.len());
     let first = SnapshotChunk { header, data: Bytes::new(), offset: from as u64 };
-    let rest =
-        data[from..].chunks(CHUNK).map(|chunk| SnapshotChunk { data: data.slice_ref(chunk), ..Default::default() });
+    let rest = data[from..]
+        .chunks(CHUNK_BYTES)
+        .map(|chunk| SnapshotChunk { data: data.slice_ref(chunk), ..Default::default() });
     std::iter::once(first).chain(rest).collect()
 }

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::config::Compaction;
 use crate::raft::compaction::Compactor;
 use crate::raft::history::HistoryStore;
-use crate::raft::level_check::Spoken;
+use crate::raft::level_check::SupportedLevel;
 use crate::raft::log_store::LogStore;
 use crate::raft::snapshot_receiver::Received;
 use crate::raft::snapshots::Snapshots;
@@ -44,10 +44,10 @@ fn open(folder: &Path, mode: WriterMode) -> (LogStore, StateStore, WriterThread)
     let log = LogStore::open(Arc::clone(&disk), writer.clone()).expect("an empty log");
     let replica = Arc::new(Replica::new(Arc::new(Hub::default()), Arc::new(SystemClock::default())));
     let history = HistoryStore::new(Arc::clone(&disk), writer.clone(), Arc::clone(replica.apps()));
-    let (snapshots, spoken) = (Snapshots::new(disk, writer), Spoken(Level::HIGHEST));
+    let (snapshots, supported) = (Snapshots::new(disk, writer), SupportedLevel(Level::HIGHEST));
     let always = Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() };
     let compactor = Compactor::new(always, Box::new(|_| true));
-    (log, StateStore::new(replica, snapshots, history, Received::default(), spoken, compactor), thread)
+    (log, StateStore::new(replica, snapshots, history, Received::default(), supported, compactor), thread)
 }
 
 fn passes(mode: WriterMode) {

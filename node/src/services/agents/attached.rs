@@ -21,28 +21,28 @@ use tonic::Streaming;
 use super::AgentsService;
 use crate::leases::millis;
 use crate::raft::consensus::{Consensus, Leadership};
-use crate::state::hub::Outlet;
+use crate::state::hub::AgentSender;
 
 /// Reports of one agent that go to the log together, and bytes of them: as many as have arrived, and no more than others would
 /// notice.
 const BATCH_SIZE: usize = 64;
-const BYTES_TOGETHER: usize = 32 << 10;
-/// So often under way; more wait in the stream.
-const UNDER_WAY: usize = 16;
+const BATCH_BYTES: usize = 32 << 10;
+/// Further reports wait in the stream.
+const MAX_BATCHES_IN_FLIGHT: usize = 16;
 /// How long a report waits for one before it that was refused for a moment, and how often it is tried.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 /// One attached agent.
 pub(super) struct Attached {
     pub(super) service: AgentsService,
     pub(super) agent: AgentId,
     pub(super) instance: AgentInstance,
-    /// In which its reports wait for their turn.
-    pub(super) line: Arc<str>,
+    /// The key under which its reports wait in the admission queue.
+    pub(super) queue_key: Arc<str>,
     pub(super) term: u64,
-    pub(super) outlet: Outlet,
+    pub(super) sender: AgentSender,
 }
 
 /// What an agent reports.
@@ -80,9 +80,9 @@ impl Attached {
         };
         let mut deposed = std::pin::pin!(deposed);
         loop {
-            let goes_on = tokio::select! {
+            let continues = tokio::select! {
                 biased;
-                () = self.outlet.over().cancelled() => false,
+                () = self.sender.over().cancelled() => false,
                 () = self.service.stop.cancelled() => self.refuse(RequestError::NotLeader { leader: None }),
                 () = &mut deposed => self.refuse(self.service.consensus.not_leading()),
                 Some(answered) = answers.next(), if !answers.is_empty() => {
@@ -98,16 +98,16 @@ impl Attached {
                         Err(error) => self.refuse(error),
                     }
                 }
-                message = inbound.message(), if next.is_none() && answers.len() < UNDER_WAY => match message {
+                message = inbound.message(), if next.is_none() && answers.len() < MAX_BATCHES_IN_FLIGHT => match message {
                     Ok(Some(message)) => self.take(message, &mut inbound, &mut next).await,
                     Ok(None) | Err(_) => false,
                 },
             };
-            if !goes_on {
+            if !continues {
                 break;
             }
         }
-        self.service.hub.detach(&self.agent, &self.outlet);
+        self.service.hub.detach(&self.agent, &self.sender);
     }
 
     /// Takes a message, and behind a report all that have arrived by now: they go to the log together.
@@ -119,7 +119,7 @@ impl Attached {
     ) -> bool {
         let (mut reports, mut message) = (Vec::new(), Some(first));
         while let Some(v1::AgentMessage { kind }) = message {
-            let goes_on = match kind {
+            let continues = match kind {
                 Some(FromAgent::Command(command)) => match self.read(command) {
                     Ok(report) => {
                         reports.push(report);
@@ -127,13 +127,13 @@ impl Attached {
                     }
                     Err(error) => self.refuse(error),
                 },
-                other => self.hear(other).await,
+                other => self.handle_non_report(other).await,
             };
-            if !goes_on {
+            if !continues {
                 return false;
             }
             let bytes: usize = reports.iter().map(|report: &Report| report.bytes).sum();
-            let is_enough = reports.is_empty() || reports.len() >= BATCH_SIZE || bytes >= BYTES_TOGETHER;
+            let is_enough = reports.is_empty() || reports.len() >= BATCH_SIZE || bytes >= BATCH_BYTES;
             // The end of the stream is met again by who reads it next.
             let arrived = if is_enough { None } else { inbound.message().now_or_never() };
             message = arrived.and_then(Result::ok).flatten();
@@ -144,8 +144,8 @@ impl Attached {
         true
     }
 
-    /// What is no report.
-    async fn hear(&self, kind: Option<FromAgent>) -> bool {
+    /// Handles every message other than a report.
+    async fn handle_non_report(&self, kind: Option<FromAgent>) -> bool {
         match kind {
             Some(FromAgent::Renew(renew)) => self.renew(renew).await,
             Some(FromAgent::Description(description)) => {
@@ -171,7 +171,7 @@ impl Attached {
             && service.holds_lease(&self.agent, self.instance)
             && service.leases.renew((self.agent.clone(), self.instance), Instant::now())
         {
-            self.outlet.grant(v1::Granted {
+            self.sender.grant(v1::Granted {
                 number,
                 ttl_ms: millis(service.leases.ttl()),
                 node_id: service.consensus.id().0,
@@ -196,7 +196,7 @@ impl Attached {
         if report.session().1 == Generation::UNNAMED {
             return Err(RequestError::invalid("a report names no generation"));
         }
-        if matches!(report, AgentReport::LetGo { agent, .. } if *agent != self.agent) {
+        if matches!(report, AgentReport::ConfirmRelease { agent, .. } if *agent != self.agent) {
             return Err(RequestError::invalid("an agent may release only its own roles"));
         }
         Ok(Report { request_id: said.request_id, id, command, bytes: said.command.len() })
@@ -204,16 +204,16 @@ impl Attached {
 
     /// Hands reports over when their turn comes, in the order of the stream.
     fn submit(&self, reports: Vec<Report>) -> Submitting {
-        let (consensus, line) = (self.service.consensus.clone(), Arc::clone(&self.line));
+        let (consensus, queue_key) = (self.service.consensus.clone(), Arc::clone(&self.queue_key));
         let submitting = async move {
             let (mut asked, mut commands) = (Vec::with_capacity(reports.len()), Vec::with_capacity(reports.len()));
             for Report { request_id, id, command, .. } in reports {
                 let again =
-                    matches!(command, Command::Report(AgentReport::GiveOut { .. })).then(|| (id, command.clone()));
+                    matches!(command, Command::Report(AgentReport::EmitOutput { .. })).then(|| (id, command.clone()));
                 asked.push((request_id, again));
                 commands.push((Some(id), command));
             }
-            let answers = consensus.submit_in_turn(&line, Duration::MAX, commands).await?;
+            let answers = consensus.submit_queued(&queue_key, Duration::MAX, commands).await?;
             let answered = answers.map(|answers| {
                 let answers = answers.into_iter().map(|answer| answer.map(|committed| committed.reply));
                 let answered = asked.into_iter().zip(answers);
@@ -231,7 +231,7 @@ impl Attached {
             (Ok(Reply::Rejected(Rejection::Early { .. })), Some((id, report))) => {
                 let consensus = self.service.consensus.clone();
                 let later = async move {
-                    let answer = in_turn(&consensus, id, report).await;
+                    let answer = retry_until_in_order(&consensus, id, report).await;
                     vec![Answered { request_id, answer, again: None }]
                 };
                 answers.push(later.boxed());
@@ -239,7 +239,7 @@ impl Attached {
             }
             (Ok(reply), _) => {
                 let reply = payload::encode_reply(&reply);
-                self.outlet.say(FromNode::Reply(v1::AgentReply { request_id, reply }));
+                self.sender.send_message(FromNode::Reply(v1::AgentReply { request_id, reply }));
                 true
             }
             (Err(error), _) => self.refuse(error),
@@ -249,15 +249,15 @@ impl Attached {
     /// Ends the stream with the reason; the agent goes on elsewhere.
     fn refuse(&self, error: RequestError) -> bool {
         tracing::info!(agent = %self.agent, %error, "an agent's stream closed");
-        self.outlet.refuse(error);
+        self.sender.refuse(error);
         false
     }
 }
 
 /// A leader without a majority refuses a report and takes it later, and may have taken the next one meanwhile: that waits for it.
-async fn in_turn(consensus: &Consensus, id: RequestId, report: Command) -> Result<Reply, RequestError> {
+async fn retry_until_in_order(consensus: &Consensus, id: RequestId, report: Command) -> Result<Reply, RequestError> {
     let end = Instant::now() + REPORT_TIMEOUT;
-    let mut backoff = Backoff::new(PAUSE, LONGEST_PAUSE);
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         sleep(backoff.next_wait()).await;
         let reply = timeout_at(end, consensus.propose(Some(id), report.clone())).await;

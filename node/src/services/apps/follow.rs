@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::lookup::{self, Found};
 use crate::raft::consensus::Leadership;
-use crate::runtime::threads::aside;
+use crate::runtime::threads::run_blocking;
 use crate::services::archived::unreadable;
 use crate::services::authorization::Caller;
 use crate::services::cluster::{ClusterService, stopping};
@@ -50,7 +50,7 @@ impl Follower {
     }
 
     fn look(&self) -> Result<Found, RequestError> {
-        self.caller.sees(&self.id.0)?;
+        self.caller.check_session_access(&self.id.0)?;
         lookup::find(&self.cluster, &self.id, Some(self.generation))
     }
 
@@ -148,7 +148,7 @@ pub(super) async fn outputs(
 /// The stored chunk that holds this output.
 fn chunk(cluster: &ClusterService, session: Generation, role: RoleId, number: u64) -> Result<Outputs, RequestError> {
     let [from, to] = [number, u64::MAX].map(|number| history::outputs_key(session, role, number));
-    let first = aside(|| cluster.consensus.history().scan(&from, &to, 1)).map_err(unreadable)?.pop();
+    let first = run_blocking(|| cluster.consensus.history().scan(&from, &to, 1)).map_err(unreadable)?.pop();
     let chunk: Option<Outputs> = first.map(|(_, value)| history::decode(&value)).transpose().map_err(unreadable)?;
     chunk.filter(|chunk| chunk.before() < number).ok_or_else(|| unreadable(format!("output {number} is missing")))
 }

@@ -29,7 +29,7 @@ use crate::state::app_hub::{Changes, Mailbox};
 use crate::state::replica::Replica;
 
 /// Pieces that wait for a slow agent.
-const BUFFER: usize = 16;
+const OUTGOING_CAPACITY: usize = 16;
 /// Sessions in one batch of directives.
 const BATCH: usize = 64;
 
@@ -57,7 +57,7 @@ impl v1::app_hosts_server::AppHosts for AppHostsService {
         if !self.replica.state().holds_lease(host) {
             return Err(RequestError::from(Rejection::UnknownAgent(host.agent.clone())).into());
         }
-        let (outgoing, pieces) = mpsc::channel(BUFFER);
+        let (outgoing, pieces) = mpsc::channel(OUTGOING_CAPACITY);
         let mailbox = self.replica.apps().attach(host.clone());
         let stream = AgentStream {
             service: self.clone(),

@@ -98,7 +98,7 @@ pub(super) async fn revision(
     let manifest: Manifest = serde_json::from_str(&request.manifest)
         .map_err(|error| RequestError::invalid(format!("the manifest is not valid: {error}")))?;
     // A token that is limited to some sessions deploys only apps with that prefix.
-    caller.sees(&manifest.name)?;
+    caller.check_session_access(&manifest.name)?;
     let source = ProtocolSource {
         main: manifest.protocol.clone(),
         include: request.include,

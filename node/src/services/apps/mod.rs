@@ -193,7 +193,7 @@ impl v1::applications_server::Applications for AppsService {
     async fn restore(&self, request: Request<v1::AppRestoreRequest>) -> Answer<v1::AppStartReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         // Agents trust journals as they trust code, so this takes the permission to deploy the app.
-        caller.sees(&request.app)?;
+        caller.check_session_access(&request.app)?;
         self.cluster.check_history_budget(&request.id)?;
         let commit = |restore| self.commit(&caller, None, AppCommand::Restore(Box::new(restore)));
         let reply = snapshots::restore(&self.cluster, request, commit).await?;

@@ -21,9 +21,9 @@ use crate::state::history_index::{HistoryIndex, Signature};
 const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1_000;
 /// Sessions that one call reads from each source, so that a filter that no index helps takes several calls and not one long one.
-const EXAMINED: usize = 200_000;
+const MAX_EXAMINED: usize = 200_000;
 /// Summaries that a scan reads at once.
-const CHUNK: usize = 1_000;
+const SCAN_BATCH_SIZE: usize = 1_000;
 
 pub(super) async fn sessions(
     cluster: &ClusterService,
@@ -42,7 +42,7 @@ pub(super) async fn sessions(
         let finished = search.finished(&store, &hub.history_index, newest)?;
         Ok(search.unfinished(newest).merge(finished, limit))
     };
-    cluster.room.work(page).await.ok_or_else(stopping)?
+    cluster.limiter.work(page).await.ok_or_else(stopping)?
 }
 
 struct Search {
@@ -67,7 +67,7 @@ impl Matches {
     fn admits(&mut self, session: Generation, limit: usize) -> bool {
         self.examined += 1;
         // One more than a page shows whether another page follows.
-        self.next = Some(session).filter(|_| self.sessions.len() > limit || self.examined > EXAMINED);
+        self.next = Some(session).filter(|_| self.sessions.len() > limit || self.examined > MAX_EXAMINED);
         self.next.is_none()
     }
 
@@ -138,7 +138,8 @@ impl Search {
                 }
                 next = candidates.next;
             } else {
-                let records = store.scan(&history::summary_key(from), &SUMMARIES_END, CHUNK).map_err(unreadable)?;
+                let records =
+                    store.scan(&history::summary_key(from), &SUMMARIES_END, SCAN_BATCH_SIZE).map_err(unreadable)?;
                 let summaries = records.iter().map(|(_, value)| decode(value)).collect::<Result<Vec<_>, _>>()?;
                 index.extend(from, &summaries);
                 next = summaries.last().and_then(|oldest| oldest.generation.0.checked_sub(1)).map(Generation);

@@ -51,7 +51,7 @@ pub(super) async fn compile_in_pool(cluster: &ClusterService, source: ProtocolSo
     let key = *blake3::hash(&INPUT.encode(&(&source, &sizes))).as_bytes();
     let compiled = cluster.networks.result(key, move |demand| {
         let demand = Arc::clone(demand);
-        let program = source.load().map(|program| program.while_wanted(move || demand.lasts()));
+        let program = source.load().map(|program| program.with_continue_check(move || demand.is_wanted()));
         program
             .and_then(|program| compile(&program, source.global_protocol.as_deref(), &sizes))
             .map_err(|report| RequestError::Invalid { reason: "PROTOCOL", message: report.to_string() })

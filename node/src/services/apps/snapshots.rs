@@ -12,7 +12,7 @@ use rekindle_statemachine::ids::SessionId;
 
 use super::values::{self, Uploads};
 use super::{lookup, sizes};
-use crate::runtime::threads::aside;
+use crate::runtime::threads::run_blocking;
 use crate::services::cluster::ClusterService;
 
 /// A BLAKE3 checksum of the bytes follows them.
@@ -20,11 +20,11 @@ const STATE: Format = Format::file("snapshot of an app session", 1);
 /// What a snapshot may have in the one entry that starts a session from it.
 const ENTRY_BYTES: usize = 7 << 20;
 /// A session may replace a checkpoint, and delete its blob, before that is copied.
-const ATTEMPTS: usize = 10;
+const MAX_ATTEMPTS: usize = 10;
 
 pub(super) async fn take(cluster: &ClusterService, id: &SessionId) -> Result<v1::AppSnapshot, RequestError> {
     let mut saved = read(cluster, id).await?;
-    for _ in 1..ATTEMPTS {
+    for _ in 1..MAX_ATTEMPTS {
         match export(cluster, id, saved.clone()).await {
             Err(error @ RequestError::Unfit { reason: VALUE_UNAVAILABLE, .. }) => {
                 let later = read(cluster, id).await?;
@@ -46,11 +46,11 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, Request
         lookup::find(cluster, id, None)?;
         return Err(Refusal::Finished(id.clone()).into());
     };
-    Ok(aside(|| Saved::of(&session, &revision.spec))?)
+    Ok(run_blocking(|| Saved::of(&session, &revision.spec))?)
 }
 
 async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> Result<v1::AppSnapshot, RequestError> {
-    let own_bytes = aside(|| STATE.encode(&saved).len());
+    let own_bytes = run_blocking(|| STATE.encode(&saved).len());
     let small_bytes = own_bytes - bytes_of(&large(&mut saved));
     if small_bytes > ENTRY_BYTES {
         return Err(Refusal::Limit(format!(
@@ -72,7 +72,7 @@ async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> R
         *value = values::load(cluster, &reference).await?;
     }
     let positions = saved.positions().map(|(role, position)| (role.to_owned(), position)).collect();
-    Ok(v1::AppSnapshot { state: aside(|| encode(&saved)), app: saved.app, positions })
+    Ok(v1::AppSnapshot { state: run_blocking(|| encode(&saved)), app: saved.app, positions })
 }
 
 pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
@@ -80,7 +80,7 @@ pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
     request: v1::AppRestoreRequest,
     commit: impl FnOnce(Restore) -> F,
 ) -> Result<T, RequestError> {
-    let (id, mut saved) = (SessionId(request.id), aside(|| decode(&request.state))?);
+    let (id, mut saved) = (SessionId(request.id), run_blocking(|| decode(&request.state))?);
     let app = saved.app.clone();
     if app != request.app {
         return Err(RequestError::invalid(format!(
@@ -96,7 +96,7 @@ pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
         )));
     }
     // Without a need for it, a cluster need not have a blob store.
-    let fits = aside(|| STATE.encode(&saved).len()) <= ENTRY_BYTES;
+    let fits = run_blocking(|| STATE.encode(&saved).len()) <= ENTRY_BYTES;
     let large = large(&mut saved);
     let uploads = if fits && large.iter().all(|value| value.data.len() <= VALUE_BYTES) {
         Uploads::default()

@@ -35,7 +35,7 @@ impl Target<'_> {
 }
 
 /// Seats so far in each failure domain.
-struct Census<'a> {
+struct DomainCounts<'a> {
     /// By target.
     domains: Vec<usize>,
     of_role: BTreeMap<(usize, RoleId), usize>,
@@ -43,7 +43,7 @@ struct Census<'a> {
     all: Vec<usize>,
 }
 
-impl<'a> Census<'a> {
+impl<'a> DomainCounts<'a> {
     /// Agents without the label are one domain.
     fn new(targets: &[Target<'_>], label: &str) -> Self {
         let mut first = BTreeMap::new();
@@ -52,7 +52,7 @@ impl<'a> Census<'a> {
             if label == OVER_HOSTS { at } else { *first.entry(value.map(str::to_owned)).or_insert(at) }
         };
         let domains = targets.iter().enumerate().map(domain).collect();
-        Census { domains, of_role: BTreeMap::new(), of_family: BTreeMap::new(), all: vec![0; targets.len()] }
+        DomainCounts { domains, of_role: BTreeMap::new(), of_family: BTreeMap::new(), all: vec![0; targets.len()] }
     }
 
     fn add(&mut self, target: usize, seat: Seat, role: &'a RoleSettings) {
@@ -95,7 +95,7 @@ fn attempt<'a>(
     mut open: Vec<Seating<'a>>,
     is_tight: bool,
 ) -> Vec<Seating<'a>> {
-    let mut levels = [Census::new(&targets, label), Census::new(&targets, OVER_HOSTS)];
+    let mut levels = [DomainCounts::new(&targets, label), DomainCounts::new(&targets, OVER_HOSTS)];
     for (seat, role, target) in placed.iter().filter_map(|(seat, role, target)| Some((*seat, *role, (*target)?))) {
         for level in &mut levels {
             level.add(target, seat, role);

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use crate::raft::consensus::{Consensus, Leadership};
-use crate::runtime::threads::beside;
+use crate::runtime::threads::offload;
 use crate::state::app_stores::StoreLink;
 use crate::state::replica::Replica;
 
@@ -81,6 +81,6 @@ impl StoreStream {
         found.retain(|name| !self.replica.apps().stores.is_protected(name));
         self.consensus.read_barrier().await.ok()?;
         let apps = self.replica.state().apps().clone();
-        beside(move || apps.garbage(found)).await.ok()
+        offload(move || apps.garbage(found)).await.ok()
     }
 }

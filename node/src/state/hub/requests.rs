@@ -7,24 +7,24 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// Questions of one kind, each with a number that its answer repeats.
-pub(super) struct Questions<A>(Mutex<Asked<A>>);
+/// Requests of one kind, each with a number that its response repeats.
+pub(super) struct PendingRequests<A>(Mutex<RequestTable<A>>);
 
-struct Asked<A> {
+struct RequestTable<A> {
     /// How many there ever were.
     count: u64,
     by_number: HashMap<u64, oneshot::Sender<A>>,
 }
 
-impl<A> Default for Questions<A> {
+impl<A> Default for PendingRequests<A> {
     fn default() -> Self {
-        Questions(Mutex::new(Asked { count: 0, by_number: HashMap::new() }))
+        PendingRequests(Mutex::new(RequestTable { count: 0, by_number: HashMap::new() }))
     }
 }
 
-impl<A> Questions<A> {
+impl<A> PendingRequests<A> {
     /// Asks with a new number, and waits for the answer no longer than this.
-    pub(super) async fn ask(&self, patience: Duration, ask: impl FnOnce(u64)) -> Option<A> {
+    pub(super) async fn ask(&self, time_limit: Duration, ask: impl FnOnce(u64)) -> Option<A> {
         let (answer, answered) = oneshot::channel();
         let number = {
             let mut asked = self.asked();
@@ -33,9 +33,9 @@ impl<A> Questions<A> {
             asked.by_number.insert(number, answer);
             number
         };
-        let _forgets = Forgets { questions: self, number };
+        let _guard = RemoveOnDrop { requests: self, number };
         ask(number);
-        timeout(patience, answered).await.ok()?.ok()
+        timeout(time_limit, answered).await.ok()?.ok()
     }
 
     /// The answer to a question came.
@@ -45,19 +45,19 @@ impl<A> Questions<A> {
         drop(asked.map(|asked| asked.send(answer)));
     }
 
-    fn asked(&self) -> MutexGuard<'_, Asked<A>> {
+    fn asked(&self) -> MutexGuard<'_, RequestTable<A>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Forgets a question, also if whoever asked has gone.
-struct Forgets<'a, A> {
-    questions: &'a Questions<A>,
+/// Removes a pending request, also if the caller was cancelled.
+struct RemoveOnDrop<'a, A> {
+    requests: &'a PendingRequests<A>,
     number: u64,
 }
 
-impl<A> Drop for Forgets<'_, A> {
+impl<A> Drop for RemoveOnDrop<'_, A> {
     fn drop(&mut self) {
-        self.questions.asked().by_number.remove(&self.number);
+        self.requests.asked().by_number.remove(&self.number);
     }
 }

@@ -9,14 +9,14 @@ use rekindle_protocol::history::{Base, History};
 use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_statemachine::command::{AgentReport, Command, FailureCause, Rejection, Reply, Step, Version};
-use rekindle_statemachine::effect::{Floor, Given, Goal, Order, Place, RestartOrder, Restore, RoleOrder};
+use rekindle_statemachine::effect::{Floor, Goal, Order, Place, RestartOrder, RestartOutputs, Restore, RoleOrder};
 use rekindle_statemachine::ids::{
     AgentId, Epoch, Generation, Incarnation, RecoveryNumber, SessionId, SessionSecret, StoreId,
 };
 use rekindle_statemachine::saved::{Blob, BlobName, Content, SavedState};
 use rekindle_statemachine::spec::{
-    Backoff, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, Secret, SessionSpec, Sizes,
-    Strategy, Wanted,
+    Backoff, LabelConstraint, Placement, ProcessLimits, ProcessSpec, RestartBudget, RoleSpec, Rules, Secret,
+    SessionSpec, Sizes, Strategy,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -56,7 +56,7 @@ fn commands() {
         cause: FailureCause::Violation { state: "2".to_owned(), expected: vec!["A!x".to_owned()], got },
         history: history(),
         age_ms: 12,
-        last_words: "é".to_owned(),
+        stderr_tail: "é".to_owned(),
     });
     check("command_failure", COMMAND, &failure);
     let (raised, data) = (Some(vec![(5, 2)]), blob());
@@ -73,7 +73,7 @@ fn commands() {
     check("command_checkpoint", COMMAND, &checkpoint);
     let (number, stands_from, data) = (7, 6, b"{}".to_vec());
     // The last one that agents say.
-    let output = Command::Report(AgentReport::GiveOut {
+    let output = Command::Report(AgentReport::EmitOutput {
         session: session(),
         generation,
         role,
@@ -111,8 +111,8 @@ fn restore() -> Restore {
         fresh_at_borders: true,
         process,
     };
-    let backoff = Some(Backoff { first_ms: 100, most_ms: 10_000 });
-    let wanted = Wanted { label: "gpu".to_owned(), required: true };
+    let backoff = Some(Backoff { initial_ms: 100, max_ms: 10_000 });
+    let wanted = LabelConstraint { label: "gpu".to_owned(), required: true };
     let spec = SessionSpec {
         retention: Retention::Durable,
         roles: vec![role.clone(), role],
@@ -136,9 +136,9 @@ fn restore() -> Restore {
         delay_ms: 100,
         gently: true,
         former: Place { agent: AgentId("east".to_owned()), address: "east:7".to_owned() },
-        arrived_as: Incarnation(2),
+        arrival_incarnation: Incarnation(2),
         version: Some(Version { digest: 7, since: 4 }),
-        outputs: Given { before: 1, standing: 2, waiting: (1, 30) },
+        outputs: RestartOutputs { before: 1, surviving: 2, waiting: (1, 30) },
         saved: vec![6],
     };
     let floors = vec![Floor { incarnation: Incarnation(3), sent: counts() }];
@@ -146,14 +146,14 @@ fn restore() -> Restore {
         incarnation: Incarnation(3),
         restart: Some(restart),
         floors,
-        let_go: false,
+        confirm_release: false,
         lost: Counts::default(),
     };
     let left_alone = RoleOrder {
         incarnation: Incarnation(1),
         restart: None,
         floors: Vec::new(),
-        let_go: true,
+        confirm_release: true,
         lost: Counts::default(),
     };
     let secret = Some(SessionSecret::new([5; 32]));

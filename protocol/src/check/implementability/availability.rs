@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use super::knowledge::Knowledge;
-use super::{Budget, Spent};
+use super::{Budget, BudgetExhausted};
 use crate::global::automaton::{Automaton, StateId};
 use crate::global::{MessageId, Role};
 use crate::local::{Act, ActKind};
@@ -14,7 +14,7 @@ pub(super) fn is_receive_valid(
     knowledge: &Knowledge,
     automaton: &Automaton,
     budget: &mut Budget,
-) -> Result<bool, Spent> {
+) -> Result<bool, BudgetExhausted> {
     for set in &knowledge.sets {
         let receives: Vec<&Act> = set.moves.keys().filter(|act| act.kind == ActKind::Receive).collect();
         if receives.windows(2).all(|pair| pair[0].peer == pair[1].peer) {
@@ -23,8 +23,8 @@ pub(super) fn is_receive_valid(
         for (taken, known) in &set.moves {
             budget.spend(receives.len())?;
             for other in receives.iter().filter(|other| other.peer != taken.peer) {
-                let wanted = Wanted { from: other.peer, to: knowledge.role, message: other.message };
-                if wanted.is_available(automaton, &known.right_after, budget)? {
+                let racing = RacingMessage { from: other.peer, to: knowledge.role, message: other.message };
+                if racing.is_available(automaton, &known.right_after, budget)? {
                     return Ok(false);
                 }
             }
@@ -33,17 +33,22 @@ pub(super) fn is_receive_valid(
     Ok(true)
 }
 
-/// A message that may come at the wrong time.
-struct Wanted {
+/// A message that may arrive at the wrong time.
+struct RacingMessage {
     from: Role,
     to: Role,
     message: MessageId,
 }
 
-impl Wanted {
+impl RacingMessage {
     /// Whether it can be the first in its channel after one of the states, though its receiver does nothing, nor anybody
     /// who waits for somebody that does nothing.
-    fn is_available(&self, automaton: &Automaton, after: &[StateId], budget: &mut Budget) -> Result<bool, Spent> {
+    fn is_available(
+        &self,
+        automaton: &Automaton,
+        after: &[StateId],
+        budget: &mut Budget,
+    ) -> Result<bool, BudgetExhausted> {
         let mut seen: HashSet<(StateId, BTreeSet<Role>)> = HashSet::new();
         let mut todo: Vec<(StateId, BTreeSet<Role>)> =
             after.iter().map(|state| (*state, BTreeSet::from([self.to]))).collect();

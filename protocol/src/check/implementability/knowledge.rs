@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{Budget, Spent};
+use super::{Budget, BudgetExhausted};
 use crate::global::Role;
 use crate::global::automaton::{Automaton, Event, StateId};
 use crate::local::{Act, ActKind, Local, LocalState, Move};
@@ -19,15 +19,15 @@ pub(super) struct Set {
     /// States of the automaton, ascending; closed under the events of others.
     pub(super) members: Vec<StateId>,
     /// The role's next events, with the set each leads to and the states of the automaton right after it.
-    pub(super) moves: BTreeMap<Act, Known>,
+    pub(super) moves: BTreeMap<Act, Successor>,
     /// Numbers of these interactions, ascending.
     pub(super) numbers: Vec<u32>,
     /// Whether the protocol passes a border before each of these events, wherever it stands.
     border: bool,
 }
 
-/// Where an event leads.
-pub(super) struct Known {
+/// The target of an event.
+pub(super) struct Successor {
     /// Index into [`Knowledge::sets`].
     pub(super) set: u32,
     /// States of the automaton right after the event.
@@ -36,7 +36,7 @@ pub(super) struct Known {
 
 impl Knowledge {
     /// Computes it.
-    pub(super) fn of(automaton: &Automaton, role: Role, budget: &mut Budget) -> Result<Self, Spent> {
+    pub(super) fn of(automaton: &Automaton, role: Role, budget: &mut Budget) -> Result<Self, BudgetExhausted> {
         let mut numbers: HashMap<Vec<StateId>, u32> = HashMap::from([(vec![0], 0)]);
         let mut order = vec![vec![0]];
         let mut knowledge = Knowledge { role, sets: Vec::new() };
@@ -45,7 +45,7 @@ impl Knowledge {
             let members = closure.of(automaton, role, &start, budget)?;
             let mut after: BTreeMap<Act, Vec<StateId>> = BTreeMap::new();
             let mut interactions = Vec::new();
-            for event in events(automaton, &members).filter(|event| event.is_of(role)) {
+            for event in events(automaton, &members).filter(|event| event.involves(role)) {
                 after.entry(act(role, event)).or_default().push(event.target);
                 interactions.push(event.number);
             }
@@ -60,7 +60,7 @@ impl Knowledge {
                     order.push(start.clone());
                     fresh
                 });
-                moves.insert(act, Known { set, right_after });
+                moves.insert(act, Successor { set, right_after });
             }
             let border = is_border(automaton, role, &start, budget)?;
             knowledge.sets.push(Set { members, moves, numbers: interactions, border });
@@ -75,7 +75,7 @@ impl Knowledge {
     }
 
     /// Send validity: each send of a set can be the role's next event from every member of the set.
-    pub(super) fn is_send_valid(&self, automaton: &Automaton, budget: &mut Budget) -> Result<bool, Spent> {
+    pub(super) fn is_send_valid(&self, automaton: &Automaton, budget: &mut Budget) -> Result<bool, BudgetExhausted> {
         for set in &self.sets {
             let sends = set.moves.keys().filter(|act| act.kind == ActKind::Send);
             if set.members.len() == 1 {
@@ -98,7 +98,7 @@ impl Knowledge {
         let mut todo = Vec::new();
         for (index, member) in members.iter().enumerate() {
             for event in &automaton.states[*member as usize] {
-                if !event.is_of(self.role) {
+                if !event.involves(self.role) {
                     before[place(event.target)].push(index);
                 } else if act(self.role, event) == send && !std::mem::replace(&mut possible[index], true) {
                     todo.push(index);
@@ -128,7 +128,12 @@ impl Knowledge {
 }
 
 /// Whether every way from these states to an event of the role leads over a border.
-fn is_border(automaton: &Automaton, role: Role, start: &[StateId], budget: &mut Budget) -> Result<bool, Spent> {
+fn is_border(
+    automaton: &Automaton,
+    role: Role,
+    start: &[StateId],
+    budget: &mut Budget,
+) -> Result<bool, BudgetExhausted> {
     let mut seen: BTreeSet<StateId> = start.iter().copied().collect();
     let mut todo = start.to_vec();
     while let Some(state) = todo.pop() {
@@ -137,7 +142,7 @@ fn is_border(automaton: &Automaton, role: Role, start: &[StateId], budget: &mut 
         }
         let events = &automaton.states[state as usize];
         budget.spend(1 + events.len())?;
-        if events.iter().any(|event| event.is_of(role)) {
+        if events.iter().any(|event| event.involves(role)) {
             return Ok(false);
         }
         todo.extend(events.iter().map(|event| event.target).filter(|target| seen.insert(*target)));
@@ -174,7 +179,7 @@ impl Closure {
         role: Role,
         start: &[StateId],
         budget: &mut Budget,
-    ) -> Result<Vec<StateId>, Spent> {
+    ) -> Result<Vec<StateId>, BudgetExhausted> {
         let mut members = start.to_vec();
         for member in &members {
             self.seen[*member as usize] = true;
@@ -183,7 +188,7 @@ impl Closure {
         while let Some(&member) = members.get(next) {
             let events = &automaton.states[member as usize];
             budget.spend(1 + events.len())?;
-            for event in events.iter().filter(|event| !event.is_of(role)) {
+            for event in events.iter().filter(|event| !event.involves(role)) {
                 if !std::mem::replace(&mut self.seen[event.target as usize], true) {
                     members.push(event.target);
                 }

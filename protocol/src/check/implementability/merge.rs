@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::knowledge::{Closure, act};
-use super::{Budget, Spent};
+use super::{Budget, BudgetExhausted};
 use crate::global::automaton::{Automaton, Event, StateId};
 use crate::global::flow::Flow;
 use crate::global::{Global, NodeId, Role};
@@ -21,24 +21,25 @@ pub(super) fn is_defined(
     automaton: &Automaton,
     role: Role,
     budget: &mut Budget,
-) -> Result<bool, Spent> {
+) -> Result<bool, BudgetExhausted> {
     let mut merger = Merger { global, flow, automaton, role, beginnings: HashMap::new() };
     let mut closure = Closure::over(automaton);
     let mut seen = BTreeSet::from([vec![0]]);
     let mut todo = vec![vec![0]];
     while let Some(start) = todo.pop() {
         let members = closure.of(automaton, role, &start, budget)?;
-        let turns: Vec<Turn<'_>> = members.iter().filter_map(|member| merger.turn(*member)).collect();
-        budget.spend(turns.iter().map(Vec::len).sum())?;
-        if !fit(role, &turns) {
+        let alternatives: Vec<NextEvents<'_>> =
+            members.iter().filter_map(|member| merger.next_events(*member)).collect();
+        budget.spend(alternatives.iter().map(Vec::len).sum())?;
+        if !can_merge(role, &alternatives) {
             return Ok(false);
         }
         let mut common: BTreeMap<Act, Vec<&Event>> = BTreeMap::new();
-        for event in turns.into_iter().flatten() {
+        for event in alternatives.into_iter().flatten() {
             common.entry(act(role, event)).or_default().push(event);
         }
         for events in common.into_values() {
-            if events.len() > 1 && !merger.in_step(&events, budget)? {
+            if events.len() > 1 && !merger.loops_are_aligned(&events, budget)? {
                 return Ok(false);
             }
             let mut start: Vec<StateId> = events.iter().map(|event| event.target).collect();
@@ -52,14 +53,16 @@ pub(super) fn is_defined(
     Ok(true)
 }
 
-/// The events of the role in a state of the protocol in which it is its turn; none where all is over.
-type Turn<'a> = Vec<&'a Event>;
+/// The role's events in a protocol state in which it acts next; empty if the protocol has ended.
+type NextEvents<'a> = Vec<&'a Event>;
 
-/// Whether what the role does next can be merged: it receives from one peer, or does the same in each case.
-fn fit(role: Role, turns: &[Turn<'_>]) -> bool {
-    let Some((first, others)) = turns.split_first() else { return true };
-    let receives_from = |turn: &Turn<'_>| turn.first().filter(|event| event.to == role).map(|event| event.from);
-    let acts = |turn: &Turn<'_>| turn.iter().map(|event| act(role, event)).collect::<BTreeSet<Act>>();
+/// Whether the role's next events can be merged: it receives from one peer, or does the same in each case.
+fn can_merge(role: Role, alternatives: &[NextEvents<'_>]) -> bool {
+    let Some((first, others)) = alternatives.split_first() else { return true };
+    let receives_from =
+        |next_events: &NextEvents<'_>| next_events.first().filter(|event| event.to == role).map(|event| event.from);
+    let acts =
+        |next_events: &NextEvents<'_>| next_events.iter().map(|event| act(role, event)).collect::<BTreeSet<Act>>();
     others.iter().all(|other| match receives_from(first) {
         Some(peer) => receives_from(other) == Some(peer),
         None => acts(first) == acts(other),
@@ -76,14 +79,14 @@ struct Merger<'a> {
 }
 
 impl<'a> Merger<'a> {
-    fn turn(&self, state: StateId) -> Option<Turn<'a>> {
+    fn next_events(&self, state: StateId) -> Option<NextEvents<'a>> {
         let events = &self.automaton.states[state as usize];
-        let own: Turn<'a> = events.iter().filter(|event| event.is_of(self.role)).collect();
+        let own: NextEvents<'a> = events.iter().filter(|event| event.involves(self.role)).collect();
         (!own.is_empty() || events.is_empty()).then_some(own)
     }
 
-    /// Whether the loops that some of these events are in and others are not stand at their beginnings together.
-    fn in_step(&mut self, events: &[&Event], budget: &mut Budget) -> Result<bool, Spent> {
+    /// Whether the loops that contain only some of these events are all at their heads together.
+    fn loops_are_aligned(&mut self, events: &[&Event], budget: &mut Budget) -> Result<bool, BudgetExhausted> {
         let around = |event: &&Event| -> Vec<NodeId> {
             let mut loops: Vec<NodeId> = self.flow.loops_around(event.node).collect();
             loops.reverse();
@@ -105,7 +108,7 @@ impl<'a> Merger<'a> {
     }
 
     /// Whether an interaction may come first for the role in a loop.
-    fn begins(&mut self, own: NodeId, node: NodeId, budget: &mut Budget) -> Result<bool, Spent> {
+    fn begins(&mut self, own: NodeId, node: NodeId, budget: &mut Budget) -> Result<bool, BudgetExhausted> {
         if !self.beginnings.contains_key(&own) {
             let beginning = self.beginning(own, budget)?;
             self.beginnings.insert(own, beginning);
@@ -113,7 +116,7 @@ impl<'a> Merger<'a> {
         Ok(self.beginnings[&own].contains(&node))
     }
 
-    fn beginning(&self, own: NodeId, budget: &mut Budget) -> Result<BTreeSet<NodeId>, Spent> {
+    fn beginning(&self, own: NodeId, budget: &mut Budget) -> Result<BTreeSet<NodeId>, BudgetExhausted> {
         let mut first = BTreeSet::new();
         let mut seen = BTreeSet::from([self.flow.head(own)]);
         let mut todo = vec![self.flow.head(own)];

@@ -1,7 +1,7 @@
 //! What an implementable protocol may still lack: a role that is left waiting when all is over, or for ever while others
 //! go round a loop that is never left. Choices count as fair.
 
-use crate::check::wording::Wording;
+use crate::check::wording::FindingFormatter;
 use crate::components::{components, numbers};
 use crate::diagnostics::Diagnostic;
 use crate::global::Global;
@@ -13,7 +13,7 @@ use super::knowledge::{Knowledge, Set, events};
 
 /// Reports such roles, each place once.
 pub(super) fn check(program: &Program, global: &Global, automaton: &Automaton, all: &[Knowledge]) -> Vec<Diagnostic> {
-    let wording = Wording { program, global };
+    let wording = FindingFormatter { program, global };
     let loops = Loops::of(automaton);
     let mut findings: Vec<Diagnostic> = Vec::new();
     for knowledge in all {
@@ -71,7 +71,7 @@ impl Loops {
 
     /// In which parts a role acts.
     fn acts(&self, automaton: &Automaton, knowledge: &Knowledge) -> Vec<bool> {
-        let acts = |states: &Vec<u32>| events(automaton, states).any(|event| event.is_of(knowledge.role));
+        let acts = |states: &Vec<u32>| events(automaton, states).any(|event| event.involves(knowledge.role));
         self.parts.iter().map(acts).collect()
     }
 }

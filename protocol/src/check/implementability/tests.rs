@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
-use super::{Answer, Implementability, machines};
+use super::{Decision, Implementability, machines};
 use crate::check::{CheckOptions, Method};
 use crate::global::inline::{CallBudget, inline};
 use crate::global::{Global, MessageId, Role};
@@ -31,9 +31,9 @@ fn answer(text: &str) -> Option<bool> {
     let global = global(&program);
     let check = Implementability::of(&program, &global)?;
     match check.answer() {
-        Answer::Implementable(_) => Some(true),
-        Answer::Not => Some(false),
-        Answer::Undecided(_) => None,
+        Decision::Implementable(_) => Some(true),
+        Decision::Not => Some(false),
+        Decision::Undecided(_) => None,
     }
 }
 
@@ -139,7 +139,7 @@ fn the_answer_is_that_of_trying_all_runs() {
         let global = global(&program);
         let Some(check) = Implementability::of(&program, &global) else { continue };
         let runs = runs_of_the_protocol(&check, 3);
-        let implementable = matches!(check.answer(), Answer::Implementable(_));
+        let implementable = matches!(check.answer(), Decision::Implementable(_));
         assert_eq!(implementable, can_be_implemented(&runs, 3), "{text}");
         answers[usize::from(implementable)] += 1;
     }
@@ -192,7 +192,7 @@ fn a_role_may_count_rounds_to_know_the_branch() {
     let global = global(&program);
     let check = Implementability::of(&program, &global).unwrap();
     assert!(!check.merges());
-    let Answer::Implementable(knowledge) = check.answer() else { panic!("implementable") };
+    let Decision::Implementable(knowledge) = check.answer() else { panic!("implementable") };
     let machines: Vec<Local> = machines(&knowledge);
     let counting = &machines[usize::from(of('C'))];
     let sends = counting.states.iter().filter(|state| state.moves.iter().any(|step| step.act.kind == ActKind::Send));

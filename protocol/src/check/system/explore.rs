@@ -24,11 +24,11 @@ pub(in crate::check) const MAX_CONFIGURATIONS: usize = 500_000;
 /// How many numbers the remembered configurations may have together: 128 MiB.
 const MAX_NUMBERS: usize = 32 << 20;
 
-/// Once there is a fault the verdict is known: how many more configurations are looked at for others.
-const MORE_AFTER_FAULT: usize = 20_000;
+/// The first fault decides the verdict. This many further configurations are searched for other faults.
+const MAX_CONFIGURATIONS_AFTER_FAULT: usize = 20_000;
 
-/// What exploration found.
-pub(in crate::check) struct Explored {
+/// The result of an exploration.
+pub(in crate::check) struct Exploration {
     /// Faults of single configurations.
     pub(in crate::check) faults: Vec<Fault>,
     /// Configurations in which nothing can happen any more.
@@ -50,7 +50,7 @@ pub(in crate::check) struct Trap {
 }
 
 /// Explores a system, remembering at most `bound` configurations; fewer where there are faults.
-pub(in crate::check) fn explore(system: &System<'_>, bound: usize) -> Explored {
+pub(in crate::check) fn explore(system: &System<'_>, bound: usize) -> Exploration {
     let initial = system.initial();
     let bound = bound.min(MAX_NUMBERS / initial.len().max(1));
     let mut explorer = Explorer {
@@ -58,22 +58,22 @@ pub(in crate::check) fn explore(system: &System<'_>, bound: usize) -> Explored {
         store: Store::new(initial.len()),
         nodes: Vec::new(),
         edges: Vec::new(),
-        looked_at_later: HashMap::new(),
+        later_expansions: HashMap::new(),
         todo: Vec::new(),
         faults: Faults::default(),
-        faulty_since: None,
+        first_fault_at: None,
         ends: Vec::new(),
         bound,
     };
     explorer.remember(&initial, None);
     let stopped = explorer.run();
     let traps = if stopped.is_some() { Vec::new() } else { explorer.traps() };
-    Explored { faults: explorer.faults.into_found(), ends: explorer.ends, traps, stopped }
+    Exploration { faults: explorer.faults.into_found(), ends: explorer.ends, traps, stopped }
 }
 
-/// Whose next events are taken in a configuration.
+/// The members whose next events are explored in a configuration.
 #[derive(Clone, Copy, Debug)]
-enum LookedAt {
+enum Expansion {
     /// Still to be found: one member if that suffices.
     Fewest,
     One(u16),
@@ -96,12 +96,12 @@ struct Explorer<'a> {
     nodes: Vec<Node>,
     /// Where the configurations lead: a target, and the next edge of the same configuration.
     edges: Vec<(u32, u32)>,
-    /// What was looked at in a configuration besides [`Node::looked_at`].
-    looked_at_later: HashMap<u32, Vec<LookedAt>>,
-    todo: Vec<(u32, LookedAt)>,
+    /// Expansions of a configuration in addition to [`Node::expansion`].
+    later_expansions: HashMap<u32, Vec<Expansion>>,
+    todo: Vec<(u32, Expansion)>,
     faults: Faults,
-    /// How many configurations were remembered when the first fault was met.
-    faulty_since: Option<usize>,
+    /// The number of stored configurations when the first fault was found.
+    first_fault_at: Option<usize>,
     ends: Vec<Config>,
     bound: usize,
 }
@@ -110,10 +110,10 @@ struct Explorer<'a> {
 struct Node {
     /// The first of its edges; [`NONE`] for none.
     first: u32,
-    /// Whose events gave the edges; [`LookedAt::Fewest`] before there are any.
-    looked_at: LookedAt,
-    /// Who acted last on the way here, and with whom.
-    led_to_by: Option<(u16, u16)>,
+    /// The members whose events produced the edges; [`Expansion::Fewest`] before there are any.
+    expansion: Expansion,
+    /// The member that acted last on the path here, and its peer.
+    last_interaction: Option<(u16, u16)>,
 }
 
 const NONE: u32 = u32::MAX;
@@ -126,12 +126,12 @@ impl Explorer<'_> {
                 if self.store.len() > self.bound {
                     return Some(Stop::Bound);
                 }
-                if self.faulty_since.is_some_and(|since| self.store.len() - since > MORE_AFTER_FAULT) {
+                if self.first_fault_at.is_some_and(|since| self.store.len() - since > MAX_CONFIGURATIONS_AFTER_FAULT) {
                     return Some(Stop::EnoughFaults);
                 }
                 self.expand(number, members);
             }
-            for component in self.never_left() {
+            for component in self.bottom_components() {
                 self.include_ignored(&component);
             }
             if self.todo.is_empty() {
@@ -143,25 +143,25 @@ impl Explorer<'_> {
     fn remember(&mut self, config: &[u32], by: Option<Actor>) -> u32 {
         let (number, new) = self.store.insert(config);
         if new {
-            let led_to_by = by.map(|actor| (narrow(actor.member), narrow(actor.peer)));
-            self.nodes.push(Node { first: NONE, looked_at: LookedAt::Fewest, led_to_by });
-            self.todo.push((number, LookedAt::Fewest));
-            self.faults.look(self.system, config);
-            if self.faulty_since.is_none() && self.faults.any() {
-                self.faulty_since = Some(self.store.len());
+            let last_interaction = by.map(|actor| (narrow(actor.member), narrow(actor.peer)));
+            self.nodes.push(Node { first: NONE, expansion: Expansion::Fewest, last_interaction });
+            self.todo.push((number, Expansion::Fewest));
+            self.faults.inspect(self.system, config);
+            if self.first_fault_at.is_none() && self.faults.any() {
+                self.first_fault_at = Some(self.store.len());
             }
         }
         number
     }
 
-    fn expand(&mut self, number: u32, members: LookedAt) {
+    fn expand(&mut self, number: u32, members: Expansion) {
         let config = self.store.row(number).to_vec();
         let members = match members {
-            LookedAt::Fewest => {
-                let by = self.nodes[number as usize].led_to_by.map(|(one, other)| [one.into(), other.into()]);
+            Expansion::Fewest => {
+                let by = self.nodes[number as usize].last_interaction.map(|(one, other)| [one.into(), other.into()]);
                 order(self.system, by)
-                    .find(|member| self.system.suffices(&config, *member))
-                    .map_or(LookedAt::All, |member| LookedAt::One(narrow(member)))
+                    .find(|member| self.system.is_persistent_set(&config, *member))
+                    .map_or(Expansion::All, |member| Expansion::One(narrow(member)))
             }
             other => other,
         };
@@ -179,10 +179,10 @@ impl Explorer<'_> {
             let first = std::mem::replace(&mut self.nodes[number as usize].first, edge);
             self.edges.push((target, first));
         }
-        let looked_at = &mut self.nodes[number as usize].looked_at;
-        match looked_at {
-            LookedAt::Fewest => *looked_at = members,
-            _ => self.looked_at_later.entry(number).or_default().push(members),
+        let expansion = &mut self.nodes[number as usize].expansion;
+        match expansion {
+            Expansion::Fewest => *expansion = members,
+            _ => self.later_expansions.entry(number).or_default().push(members),
         }
     }
 
@@ -195,13 +195,13 @@ impl Explorer<'_> {
         })
     }
 
-    fn looked_at(&self, node: u32) -> impl Iterator<Item = LookedAt> + '_ {
-        let later = self.looked_at_later.get(&node).into_iter().flatten();
-        std::iter::once(self.nodes[node as usize].looked_at).chain(later.copied())
+    fn expansion(&self, node: u32) -> impl Iterator<Item = Expansion> + '_ {
+        let later = self.later_expansions.get(&node).into_iter().flatten();
+        std::iter::once(self.nodes[node as usize].expansion).chain(later.copied())
     }
 
     /// Components with an edge inside and none to the outside.
-    fn never_left(&self) -> Vec<Vec<u32>> {
+    fn bottom_components(&self) -> Vec<Vec<u32>> {
         let components = components(self.store.len(), |node| self.successors(node));
         let of = numbers(self.store.len(), &components);
         let stays = |component: &Vec<u32>| {
@@ -225,8 +225,8 @@ impl Explorer<'_> {
         for member in (0..acts.len()).filter(|member| !acts[*member]) {
             self.system.steps_of(&config, member, &mut steps);
             if steps.iter().any(|(_, actor)| !actor.crash) {
-                let enough = self.system.suffices(&config, member);
-                self.todo.push((component[0], if enough { LookedAt::One(narrow(member)) } else { LookedAt::All }));
+                let enough = self.system.is_persistent_set(&config, member);
+                self.todo.push((component[0], if enough { Expansion::One(narrow(member)) } else { Expansion::All }));
                 return;
             }
         }
@@ -242,7 +242,7 @@ impl Explorer<'_> {
             for (channel, emptied) in emptied.iter_mut().enumerate() {
                 *emptied |= self.system.slot(&config, channel).is_none();
             }
-            for members in self.looked_at(number) {
+            for members in self.expansion(number) {
                 follow_all(self.system, &config, members, &mut |_, actor| {
                     if actor.crash {
                         return;
@@ -257,7 +257,7 @@ impl Explorer<'_> {
     }
 
     fn traps(&self) -> Vec<Trap> {
-        let components = self.never_left();
+        let components = self.bottom_components();
         let mut traps = Vec::new();
         for component in components {
             let (acts, emptied) = self.activity(&component);
@@ -273,13 +273,13 @@ impl Explorer<'_> {
 fn follow_all(
     system: &System<'_>,
     config: &[u32],
-    members: LookedAt,
+    members: Expansion,
     log: &mut dyn FnMut(&[u32], Actor),
 ) -> Vec<(Config, Actor)> {
     let mut steps = Vec::new();
     match members {
-        LookedAt::One(member) => system.steps_of(config, usize::from(member), &mut steps),
-        LookedAt::Fewest | LookedAt::All => {
+        Expansion::One(member) => system.steps_of(config, usize::from(member), &mut steps),
+        Expansion::Fewest | Expansion::All => {
             (0..system.members().len()).for_each(|member| system.steps_of(config, member, &mut steps));
         }
     }
@@ -307,7 +307,7 @@ fn follow(
             let nearby = *member == actor.member || *member == actor.peer;
             system.state(&config, *member).moves.len() == 1
                 && (nearby || !system.in_loop(&config, *member))
-                && system.suffices(&config, *member)
+                && system.is_persistent_set(&config, *member)
         };
         let Some(member) = order(system, Some([actor.member, actor.peer])).find(single) else { return (config, actor) };
         actor = system.advance(&mut config, member);

@@ -26,8 +26,8 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// Looks for faults in a configuration.
-    pub(super) fn look(&mut self, system: &System<'_>, config: &[u32]) {
+    /// Checks a configuration for faults.
+    pub(super) fn inspect(&mut self, system: &System<'_>, config: &[u32]) {
         for member in 0..system.members().len() {
             if let Some(fault) = stuck(system, config, member) {
                 self.note(fault);
@@ -61,7 +61,7 @@ impl Faults {
     fn deadlocks(&mut self, system: &System<'_>, config: &[u32]) {
         let waiting: Vec<Option<Vec<usize>>> =
             (0..system.members().len()).map(|member| waits_for(system, config, member)).collect();
-        let waiting = for_ever(waiting);
+        let waiting = permanently_blocked(waiting);
         if waiting.iter().all(Option::is_none) {
             return;
         }
@@ -78,8 +78,8 @@ impl Faults {
     }
 }
 
-/// Of those who wait, the ones that wait only for others who wait for ever too.
-fn for_ever(mut waiting: Vec<Option<Vec<usize>>>) -> Vec<Option<Vec<usize>>> {
+/// The waiting members that wait only for other permanently blocked members.
+fn permanently_blocked(mut waiting: Vec<Option<Vec<usize>>>) -> Vec<Option<Vec<usize>>> {
     let mut waited_for_by: Vec<Vec<usize>> = vec![Vec::new(); waiting.len()];
     for (member, peers) in waiting.iter().enumerate() {
         peers.iter().flatten().for_each(|peer| waited_for_by[*peer].push(member));
@@ -97,7 +97,7 @@ fn stuck(system: &System<'_>, config: &[u32], member: usize) -> Option<Fault> {
     let message = system.slot(config, system.channel(from, member)?)?;
     // Where several peers may come first, only messages from all of them leave no way on.
     let comes = |peer: &usize| system.channel(*peer, member).and_then(|channel| system.slot(config, channel)).is_some();
-    let taken = |peer: &usize| !system.taking(config, member, *peer).is_empty();
+    let taken = |peer: &usize| !system.receive_moves(config, member, *peer).is_empty();
     if peers.iter().any(|peer| taken(peer) || !comes(peer)) {
         return None;
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::System;
-use super::explore::{Explored, Stop, explore};
+use super::explore::{Exploration, Stop, explore};
 use super::faults::Fault;
 use crate::check::safety::components;
 use crate::global::inline::{CallBudget, inline};
@@ -27,7 +27,7 @@ struct Outcome {
 }
 
 /// `None` if it was not looked at to the end.
-fn outcome(system: &System<'_>, explored: &Explored) -> Option<Outcome> {
+fn outcome(system: &System<'_>, explored: &Exploration) -> Option<Outcome> {
     if explored.stopped.is_some() {
         return None;
     }

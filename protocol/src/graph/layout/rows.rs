@@ -1,25 +1,24 @@
 //! Down the rows of a picture whose lifelines have their places.
 
 use super::{
-    ArrowLine, Extent, FrameBox, HEAD, Jump, Lifeline, MARGIN, MAX_HEADING, MAX_LABEL, MAX_TITLE, PADDING, Picture,
-    TAB, TAG_INDENT, Text, badge, heading_width, tab_width, tag_width,
+    ArrowLine, Extent, FrameBox, HEAD_HEIGHT, Jump, Lifeline, MARGIN, MAX_HEADING, MAX_LABEL, MAX_TITLE, PADDING,
+    Picture, TAB_HEIGHT, TAG_INDENT, Text, badge, heading_width, tab_width, tag_width,
 };
 use crate::graph::measure::shortened;
 use crate::graph::{Arrow, ArrowKind, Frame, FrameKind, Graph, Step};
 
 /// Where the heads begin, below the name of the protocol.
-const HEADS: i32 = MARGIN + 28;
+const HEADS_TOP: i32 = MARGIN + 28;
 /// Between a head and what is next to it.
 const HEAD_MARGIN: i32 = 14;
 /// Height of an arrow's row, and where in it the arrow is.
-const ROW: i32 = 34;
-const LINE: i32 = 21;
-/// Height of a tag's row.
-const TAG_ROW: i32 = 28;
+const ROW_HEIGHT: i32 = 34;
+const ARROW_OFFSET: i32 = 21;
+const TAG_ROW_HEIGHT: i32 = 28;
 /// Between a frame and what is above, below and in it.
 const FRAME_MARGIN: i32 = 6;
 /// Pictures that are taller have heads at the bottom too.
-const TALL: i32 = 640;
+const REPEAT_HEADS_HEIGHT: i32 = 640;
 
 /// What must be free beside a label: half a badge, the arrowhead, some air.
 pub(super) fn around_label(badge: i32) -> i32 {
@@ -33,8 +32,8 @@ pub(super) fn picture(graph: &Graph, lifelines: Vec<Lifeline>, right: i32, exten
         width: right.max(heading_width(&heading.shown) + 2 * MARGIN),
         heading,
         lifelines,
-        heads: vec![HEADS],
-        top: HEADS + HEAD,
+        heads: vec![HEADS_TOP],
+        top: HEADS_TOP + HEAD_HEIGHT,
         ..Picture::default()
     };
     let mut rows = Rows { graph, extents, loops: vec![0; graph.loops.len()], y: picture.top + HEAD_MARGIN, picture };
@@ -42,9 +41,9 @@ pub(super) fn picture(graph: &Graph, lifelines: Vec<Lifeline>, right: i32, exten
     let Rows { mut picture, y, .. } = rows;
     picture.bottom = y + HEAD_MARGIN;
     picture.height = picture.bottom + MARGIN;
-    if picture.height > TALL {
+    if picture.height > REPEAT_HEADS_HEIGHT {
         picture.heads.push(picture.bottom);
-        picture.height += HEAD;
+        picture.height += HEAD_HEIGHT;
     }
     picture
 }
@@ -81,7 +80,7 @@ impl Rows<'_> {
             kind: arrow.kind,
             from: place(arrow.from),
             to: place(arrow.to),
-            y: self.y + LINE,
+            y: self.y + ARROW_OFFSET,
             badge: number.map_or(0, badge),
             tooltip: match number {
                 Some(number) => format!("{number}: {from} {sign} {to}: {text}"),
@@ -91,7 +90,7 @@ impl Rows<'_> {
             label: shortened(&text, MAX_LABEL).into_owned(),
         };
         self.picture.arrows.push(line);
-        self.y += ROW;
+        self.y += ROW_HEIGHT;
     }
 
     fn frame(&mut self, frame: &Frame) {
@@ -121,7 +120,7 @@ impl Rows<'_> {
             tab: tab_width(self.graph, frame.kind),
             separators: Vec::with_capacity(frame.branches.len()),
         });
-        self.y += TAB + FRAME_MARGIN;
+        self.y += TAB_HEIGHT + FRAME_MARGIN;
         for (index, branch) in frame.branches.iter().enumerate() {
             if index > 0 {
                 self.y += FRAME_MARGIN;
@@ -139,11 +138,11 @@ impl Rows<'_> {
         let name = &self.graph.loops[target];
         self.picture.jumps.push(Jump {
             x: edge + TAG_INDENT,
-            y: self.y + (TAG_ROW - TAB) / 2,
+            y: self.y + (TAG_ROW_HEIGHT - TAB_HEIGHT) / 2,
             width: tag_width(name),
             edge: self.loops[target],
             text: Text::new(name, MAX_TITLE),
         });
-        self.y += TAG_ROW;
+        self.y += TAG_ROW_HEIGHT;
     }
 }

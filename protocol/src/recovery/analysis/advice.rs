@@ -8,9 +8,9 @@ use crate::image::{Image, RoleId};
 use crate::recovery::policy::{Mode, Retention};
 
 /// Each change is tried on fewer events than the analysis itself looks at.
-const EVENTS_LOOKED_AT: u64 = 2_000_000;
-/// Changes are tried of so many roles: those whose crashes cost most.
-const ROLES: usize = 12;
+const ADVICE_EVENT_BUDGET: u64 = 2_000_000;
+/// Changes are tried for this many roles: those whose crashes cost most.
+const MAX_CANDIDATE_ROLES: usize = 12;
 /// A change has to spare at least this part of the work that is done again.
 const MIN_SAVING: f64 = 0.05;
 
@@ -41,14 +41,16 @@ pub fn advise(image: &Image, deployment: &Deployment, analysis: &Analysis) -> Op
     let mut roles: Vec<(u64, RoleId)> =
         image.role_ids().map(|role| (analysis.cost_of(|other| other == role).redone, role)).collect();
     roles.sort_by_key(|(redone, role)| (std::cmp::Reverse(*redone), *role));
-    let changes =
-        roles.iter().take(ROLES).flat_map(|(_, role)| changes_of(image, *role, deployment.roles[role.index()]));
+    let changes = roles
+        .iter()
+        .take(MAX_CANDIDATE_ROLES)
+        .flat_map(|(_, role)| changes_of(image, *role, deployment.roles[role.index()]));
     let retention = (deployment.retention == Retention::Volatile).then_some(Change::Retention(Retention::Retained));
     let every = (deployment.checkpoint_every > 1).then_some(Change::EveryBorder);
     let mut restarting = image.role_ids().filter(|role| deployment.roles[role.index()].mode == Mode::Restart);
     let all = restarting.next().filter(|_| restarting.next().is_some()).map(Change::CheckpointAll);
     let cost = |deployment: &Deployment| {
-        within(image, deployment, Sampling::rough(image, EVENTS_LOOKED_AT)).cost().redone_each()
+        within(image, deployment, Sampling::rough(image, ADVICE_EVENT_BUDGET)).cost().redone_each()
     };
     let now = cost(deployment);
     let tried =

@@ -3,42 +3,42 @@
 
 use std::fmt::Write as _;
 
-use super::{Analysis, Back, Cost, Crash, Effect};
+use super::{Analysis, Cost, Crash, Effect, RollbackDepth};
 use crate::graph::{cells, escaped, shortened};
 use crate::image::Image;
 
 const STYLE: &str = include_str!("heat.css");
-/// More rows or columns nobody looks at.
-const ROWS: usize = 400;
-const COLUMNS: usize = 100;
+/// A larger heat map would be unreadable.
+const MAX_ROWS: usize = 400;
+const MAX_COLUMNS: usize = 100;
 /// Cells of a name that are shown.
-const NAME: usize = 24;
+const MAX_NAME_CELLS: usize = 24;
 /// Pixels.
-const CELL: usize = 7;
-const ROW: usize = 22;
+const CELL_WIDTH: usize = 7;
+const ROW_HEIGHT: usize = 22;
 const MARGIN: usize = 24;
 const TOP: usize = 118;
 /// Between the rows of two roles.
 const GAP: usize = 8;
-/// Of a bar that stands for restarting all, and of the figure beside it.
-const BAR: usize = 120;
-const FIGURE: usize = 48;
+/// Widths of the bar that represents restarting all roles, and of the figure beside it.
+const BAR_WIDTH: usize = 120;
+const FIGURE_WIDTH: usize = 48;
 
 /// A deployment's crashes as an SVG document without anything outside it; light or dark as the surroundings are.
 ///
 /// What does not fit, more than 400 rows or 100 roles, is left out and said.
 pub fn heat_map(analysis: &Analysis, image: &Image) -> String {
-    let crashes = &analysis.crashes[..analysis.crashes.len().min(ROWS)];
-    let columns: Vec<&str> = image.roles.iter().take(COLUMNS).map(String::as_str).collect();
-    let width_of = |text: &str| cells(&shortened(text, NAME)) * CELL;
+    let crashes = &analysis.crashes[..analysis.crashes.len().min(MAX_ROWS)];
+    let columns: Vec<&str> = image.roles.iter().take(MAX_COLUMNS).map(String::as_str).collect();
+    let width_of = |text: &str| cells(&shortened(text, MAX_NAME_CELLS)) * CELL_WIDTH;
     let labels = crashes.iter().map(|crash| width_of(&label(crash, image))).max().unwrap_or(0) + 16;
     let column = columns.iter().map(|name| width_of(name)).max().unwrap_or(0).max(36) + 12;
     let left = MARGIN + labels;
     let bars = left + column * columns.len() + MARGIN;
     let legend = legend(analysis);
-    let width = (bars + BAR + FIGURE + MARGIN).max(legend.1 + MARGIN);
+    let width = (bars + BAR_WIDTH + FIGURE_WIDTH + MARGIN).max(legend.1 + MARGIN);
     let rows = rows(crashes);
-    let height = rows.last().map_or(TOP, |(y, _)| y + ROW) + MARGIN * 2;
+    let height = rows.last().map_or(TOP, |(y, _)| y + ROW_HEIGHT) + MARGIN * 2;
     let title = escaped(&format!("{}: roles restarted by a crash", image.name));
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\" viewBox=\"0 0 {width} {height}\" \
@@ -69,7 +69,7 @@ pub fn heat_map(analysis: &Analysis, image: &Image) -> String {
         }
         bar(&mut out, (bars, y), &crash.cost);
     }
-    let left_out = analysis.crashes.len().saturating_sub(ROWS) + image.roles.len().saturating_sub(COLUMNS);
+    let left_out = analysis.crashes.len().saturating_sub(MAX_ROWS) + image.roles.len().saturating_sub(MAX_COLUMNS);
     if left_out > 0 {
         let y = height - MARGIN / 2;
         let _ = writeln!(out, "<text class=\"note\" x=\"{MARGIN}\" y=\"{y}\">… {left_out} rows or roles more</text>");
@@ -83,7 +83,7 @@ fn rows(crashes: &[Crash]) -> Vec<(usize, &Crash)> {
     let mut rows: Vec<(usize, &Crash)> = Vec::new();
     for crash in crashes {
         let gap = |last: &Crash| if last.role == crash.role { 0 } else { GAP };
-        let y = rows.last().map_or(TOP, |(y, last)| y + ROW + gap(last));
+        let y = rows.last().map_or(TOP, |(y, last)| y + ROW_HEIGHT + gap(last));
         rows.push((y, crash));
     }
     rows
@@ -96,16 +96,16 @@ fn label(crash: &Crash, image: &Image) -> String {
 }
 
 fn shown(text: &str) -> String {
-    escaped(&shortened(text, NAME))
+    escaped(&shortened(text, MAX_NAME_CELLS))
 }
 
-fn class(back: Option<Back>) -> &'static str {
+fn class(back: Option<RollbackDepth>) -> &'static str {
     match back {
         None => "cell",
-        Some(Back::Nowhere) => "nowhere",
-        Some(Back::EarlierStep | Back::ThisRound) => "this",
-        Some(Back::EarlierRound) => "earlier",
-        Some(Back::Start) => "start",
+        Some(RollbackDepth::Nowhere) => "nowhere",
+        Some(RollbackDepth::EarlierStep | RollbackDepth::ThisRound) => "this",
+        Some(RollbackDepth::EarlierRound) => "earlier",
+        Some(RollbackDepth::Start) => "start",
     }
 }
 
@@ -113,11 +113,11 @@ fn class(back: Option<Back>) -> &'static str {
 fn legend(analysis: &Analysis) -> (String, usize) {
     let (mut out, mut x) = (String::new(), MARGIN);
     let has_steps =
-        analysis.crashes.iter().flat_map(|crash| &crash.effects).any(|it| it.worst == Some(Back::EarlierStep));
+        analysis.crashes.iter().flat_map(|crash| &crash.effects).any(|it| it.worst == Some(RollbackDepth::EarlierStep));
     let backs = if has_steps {
-        &[Back::Nowhere, Back::EarlierStep, Back::Start][..]
+        &[RollbackDepth::Nowhere, RollbackDepth::EarlierStep, RollbackDepth::Start][..]
     } else {
-        &[Back::Nowhere, Back::ThisRound, Back::EarlierRound, Back::Start]
+        &[RollbackDepth::Nowhere, RollbackDepth::ThisRound, RollbackDepth::EarlierRound, RollbackDepth::Start]
     };
     let backs = backs.iter().copied();
     for (class, word) in backs.map(|back| (class(Some(back)), back.word())).chain([("cell", "untouched")]) {
@@ -127,7 +127,7 @@ fn legend(analysis: &Analysis) -> (String, usize) {
              <text class=\"note\" x=\"{}\" y=\"55\">{word}</text>",
             x + 20
         );
-        x += 20 + (word.len() + 2) * CELL;
+        x += 20 + (word.len() + 2) * CELL_WIDTH;
     }
     (out, x)
 }
@@ -135,15 +135,15 @@ fn legend(analysis: &Analysis) -> (String, usize) {
 /// How much of the work of restarting all is done again.
 fn bar(out: &mut String, (x, y): (usize, usize), cost: &Cost) {
     let Some(percent) = (cost.redone * 100 + cost.all / 2).checked_div(cost.all) else { return };
-    let full = usize::try_from(percent).unwrap_or(100).min(100) * BAR / 100;
+    let full = usize::try_from(percent).unwrap_or(100).min(100) * BAR_WIDTH / 100;
     let _ = writeln!(
         out,
-        "<rect class=\"cell\" x=\"{x}\" y=\"{0}\" width=\"{BAR}\" height=\"{1}\" rx=\"3\"/>\
+        "<rect class=\"cell\" x=\"{x}\" y=\"{0}\" width=\"{BAR_WIDTH}\" height=\"{1}\" rx=\"3\"/>\
          <rect class=\"bar\" x=\"{x}\" y=\"{0}\" width=\"{full}\" height=\"{1}\" rx=\"3\"/>\
          <text class=\"note\" x=\"{2}\" y=\"{3}\">{percent} %</text>",
         y + 5,
-        ROW - 11,
-        x + BAR + 8,
+        ROW_HEIGHT - 11,
+        x + BAR_WIDTH + 8,
         y + 15
     );
 }
@@ -154,7 +154,7 @@ fn cell(out: &mut String, (x, y, width): (usize, usize, usize), (effect, of, own
         out,
         "<g><rect class=\"{class}{own}\" x=\"{x}\" y=\"{}\" width=\"{width}\" height=\"{}\" rx=\"3\"/>",
         y + 1,
-        ROW - 3
+        ROW_HEIGHT - 3
     );
     if let Some(worst) = effect.worst {
         let percent = (effect.restarted * 100).div_ceil(of.max(1));

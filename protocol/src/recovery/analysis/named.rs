@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{Advice, Analysis, Back, Change, Cost, Crash};
+use super::{Advice, Analysis, Change, Cost, Crash, RollbackDepth};
 use crate::image::{Image, RoleId};
 
 /// What crashes of a protocol cost.
@@ -89,15 +89,15 @@ pub struct NamedEffect {
     pub worst: &'static str,
 }
 
-impl Back {
+impl RollbackDepth {
     /// As it is printed.
     pub fn word(self) -> &'static str {
         match self {
-            Back::Nowhere => "where it was",
-            Back::EarlierStep => "an earlier step",
-            Back::ThisRound => "this round",
-            Back::EarlierRound => "an earlier round",
-            Back::Start => "the start",
+            RollbackDepth::Nowhere => "where it was",
+            RollbackDepth::EarlierStep => "an earlier step",
+            RollbackDepth::ThisRound => "this round",
+            RollbackDepth::EarlierRound => "an earlier round",
+            RollbackDepth::Start => "the start",
         }
     }
 }

@@ -2,43 +2,43 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Back, Deployment};
+use super::{Deployment, RollbackDepth};
 use crate::components::{components, numbers};
 use crate::history::{Base, History};
 use crate::image::{Action, Direction, Image, Machine, RoleId, StateId};
 use crate::recovery::policy::Mode;
 use crate::recovery::run::{Lost, RoleRun, Run};
 
-/// Messages of a channel that are under way at most: a sender is not infinitely faster than its receiver.
-const WINDOW: usize = 8;
-/// Who can go round once more or leave a loop leaves it so seldom, once in as many times: most of what a session that loops
-/// ever does is to loop.
-const LEAVES: u64 = 64;
+/// Maximum number of messages in flight on a channel: a sender is not infinitely faster than its receiver.
+const MAX_IN_FLIGHT: usize = 8;
+/// A role that can repeat or leave a loop leaves it once in this many times, because a looping session spends most of
+/// its time in the loop.
+const LOOP_EXIT_ODDS: u64 = 64;
 
-/// See the head of the file.
-pub(super) struct Play<'a> {
+/// One simulated run of a protocol.
+pub(super) struct Simulation<'a> {
     image: &'a Image,
     deployment: &'a Deployment,
-    chance: Chance,
-    roles: Vec<Player>,
+    rng: Rng,
+    roles: Vec<SimulatedRole>,
     /// The roles that can do an event now, in their order.
-    able: Vec<RoleId>,
+    enabled: Vec<RoleId>,
     /// For each role which of its states lie on a loop together: those with the same number.
     loops: Vec<Vec<u32>>,
     /// Whether the protocol has rounds.
     has_rounds: bool,
     /// By sender and receiver.
-    channels: BTreeMap<(RoleId, RoleId), VecDeque<Sent<'a>>>,
+    channels: BTreeMap<(RoleId, RoleId), VecDeque<SentMessage<'a>>>,
 }
 
-struct Sent<'a> {
+struct SentMessage<'a> {
     label: &'a str,
     /// The sender's border number.
     border: u64,
 }
 
 #[derive(Default)]
-struct Player {
+struct SimulatedRole {
     history: History,
     place: Base,
     checkpoints: BTreeSet<u64>,
@@ -48,32 +48,32 @@ struct Player {
     border_at: u64,
 }
 
-impl<'a> Play<'a> {
+impl<'a> Simulation<'a> {
     pub(super) fn new(image: &'a Image, deployment: &'a Deployment, seed: u64) -> Self {
-        let roles = image.roles.iter().map(|_| Player::default()).collect();
+        let roles = image.roles.iter().map(|_| SimulatedRole::default()).collect();
         let (loops, has_rounds) =
             (image.machines.iter().map(loops).collect(), image.machines.iter().any(Machine::has_loop));
-        let (chance, channels) = (Chance(seed), BTreeMap::new());
-        let mut play = Play { image, deployment, chance, roles, able: Vec::new(), loops, has_rounds, channels };
-        image.role_ids().for_each(|role| play.update_able(role));
+        let (rng, channels) = (Rng(seed), BTreeMap::new());
+        let mut play = Simulation { image, deployment, rng, roles, enabled: Vec::new(), loops, has_rounds, channels };
+        image.role_ids().for_each(|role| play.update_enabled(role));
         play
     }
 
     /// Lets one role do an event. `false` if nobody can do any more.
     pub(super) fn step(&mut self) -> bool {
-        let Some(&role) = self.chance.one_of(&self.able) else { return false };
+        let Some(&role) = self.rng.one_of(&self.enabled) else { return false };
         let Some(edge) = self.choose(role, self.possible(role)) else { return false };
         let taken = self.machine(role).state(self.state(role)).and_then(|state| state.edges.get(usize::from(edge)));
         self.act(role, edge);
         // An event changes only its role and its channel.
-        std::iter::once(role).chain(taken.map(|edge| edge.action.peer)).for_each(|role| self.update_able(role));
+        std::iter::once(role).chain(taken.map(|edge| edge.action.peer)).for_each(|role| self.update_enabled(role));
         true
     }
 
-    fn update_able(&mut self, role: RoleId) {
-        match (self.able.binary_search(&role), self.possible(role).is_empty()) {
-            (Ok(at), true) => _ = self.able.remove(at),
-            (Err(at), false) => self.able.insert(at, role),
+    fn update_enabled(&mut self, role: RoleId) {
+        match (self.enabled.binary_search(&role), self.possible(role).is_empty()) {
+            (Ok(at), true) => _ = self.enabled.remove(at),
+            (Err(at), false) => self.enabled.insert(at, role),
             (Ok(_), false) | (Err(_), true) => {}
         }
     }
@@ -85,8 +85,8 @@ impl<'a> Play<'a> {
             edges.get(usize::from(*edge)).is_some_and(|edge| loops[edge.to.index()] == loops[state.index()])
         };
         let (round, on): (Vec<u16>, Vec<u16>) = possible.into_iter().partition(goes_round);
-        let leaves = round.is_empty() || !on.is_empty() && self.chance.next().is_multiple_of(LEAVES);
-        self.chance.one_of(if leaves { &on } else { &round }).copied()
+        let leaves = round.is_empty() || !on.is_empty() && self.rng.next().is_multiple_of(LOOP_EXIT_ODDS);
+        self.rng.one_of(if leaves { &on } else { &round }).copied()
     }
 
     /// What so many events of a role count.
@@ -101,20 +101,20 @@ impl<'a> Play<'a> {
     }
 
     /// How far back a place is from where a role stands.
-    pub(super) fn back(&self, role: RoleId, position: u64) -> Back {
+    pub(super) fn back(&self, role: RoleId, position: u64) -> RollbackDepth {
         let player = &self.roles[role.index()];
         // One that goes back to the start may only not have come past the first place where it saves its state.
         let saved_since = player.place.border > 2 * self.deployment.checkpoint_every.max(1);
         if position == player.place.position {
-            Back::Nowhere
+            RollbackDepth::Nowhere
         } else if !self.has_rounds {
-            if position > 0 { Back::EarlierStep } else { Back::Start }
+            if position > 0 { RollbackDepth::EarlierStep } else { RollbackDepth::Start }
         } else if position >= player.border_at {
-            Back::ThisRound
+            RollbackDepth::ThisRound
         } else if position > 0 || !saved_since {
-            Back::EarlierRound
+            RollbackDepth::EarlierRound
         } else {
-            Back::Start
+            RollbackDepth::Start
         }
     }
 
@@ -141,7 +141,9 @@ impl<'a> Play<'a> {
     fn possible(&self, role: RoleId) -> Vec<u16> {
         let edges = self.machine(role).state(self.state(role)).map_or(&[][..], |state| &state.edges);
         let can = |action: &Action| match action.direction {
-            Direction::Send => self.channels.get(&(role, action.peer)).is_none_or(|channel| channel.len() < WINDOW),
+            Direction::Send => {
+                self.channels.get(&(role, action.peer)).is_none_or(|channel| channel.len() < MAX_IN_FLIGHT)
+            }
             Direction::Receive => {
                 let next = self.channels.get(&(action.peer, role)).and_then(VecDeque::front);
                 next.is_some_and(|message| message.label == action.label)
@@ -169,7 +171,7 @@ impl<'a> Play<'a> {
         }
         let raised: Vec<(u64, u64)> = ahead.map(|border| (position, border)).into_iter().collect();
         // The edge is one of the machine.
-        if player.place.go_on(machine, &[edge], &raised).is_err() {
+        if player.place.append_steps(machine, &[edge], &raised).is_err() {
             return;
         }
         player.history.steps.push(edge);
@@ -183,7 +185,7 @@ impl<'a> Play<'a> {
         }
         if taken.action.direction == Direction::Send {
             // The border behind a send is not passed when the message leaves.
-            let message = Sent { label: &taken.action.label, border };
+            let message = SentMessage { label: &taken.action.label, border };
             self.channels.entry((role, taken.action.peer)).or_default().push_back(message);
         }
     }
@@ -194,7 +196,7 @@ fn loops(machine: &Machine) -> Vec<u32> {
     numbers(machine.states.len(), &components(machine.states.len(), next))
 }
 
-impl Player {
+impl SimulatedRole {
     /// At each border once.
     fn decide(&mut self, border: u64, every: u64, saves: bool) {
         if saves && border / every > self.decided / every {
@@ -204,10 +206,10 @@ impl Player {
     }
 }
 
-/// Numbers as by chance, the same for the same seed (`SplitMix64` of Steele, Lea and Flood, 2014).
-struct Chance(u64);
+/// A seeded pseudo-random number generator (`SplitMix64` of Steele, Lea and Flood, 2014).
+struct Rng(u64);
 
-impl Chance {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;

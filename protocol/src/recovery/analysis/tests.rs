@@ -66,7 +66,7 @@ fn the_predicted_share_is_that_of_other_runs() {
     let predicted = analyse(&image, &deployment).cost().share().expect("a share");
     let mut crashes = BTreeMap::new();
     for seed in 1_000..2_000 {
-        let mut play = Play::new(&image, &deployment, seed);
+        let mut play = Simulation::new(&image, &deployment, seed);
         (0..seed % 300).for_each(|_| assert!(play.step(), "it has no end"));
         crash_roles(&image, &play, |_| true, &mut crashes);
     }

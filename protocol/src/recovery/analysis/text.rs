@@ -6,12 +6,11 @@ use super::named::{NamedAdvice, NamedAnalysis, NamedCost, NamedEffect, NamedRole
 use crate::graph::cells;
 use crate::network::{declared_name, folded};
 
-/// A share of the work from which on there is nothing to speak of.
-const NO_GAIN: f64 = 0.95;
-/// Up to so many crash points have a row each; of more there is one for each role.
-const ROWS: usize = 16;
+/// From this share of repeated work upwards, the gain is negligible.
+const NO_GAIN_THRESHOLD: f64 = 0.95;
+/// Up to this many crash points get a row each; with more, there is one row per role.
+const MAX_STATE_ROWS: usize = 16;
 
-/// See the head of the file.
 pub fn analysis_text(analysis: &NamedAnalysis) -> String {
     let NamedAnalysis { protocol, unit, longest_run, cost, roles, advice } = analysis;
     let (redone, all) = (work(cost.redone, unit), work(cost.restarting_all, unit));
@@ -19,7 +18,7 @@ pub fn analysis_text(analysis: &NamedAnalysis) -> String {
     let mut text =
         format!("{protocol}: a crash restarts {restarted:.1} of {count} roles on average, and {redone} are repeated\n");
     let _ = match cost.share {
-        Some(share) if share < NO_GAIN => {
+        Some(share) if share < NO_GAIN_THRESHOLD => {
             writeln!(text, "restarting all would repeat {all}: this is {} of it\n", percent(share))
         }
         _ => writeln!(text, "no gain over restarting all, which would repeat {all}\n"),
@@ -57,11 +56,11 @@ fn rows(analysis: &NamedAnalysis) -> Vec<Vec<String>> {
     let all = roles.len();
     let row = |crash: String, cost: &NamedCost, restarts: &[NamedEffect]| {
         let share = match cost.share {
-            Some(share) if share < NO_GAIN => percent(share),
+            Some(share) if share < NO_GAIN_THRESHOLD => percent(share),
             Some(share) => format!("{}, no gain", percent(share)),
             None => "-".to_owned(),
         };
-        vec![crash, work(cost.redone, unit), share, who(restarts, all)]
+        vec![crash, work(cost.redone, unit), share, restarted_text(restarts, all)]
     };
     let headings = ["CRASH OF", "EXTRA WORK", "OF RESTARTING ALL", "RESTARTED ROLES, WORST CASE"];
     let mut rows = vec![headings.map(str::to_owned).to_vec()];
@@ -89,28 +88,28 @@ fn rows(analysis: &NamedAnalysis) -> Vec<Vec<String>> {
 
 fn has_row_per_state(analysis: &NamedAnalysis) -> bool {
     let has_families = analysis.roles.iter().any(|role| declared_name(&role.role) != role.role);
-    !has_families && analysis.roles.iter().map(|role| role.states.len()).sum::<usize>() <= ROWS
+    !has_families && analysis.roles.iter().map(|role| role.states.len()).sum::<usize>() <= MAX_STATE_ROWS
 }
 
-/// Who is restarted: those together that are so equally often and from equally far back.
-fn who(effects: &[NamedEffect], all: usize) -> String {
+/// Lists the restarted roles, grouping those that restart equally often and roll back equally far.
+fn restarted_text(effects: &[NamedEffect], all: usize) -> String {
     let mut groups: Vec<(String, &str, Vec<&str>)> = Vec::new();
     for effect in effects {
-        let often = often(effect.in_cases);
-        match groups.iter_mut().find(|(known, worst, _)| (known, *worst) == (&often, effect.worst)) {
+        let frequency_text = frequency_text(effect.in_cases);
+        match groups.iter_mut().find(|(known, worst, _)| (known, *worst) == (&frequency_text, effect.worst)) {
             Some((.., names)) => names.push(&effect.role),
-            None => groups.push((often, effect.worst, vec![&effect.role])),
+            None => groups.push((frequency_text, effect.worst, vec![&effect.role])),
         }
     }
-    let group = |(often, worst, names): &(String, &str, Vec<&str>)| {
+    let group = |(frequency_text, worst, names): &(String, &str, Vec<&str>)| {
         let names = if names.len() == all && all > 2 { format!("all {all}") } else { folded(names) };
-        format!("{names} from {worst}{often}")
+        format!("{names} from {worst}{frequency_text}")
     };
     groups.iter().map(group).collect::<Vec<_>>().join("; ")
 }
 
-/// In tens of percent: who reads more into it finds it in the JSON.
-fn often(in_cases: f64) -> String {
+/// Rounds to tens of percent; the JSON output has the exact figure.
+fn frequency_text(in_cases: f64) -> String {
     match in_cases {
         0.95.. => String::new(),
         0.05.. => format!(" in {:.0} %", (in_cases * 10.0).round() * 10.0),

@@ -9,33 +9,40 @@ use std::collections::BTreeSet;
 use crate::image::{Direction, Image, Machine, StateId};
 use crate::recovery::policy::Retention;
 use crate::recovery::table::rows::{Policy, Row};
-use crate::recovery::table::undo::Grain;
+use crate::recovery::table::undo::Granularity;
 
 /// States of a machine up to which a row looks at how the failed role came to its state.
 const MAX_STATES: usize = 2_000;
 
-/// To whom each role can send.
-pub(super) struct Reach {
+/// The roles to which each role can send.
+pub(super) struct SendGraph {
     sends: Vec<BTreeSet<usize>>,
 }
 
-impl Reach {
+impl SendGraph {
     pub(super) fn of(image: &Image) -> Self {
         let sends = |machine: &Machine| sends_before(machine, &machine.states.iter().map(|_| true).collect::<Vec<_>>());
-        Reach { sends: image.machines.iter().map(sends).collect() }
+        SendGraph { sends: image.machines.iter().map(sends).collect() }
     }
 
     /// A row that holds for every run.
-    pub(super) fn row(&self, image: &Image, policy: &Policy, grains: &[Grain], role: usize, state: StateId) -> Row {
+    pub(super) fn row(
+        &self,
+        image: &Image,
+        policy: &Policy,
+        granularities: &[Granularity],
+        role: usize,
+        state: StateId,
+    ) -> Row {
         let machine = &image.machines[role];
         let small = machine.states.len() <= MAX_STATES;
         let before = if small { leading_to(machine, state) } else { vec![true; machine.states.len()] };
         let volatile = policy.retention == Retention::Volatile;
-        let mut moved = vec![false; grains.len()];
+        let mut moved = vec![false; granularities.len()];
         // Whose mailbox is lost, and who is not where it was.
         let mut open = vec![role];
-        let mut lost_mailbox = vec![false; grains.len()];
-        moved[role] = grains[role] != Grain::Fine;
+        let mut lost_mailbox = vec![false; granularities.len()];
+        moved[role] = granularities[role] != Granularity::Fine;
         while let Some(next) = open.pop() {
             let mut reached = BTreeSet::new();
             if moved[next] && next == role && small {
@@ -45,7 +52,7 @@ impl Reach {
             }
             if volatile && !lost_mailbox[next] {
                 lost_mailbox[next] = true;
-                reached.extend((0..grains.len()).filter(|&peer| self.sends[peer].contains(&next)));
+                reached.extend((0..granularities.len()).filter(|&peer| self.sends[peer].contains(&next)));
             }
             for peer in reached {
                 // A peer that is no role of the protocol cannot be moved.
@@ -55,14 +62,14 @@ impl Reach {
                 }
             }
         }
-        let resumes = |other: usize| match (moved[other], grains[other]) {
+        let resumes = |other: usize| match (moved[other], granularities[other]) {
             (false, _) if other == role => BTreeSet::from([state]),
             (false, _) => BTreeSet::new(),
-            (true, Grain::Start) => BTreeSet::from([image.machines[other].initial]),
+            (true, Granularity::Start) => BTreeSet::from([image.machines[other].initial]),
             (true, _) if other == role => states_where(&before),
             (true, _) => states_where(&vec![true; image.machines[other].states.len()]),
         };
-        Row { roles: (0..grains.len()).map(resumes).collect() }
+        Row { roles: (0..granularities.len()).map(resumes).collect() }
     }
 }
 

@@ -14,9 +14,9 @@ use std::collections::{BTreeSet, HashMap};
 use crate::image::StateId;
 use crate::recovery::table::space::Space;
 
-/// How far back a role goes that must leave a position.
+/// How far a role rolls back when it must leave a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Grain {
+pub(super) enum Granularity {
     /// Every position is a recovery point.
     Fine,
     /// Some positions are: which ones depends on what was saved.
@@ -35,7 +35,7 @@ struct Node {
 }
 
 /// What must happen at a node.
-enum Duty {
+enum Obligation {
     /// This role must undo its last event.
     Undo(usize),
     /// This role must undo this step, which it has claimed.
@@ -49,7 +49,7 @@ enum Duty {
 /// The backward exploration of one group, shared by its rows.
 pub(super) struct Undo<'s> {
     space: &'s Space,
-    grains: Vec<Grain>,
+    granularities: Vec<Granularity>,
     /// Whether messages in the mailbox of a failed or moved role are lost.
     volatile: bool,
     numbers: HashMap<Node, usize>,
@@ -62,13 +62,13 @@ pub(super) struct Undo<'s> {
 }
 
 /// For each role of the group, where it may have to resume.
-pub(super) type Resumes = Vec<BTreeSet<StateId>>;
+pub(super) type ResumeStates = Vec<BTreeSet<StateId>>;
 
 impl<'s> Undo<'s> {
-    pub(super) fn new(space: &'s Space, grains: Vec<Grain>, volatile: bool) -> Self {
+    pub(super) fn new(space: &'s Space, granularities: Vec<Granularity>, volatile: bool) -> Self {
         Undo {
             space,
-            grains,
+            granularities,
             volatile,
             numbers: HashMap::new(),
             nodes: Vec::new(),
@@ -79,9 +79,9 @@ impl<'s> Undo<'s> {
     }
 
     /// The row for a failure of `role` in `state`; `None` if it takes more than what is left of `budget` to find it.
-    pub(super) fn row(&mut self, role: usize, state: StateId, budget: &mut usize) -> Option<Resumes> {
+    pub(super) fn row(&mut self, role: usize, state: StateId, budget: &mut usize) -> Option<ResumeStates> {
         self.rows += 1;
-        let mut resumes = vec![BTreeSet::new(); self.grains.len()];
+        let mut resumes = vec![BTreeSet::new(); self.granularities.len()];
         let mut open = Vec::new();
         for configuration in 0..self.space.len() {
             if self.space.state(configuration, role) == state {
@@ -100,7 +100,7 @@ impl<'s> Undo<'s> {
             }
             if done {
                 let node = &self.nodes[number];
-                for role in (0..self.grains.len()).filter(|&role| node.moved & (1 << role) != 0) {
+                for role in (0..self.granularities.len()).filter(|&role| node.moved & (1 << role) != 0) {
                     resumes[role].insert(self.space.state(node.configuration, role));
                 }
             }
@@ -135,57 +135,57 @@ impl<'s> Undo<'s> {
     fn outcome(&mut self, number: usize) -> (bool, Vec<usize>) {
         let node = self.nodes[number].clone();
         let mut found = Vec::new();
-        let duty = self.duty(&node);
-        match duty {
-            Duty::Undo(role) => self.undo_last(&node, role, &mut found),
-            Duty::Unsend(role, step) => self.undo_step(&node, role, step, &mut found),
-            Duty::Impossible => {}
-            Duty::Done => {
-                for role in 0..self.grains.len() {
-                    if self.grains[role] == Grain::Saved && node.moved & (1 << role) != 0 {
+        let obligation = self.obligation(&node);
+        match obligation {
+            Obligation::Undo(role) => self.undo_last(&node, role, &mut found),
+            Obligation::Unsend(role, step) => self.undo_step(&node, role, step, &mut found),
+            Obligation::Impossible => {}
+            Obligation::Done => {
+                for role in 0..self.granularities.len() {
+                    if self.granularities[role] == Granularity::Saved && node.moved & (1 << role) != 0 {
                         self.undo_last(&node, role, &mut found);
                     }
                 }
             }
         }
         let next = found.into_iter().map(|node| self.number(node)).collect();
-        (matches!(duty, Duty::Done), next)
+        (matches!(obligation, Obligation::Done), next)
     }
 
-    fn duty(&self, node: &Node) -> Duty {
+    fn obligation(&self, node: &Node) -> Obligation {
         if let Some(&(role, _)) = node.claims.first() {
-            return self.claim_duty(node, role);
+            return self.claim_obligation(node, role);
         }
         let is_moved = |role: usize| node.moved & (1 << role) != 0;
-        for role in (0..self.grains.len()).filter(|&role| is_moved(role)) {
-            if self.grains[role] == Grain::Start && !self.space.at_start(node.configuration, role) {
-                return Duty::Undo(role);
+        for role in (0..self.granularities.len()).filter(|&role| is_moved(role)) {
+            if self.granularities[role] == Granularity::Start && !self.space.at_start(node.configuration, role) {
+                return Obligation::Undo(role);
             }
         }
         if self.volatile {
             for (channel, &(from, to)) in self.space.channels.iter().enumerate() {
                 if is_moved(to) && self.space.is_filled(node.configuration, channel) {
-                    return Duty::Undo(from);
+                    return Obligation::Undo(from);
                 }
             }
         }
-        Duty::Done
+        Obligation::Done
     }
 
     /// A claimed send can be undone once its receiver has given the message back; until then the receiver goes first.
-    fn claim_duty(&self, node: &Node, first: usize) -> Duty {
+    fn claim_obligation(&self, node: &Node, first: usize) -> Obligation {
         let mut role = first;
         for _ in 0..=node.claims.len() {
             let Some(&(_, step)) = node.claims.iter().find(|(claimant, _)| *claimant == role) else {
-                return Duty::Undo(role);
+                return Obligation::Undo(role);
             };
             let channel = self.space.steps[role][step].channel;
             if self.space.is_filled(node.configuration, channel) {
-                return Duty::Unsend(role, step);
+                return Obligation::Unsend(role, step);
             }
             role = self.space.channels[channel].1;
         }
-        Duty::Impossible
+        Obligation::Impossible
     }
 
     /// Each event that may have been the role's last: undone, or claimed where its message has been received.
@@ -195,7 +195,7 @@ impl<'s> Undo<'s> {
                 found.push(node.back(role, arrival.before));
             }
         }
-        if self.grains[role] == Grain::Start && self.space.at_start(node.configuration, role) {
+        if self.granularities[role] == Granularity::Start && self.space.at_start(node.configuration, role) {
             return;
         }
         for &step in self.space.sends_into(node.configuration, role) {

@@ -1,7 +1,7 @@
 //! Modules, imports, declared types and signatures, protocol headers.
 
 use super::refused::{DYNAMIC, INDEXED, INSTANTIATES, VALUES};
-use super::{Broken, Parsed, Parser};
+use super::{ParseFailure, Parsed, Parser};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
 use crate::syntax::ast::{Declaration, External, Import, Module, ParameterKind, Protocol, QName, RoleDeclaration};
@@ -35,8 +35,8 @@ impl Parser<'_> {
             let start = self.token().span;
             match self.item(&mut module, &mut section) {
                 Ok(()) => {}
-                Err(Broken::Refused) => self.skip_item(start),
-                Err(Broken::Syntax) => self.next_item(),
+                Err(ParseFailure::Refused) => self.skip_item(start),
+                Err(ParseFailure::Syntax) => self.next_item(),
             }
         }
         module

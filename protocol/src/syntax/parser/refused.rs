@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::{Broken, Parsed, Parser};
+use super::{ParseFailure, Parsed, Parser};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
 use crate::syntax::lexer::TokenKind;
@@ -154,17 +154,17 @@ const BETWEEN_BLOCKS: [&str; 8] = ["or", "and", "with", "handle", "catch", "else
 
 impl Parser<'_> {
     /// Refuses a construct; says so once in a file.
-    pub(super) fn unsupported(&mut self, span: Span, feature: Feature) -> Broken {
+    pub(super) fn unsupported(&mut self, span: Span, feature: Feature) -> ParseFailure {
         self.unsupported_with(span, feature, feature.hint.to_owned())
     }
 
-    fn unsupported_with(&mut self, span: Span, feature: Feature, hint: String) -> Broken {
+    fn unsupported_with(&mut self, span: Span, feature: Feature, hint: String) -> ParseFailure {
         if self.refused.features.insert(feature.name) {
             let finding = Diagnostic::new(Code::Unsupported, span, format!("not supported: {}", feature.name));
             self.report(finding.hint(hint));
         }
         self.last_error = Some(self.at);
-        Broken::Refused
+        ParseFailure::Refused
     }
 
     /// Notes that what stands from `start` up to here is no text of ours.
@@ -173,8 +173,8 @@ impl Parser<'_> {
         self.refused.skipped.push(start.to(end));
     }
 
-    /// Takes back findings of the lexer in what was skipped; they begin at `first`.
-    pub(super) fn forgive(&mut self, first: usize) {
+    /// Removes the lexer's findings inside skipped text; they begin at `first`.
+    pub(super) fn drop_skipped_findings(&mut self, first: usize) {
         let mut skipped = std::mem::take(&mut self.refused.skipped);
         skipped.sort_unstable();
         // What begins before a place ends at the last of these ends.

@@ -1,6 +1,6 @@
 //! Blocks and statements.
 
-use super::{Broken, MAX_NESTING, Parsed, Parser};
+use super::{MAX_NESTING, ParseFailure, Parsed, Parser};
 use crate::code::Code;
 use crate::diagnostics::{Diagnostic, Span};
 use crate::syntax::ast::{Block, Message, RoleArgument, Statement, StatementKind};
@@ -46,10 +46,10 @@ impl Parser<'_> {
                 _ => match self.statement() {
                     Ok(statement) => block.push(statement),
                     Err(_) if self.declaration_starts() => {
-                        return Err(Broken::Syntax);
+                        return Err(ParseFailure::Syntax);
                     }
-                    Err(Broken::Refused) => self.skip_statement(start),
-                    Err(Broken::Syntax) => self.next_statement(),
+                    Err(ParseFailure::Refused) => self.skip_statement(start),
+                    Err(ParseFailure::Syntax) => self.next_statement(),
                 },
             }
         }

@@ -15,7 +15,7 @@ fn compile(yes: usize) -> (bool, usize) {
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
     let program = load("P.scr", &[], &mut |_| Some(TEXT.to_owned())).expect("a protocol");
-    let compiled = program.while_wanted(move || count.fetch_add(1, Ordering::Relaxed) < yes).compile(None);
+    let compiled = program.with_continue_check(move || count.fetch_add(1, Ordering::Relaxed) < yes).compile(None);
     (compiled.is_ok(), asked.load(Ordering::Relaxed))
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, RoleId, StateId};
-use rekindle_protocol::recovery::endless::{Hold, anchors};
+use rekindle_protocol::recovery::endless::{GcBlockReason, gc_blockers};
 use rekindle_protocol::recovery::explain::explain;
 use rekindle_protocol::recovery::line::{Cause, Lost, RecoveryLine, RoleRun, Run, RunError, recovery_line};
 use rekindle_protocol::recovery::policy::FailureKind::{Host, Supervisor, Worker};
@@ -358,8 +358,8 @@ fn the_stable_line_needs_a_point_of_every_role_with_nothing_in_transit() {
 #[test]
 fn who_can_only_begin_anew_holds_the_past_of_a_loop() {
     let mut image = sequence("Rounds", &["A", "B", "C", "D"], &[("A", "B"), ("B", "A"), ("C", "D")]);
-    let of = |image: &Image, policy: [(Mode, bool); 4]| -> Vec<(u16, Hold)> {
-        anchors(image, &policy).into_iter().map(|anchor| (anchor.role.0, anchor.hold)).collect()
+    let of = |image: &Image, policy: [(Mode, bool); 4]| -> Vec<(u16, GcBlockReason)> {
+        gc_blockers(image, &policy).into_iter().map(|anchor| (anchor.role.0, anchor.hold)).collect()
     };
     let policy = [(Restart, false), (Replay, false), (Restart, false), (Checkpoint, false)];
     assert_eq!(of(&image, policy), [], "it ends");
@@ -367,12 +367,12 @@ fn who_can_only_begin_anew_holds_the_past_of_a_loop() {
         machine.states[1].edges[0].to = machine.initial;
         machine.states[0].border = true;
     }
-    let (starts, runs) = ((0, Hold::StartsOver), (1, Hold::RunsAgain));
+    let (starts, runs) = ((0, GcBlockReason::StartsOver), (1, GcBlockReason::RunsAgain));
     assert_eq!(of(&image, policy), [starts, runs], "C and D have nothing to do with the loop");
     let saving = [(Checkpoint, false), (Replay, true), policy[2], policy[3]];
     assert_eq!(of(&image, saving), []);
     // As in a `par`.
     image.machines[1].states[0].border = false;
-    assert_eq!(of(&image, saving), [(1, Hold::NoBorder)]);
+    assert_eq!(of(&image, saving), [(1, GcBlockReason::NoBorder)]);
     assert_eq!(of(&image, [(Checkpoint, false), (Stateless, false), policy[2], policy[3]]), [], "it stands anywhere");
 }

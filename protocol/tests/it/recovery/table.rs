@@ -8,7 +8,7 @@ use rekindle_protocol::recovery::line::recovery_line;
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_protocol::recovery::table::render::{named_table, table_text};
 use rekindle_protocol::recovery::table::{
-    Effort, MAX_ENTRIES, Policy, RecoveryTable, Row, recovery_table, recovery_table_within,
+    MAX_ENTRIES, Policy, RecoveryTable, Row, TableBudget, recovery_table, recovery_table_within,
 };
 use serde_json::json;
 
@@ -167,9 +167,9 @@ fn no_line_leaves_its_row() {
         let image = protocol(&mut rng, shape);
         let policy = random_policy(&mut rng, &image);
         let effort = if rng.chance(70) {
-            Effort { configurations: 3_000, visits: 30_000 }
+            TableBudget { configurations: 3_000, visits: 30_000 }
         } else {
-            Effort { configurations: rng.below(60), visits: rng.below(600) }
+            TableBudget { configurations: rng.below(60), visits: rng.below(600) }
         };
         let table = recovery_table_within(&image, &policy, effort);
         for _ in 0..20 {
@@ -336,7 +336,7 @@ fn rows_are_exact_on_protocols_small_enough_to_enumerate() {
 fn without_effort_the_rows_still_hold() {
     let image = talk();
     let policy = policy(&image, Mode::Stateless, Retention::Volatile);
-    let rough = recovery_table_within(&image, &policy, Effort { configurations: 0, visits: 0 });
+    let rough = recovery_table_within(&image, &policy, TableBudget { configurations: 0, visits: 0 });
     let fine = recovery_table(&image, &policy);
     for (rough, fine) in rough.rows.iter().flatten().zip(fine.rows.iter().flatten()) {
         for (rough, fine) in rough.roles.iter().zip(&fine.roles) {
@@ -349,7 +349,7 @@ fn without_effort_the_rows_still_hold() {
 #[test]
 fn conversations_apart_do_not_concern_each_other() {
     let image = sequence("Apart", &["A", "B", "C", "D"], &[("A", "B"), ("C", "D"), ("B", "A"), ("D", "C")]);
-    for effort in [Effort::default(), Effort { configurations: 0, visits: 0 }] {
+    for effort in [TableBudget::default(), TableBudget { configurations: 0, visits: 0 }] {
         let table = recovery_table_within(&image, &policy(&image, Mode::Restart, Retention::Volatile), effort);
         for (role, rows) in table.rows.iter().enumerate() {
             for named in rows.iter().flat_map(Row::named) {
@@ -364,7 +364,7 @@ fn a_table_with_too_many_entries_leaves_rows_out_and_says_so() {
     let messages: Vec<(&str, &str)> = [("A", "B"), ("B", "C"), ("C", "A")].into_iter().cycle().take(3_000).collect();
     let image = sequence("Long", &["A", "B", "C"], &messages);
     let policy = policy(&image, Mode::Stateless, Retention::Volatile);
-    let table = recovery_table_within(&image, &policy, Effort { configurations: 0, visits: 0 });
+    let table = recovery_table_within(&image, &policy, TableBudget { configurations: 0, visits: 0 });
     let entries = table.rows.iter().flatten().flat_map(|row| &row.roles).map(|states| states.len() + 1);
     assert!(entries.sum::<usize>() <= MAX_ENTRIES);
     let out = table.rows.iter().position(Vec::is_empty).expect("a role without rows");

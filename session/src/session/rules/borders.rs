@@ -13,13 +13,13 @@ use super::{Halt, Scope, checkpoints};
 use crate::role::checkpoints::Checkpoint;
 use crate::role::{Role, Wait};
 use crate::session::config::Config;
-use crate::worker_api::{SupervisorLine, WorkerLine};
+use crate::worker_api::{AgentLine, WorkerLine};
 
 /// A role that has waited this long at a border checkpoints there, or reports its progress. A failure then costs it nothing, and
 /// the other roles need not retain earlier messages.
 const IDLE_CHECKPOINT_DELAY: Duration = Duration::from_secs(1);
 /// The same where other roles may wait for that.
-const SHORT_REST: Duration = Duration::from_millis(50);
+const SHORT_IDLE_CHECKPOINT_DELAY: Duration = Duration::from_millis(50);
 
 /// A worker asks whether to checkpoint at the border where it is, or assumes it is.
 ///
@@ -60,7 +60,7 @@ pub(in crate::session) fn ask(scope: &mut Scope, is_to_leave: bool) -> Result<()
     role.rested = false;
     role.outputs.mark(position);
     let number = role.monitor.border();
-    scope.write(SupervisorLine::Border { number, save, again }.to_bytes());
+    scope.write(AgentLine::Border { number, save, again }.to_bytes());
     Ok(())
 }
 
@@ -84,12 +84,12 @@ pub(super) fn leave(scope: &mut Scope, sender: Option<u64>, now: Instant) {
 
 /// When an idle role checkpoints. A role without state reports its progress instead, so that the stable line does not wait for
 /// its next event.
-pub(in crate::session) fn rests_at(config: &Config, id: RoleId, role: &Role) -> Option<Instant> {
+pub(in crate::session) fn idle_checkpoint_at(config: &Config, id: RoleId, role: &Role) -> Option<Instant> {
     // Between the borders at which all roles checkpoint, a role checkpoints only if it is really idle.
     let is_early = config.spec.max_rollback.is_some() && config.spec.checkpoint_every == 1;
-    let rest = if is_early { SHORT_REST } else { IDLE_CHECKPOINT_DELAY };
+    let rest = if is_early { SHORT_IDLE_CHECKPOINT_DELAY } else { IDLE_CHECKPOINT_DELAY };
     if !config.has_no_state(id) {
-        return role.rests_at(rest, config.most_ahead());
+        return role.idle_checkpoint_at(rest, config.most_ahead());
     }
     if role.replay.is_some() || !role.may_act() || role.checkpoints.ahead() >= config.most_ahead() {
         return None;
@@ -99,7 +99,7 @@ pub(in crate::session) fn rests_at(config: &Config, id: RoleId, role: &Role) -> 
         return role.checkpoints.has_unsent().then(|| role.reported_at + IDLE_CHECKPOINT_DELAY);
     }
     // An external role has no work that a restart could skip, and may be silent for days.
-    let rest = if config.is_external(id) { SHORT_REST } else { rest };
+    let rest = if config.is_external(id) { SHORT_IDLE_CHECKPOINT_DELAY } else { rest };
     let since = if role.wait.is_some() { role.waits_since } else { role.idle_since };
     let has_news = role.monitor.position() > role.checkpoints.saved_until() || role.checkpoints.has_unsent();
     has_news.then(|| since + rest)
@@ -117,7 +117,7 @@ pub(in crate::session) fn report_progress(scope: &mut Scope, now: Instant) {
         let is_held = |peer, index| role.outboxes.get(&peer).is_none_or(|outbox| outbox.acked() >= index);
         let bound = role.monitor.position().saturating_sub(u64::from(!has_caught_up));
         if let Some(Base { position, sent, border, .. }) = role.monitor.last_border(bound, is_held) {
-            let outputs = role.outputs.given();
+            let outputs = role.outputs.emitted();
             let report = Checkpoint { position, sent, data: None, border, outputs, covers_outputs: false };
             role.checkpoints.insert_report(report);
         }

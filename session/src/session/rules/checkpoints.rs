@@ -13,12 +13,12 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::saved::{Blob, BlobName};
 
 use super::{Halt, Scope};
-use crate::blobs::{NotSaved, Source, Tidy};
+use crate::blobs::{BlobCleanup, SaveError, Source};
 use crate::role::checkpoints::{Checkpoint, Data};
 use crate::role::{Role, Stage, Wait};
 use crate::session::config::Config;
-use crate::session::effects::{Effect, Wanted};
-use crate::worker_api::{Offered, SupervisorLine, WorkerLine};
+use crate::session::effects::{Effect, ReplyHandling};
+use crate::worker_api::{AgentLine, OfferedState, WorkerLine};
 
 /// Whether a size is near enough to its limit for a warning.
 pub(super) fn is_near(bytes: u64, limit: u64) -> bool {
@@ -26,7 +26,7 @@ pub(super) fn is_near(bytes: u64, limit: u64) -> bool {
 }
 
 /// The worker offers a checkpoint of its current position.
-pub(super) fn offer(scope: &mut Scope, state: Offered) -> Result<(), Halt> {
+pub(super) fn offer(scope: &mut Scope, state: OfferedState) -> Result<(), Halt> {
     let (config, role) = (scope.config, &mut *scope.role);
     if matches!(role.mode, Mode::Restart | Mode::Stateless) {
         return Ok(());
@@ -76,7 +76,7 @@ pub(super) fn offer(scope: &mut Scope, state: Offered) -> Result<(), Halt> {
 }
 
 /// The size of a file is checked when it is stored.
-fn check_size(config: &Config, state: &Offered) -> Result<(), String> {
+fn check_size(config: &Config, state: &OfferedState) -> Result<(), String> {
     let limits = config.worker_limits();
     let hint = if config.setup.blobs {
         "`max_checkpoint` and `max_line` in the deployment file allow more"
@@ -84,27 +84,27 @@ fn check_size(config: &Config, state: &Offered) -> Result<(), String> {
         "larger ones need a blob store: `agent start --blobs`"
     };
     match state {
-        Offered::Data(data) if data.get().len() as u64 > limits.checkpoint => {
+        OfferedState::Data(data) if data.get().len() as u64 > limits.checkpoint => {
             let (size, most) = (data.get().len(), limits.checkpoint);
             Err(format!("a checkpoint of {size} bytes; at most {most} are stored ({hint})"))
         }
-        Offered::File(_) if limits.checkpoint_file == 0 => Err(format!("a checkpoint as a file ({hint})")),
-        Offered::Data(_) | Offered::File(_) => Ok(()),
+        OfferedState::File(_) if limits.checkpoint_file == 0 => Err(format!("a checkpoint as a file ({hint})")),
+        OfferedState::Data(_) | OfferedState::File(_) => Ok(()),
     }
 }
 
 /// Keeps a small state, and sends a large one to the blob store.
-fn take(scope: &mut Scope, state: Offered) -> Data {
+fn take(scope: &mut Scope, state: OfferedState) -> Data {
     let config = scope.config;
     let source = match state {
-        Offered::Data(data) => {
+        OfferedState::Data(data) => {
             warn_of_size(scope, data.get().len() as u64, config.worker_limits().checkpoint);
             if data.get().len() <= config.setup.limits.checkpoint_bytes {
                 return Data::Ready(data.get().as_bytes().to_vec().into());
             }
             Source::Json(Arc::from(Box::<str>::from(data)))
         }
-        Offered::File(path) => Source::File(Path::new(&config.spec.folder).join(path)),
+        OfferedState::File(path) => Source::File(Path::new(&config.spec.folder).join(path)),
     };
     let role = &mut *scope.role;
     role.blobs += 1;
@@ -114,11 +114,11 @@ fn take(scope: &mut Scope, state: Offered) -> Data {
 }
 
 /// The blob store has stored or rejected a state.
-pub(in crate::session) fn saved(scope: &mut Scope, name: BlobName, outcome: Result<Blob, NotSaved>) {
+pub(in crate::session) fn saved(scope: &mut Scope, name: BlobName, outcome: Result<Blob, SaveError>) {
     scope.role.checkpoints.saved(name, outcome.as_ref().ok().copied());
     match outcome {
         Ok(blob) => warn_of_size(scope, blob.bytes, scope.config.spec.sizes.checkpoint_bytes),
-        Err(NotSaved::Refused(why) | NotSaved::Failed(why)) => refuse(scope, name.position, why),
+        Err(SaveError::Refused(why) | SaveError::Failed(why)) => refuse(scope, name.position, why),
     }
     store(scope);
 }
@@ -132,7 +132,7 @@ fn store_next(scope: &mut Scope) -> Option<()> {
     let Role { checkpoints, outboxes, monitor, outputs, .. } = &mut *scope.role;
     let history = monitor.history();
     let held = |sent: &Counts| {
-        Mutant::AcknowledgedBeforeHeld.is_in()
+        Mutant::AcknowledgedBeforeHeld.is_injected()
             || sent.iter().all(|(peer, sent)| outboxes.get(&peer).is_none_or(|outbox| outbox.acked() >= sent))
     };
     let (after, next) = checkpoints.ask(|next| held(&next.sent) && next.outputs <= outputs.committed())?;
@@ -146,10 +146,10 @@ fn store_next(scope: &mut Scope) -> Option<()> {
         Some(Data::Saving(_)) | None => b"null".to_vec().into(),
     };
     let covered = next.covers_outputs.then_some(next.outputs);
-    if Mutant::ForgottenBeforeApplied.is_in() {
+    if Mutant::ForgottenBeforeApplied.is_injected() {
         scope.role.forget_before(position);
     }
-    scope.report(Wanted::Stored(position), |session, generation, role, incarnation| match covered {
+    scope.report(ReplyHandling::Stored(position), |session, generation, role, incarnation| match covered {
         Some(outputs) => AgentReport::StoreCheckpointWithOutputs {
             session,
             generation,
@@ -184,10 +184,10 @@ fn steps_between(history: &History, after: u64, position: u64) -> Vec<u16> {
 pub(in crate::session) fn answered(scope: &mut Scope, position: u64, reply: &Reply, now: Instant) -> bool {
     let role = &mut *scope.role;
     if let Reply::Rejected(rejection) = reply
-        && role.checkpoints.is_turned_away(rejection)
+        && role.checkpoints.is_capacity_rejection(rejection)
     {
-        role.checkpoints.turn_away(now);
-        no_room(scope, rejection);
+        role.checkpoints.note_capacity_rejection(now);
+        on_cluster_full(scope, rejection);
         return false;
     }
     let stored = role.checkpoints.answered(position, *reply == Reply::Done);
@@ -199,7 +199,7 @@ pub(in crate::session) fn answered(scope: &mut Scope, position: u64, reply: &Rep
             role.outputs.release(role.monitor.history().base.position);
         }
         if data.is_some() {
-            tell_stored(scope, Some(saved_at));
+            notify_stored(scope, Some(saved_at));
         }
         scope.release(|hold| matches!(hold, Hold::Checkpoints));
     } else if let Reply::Rejected(rejection) = reply {
@@ -218,7 +218,7 @@ fn refuse(scope: &mut Scope, position: u64, why: String) {
 /// Tells the worker that its checkpoint at `position` will not be stored.
 fn skip(scope: &mut Scope, position: u64, why: &str) {
     if scope.reads() {
-        scope.write(SupervisorLine::Refused { position, why }.to_bytes());
+        scope.write(AgentLine::Refused { position, why }.to_bytes());
     }
 }
 
@@ -236,38 +236,38 @@ fn warn_of_size(scope: &mut Scope, bytes: u64, limit: u64) {
     }
 }
 
-fn no_room(scope: &mut Scope, rejection: &Rejection) {
+fn on_cluster_full(scope: &mut Scope, rejection: &Rejection) {
     warn_not_stored(scope, format!("{rejection}; it will be stored when there is capacity"));
     if scope.role.wait == Some(Wait::Stored) {
-        hold_for_room(scope);
+        hold_if_cluster_full(scope);
     }
 }
 
 /// A line waits for checkpoints to be stored. Reports that if the cluster has no capacity for them.
-pub(super) fn hold_for_room(scope: &mut Scope) {
-    if scope.role.checkpoints.lack_room() {
+pub(super) fn hold_if_cluster_full(scope: &mut Scope) {
+    if scope.role.checkpoints.cluster_is_full() {
         scope.hold(Hold::Checkpoints);
     }
 }
 
 /// Tells the worker of its last stored checkpoint, as soon as it reads.
-pub(in crate::session) fn tell_stored(scope: &mut Scope, position: Option<u64>) {
+pub(in crate::session) fn notify_stored(scope: &mut Scope, position: Option<u64>) {
     scope.role.stored = scope.role.stored.max(position);
     if scope.reads()
         && let Some(position) = scope.role.stored.take()
     {
-        scope.write(SupervisorLine::Stored { position }.to_bytes());
+        scope.write(AgentLine::Stored { position }.to_bytes());
     }
 }
 
 /// Deletes the role's blobs other than the `known` ones, to which the cluster refers.
-pub(in crate::session) fn tidy_blobs(scope: &mut Scope, known: Vec<BlobName>) {
+pub(in crate::session) fn clean_up_blobs(scope: &mut Scope, known: Vec<BlobName>) {
     let role = &mut *scope.role;
     let (incarnation, stable) = (role.incarnation, role.monitor.history().base.position);
     let may_have_some = role.blobs > 0 || !known.is_empty() || incarnation.0 > 1;
-    let tidy = Tidy { incarnation, stable, known };
-    if scope.config.setup.blobs && may_have_some && role.tidied.as_ref() != Some(&tidy) {
-        role.tidied = Some(tidy.clone());
-        scope.effects.push(Effect::Tidy { role: scope.id, tidy });
+    let blob_cleanup = BlobCleanup { incarnation, stable, known };
+    if scope.config.setup.blobs && may_have_some && role.last_cleanup.as_ref() != Some(&blob_cleanup) {
+        role.last_cleanup = Some(blob_cleanup.clone());
+        scope.effects.push(Effect::BlobCleanup { role: scope.id, blob_cleanup });
     }
 }

@@ -9,11 +9,11 @@ use rekindle_statemachine::command::AgentReport;
 
 use super::Scope;
 use crate::role::{Departure, Migration, Role, Stage, Wait};
-use crate::session::effects::Wanted;
+use crate::session::effects::ReplyHandling;
 use crate::worker_api::WorkerLine;
 
 /// A role that has waited this long for a message in the middle of its round leaves from there, if its mode allows that.
-const BLOCKED: Duration = Duration::from_secs(1);
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a role that could leave from anywhere waits for its worker to reach a border.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -37,21 +37,21 @@ pub(in crate::session) fn leaves(scope: &mut Scope, is_to_leave: bool, now: Inst
     }
     let is_late = now >= *role.migration.since.get_or_insert(now) + IDLE_TIMEOUT;
     let is_halted = role.migration.halted_at == Some(position);
-    role.migration.retry_at = Some(now + BLOCKED);
+    role.migration.retry_at = Some(now + BLOCKED_TIMEOUT);
     if !(is_external || is_halted || is_idle(role, stateless, is_late, now)) {
         return false;
     }
     // A halted worker of mode `replay` leaves from its new checkpoint too, so that it replays nothing.
     let mode = if is_halted && !is_late { Mode::Checkpoint } else { role.mode };
-    let stands_well = match mode {
+    let can_leave_here = match mode {
         Mode::Replay | Mode::Stateless => true,
         Mode::Checkpoint | Mode::Restart if position == 0 && !is_halted => true,
         Mode::Checkpoint if is_halted && !role.migration.has_saved => false,
         Mode::Checkpoint if fresh && role.monitor.is_at_border() => true,
         // Its state is being stored: it goes from there.
-        Mode::Checkpoint if role.checkpoints.last() == Some(position) && !role.checkpoints.lack_room() => {
+        Mode::Checkpoint if role.checkpoints.last() == Some(position) && !role.checkpoints.cluster_is_full() => {
             // It waits only for the checkpoint, so it counts as neither deadlocked nor stalled.
-            if matches!(role.wait, None | Some(Wait::Message | Wait::Room)) {
+            if matches!(role.wait, None | Some(Wait::Message | Wait::Capacity)) {
                 role.wait = Some(Wait::Stored);
             }
             return true;
@@ -59,12 +59,12 @@ pub(in crate::session) fn leaves(scope: &mut Scope, is_to_leave: bool, now: Inst
         Mode::Checkpoint => role.checkpoints.pending() == 0 && role.checkpoints.known() == position,
         Mode::Restart => false,
     };
-    if !stands_well {
+    if !can_leave_here {
         return false;
     }
     (role.departure, role.held) = (Departure::Asked, true);
     let history = role.monitor.history().clone();
-    scope.report(Wanted::ToLeave, |session, generation, role, incarnation| AgentReport::LeaveRole {
+    scope.report(ReplyHandling::ToLeave, |session, generation, role, incarnation| AgentReport::LeaveRole {
         session,
         generation,
         role,
@@ -84,7 +84,7 @@ fn is_idle(role: &Role, stateless: bool, is_late: bool, now: Instant) -> bool {
     }
     match front {
         Some(WorkerLine::Border) => stateless,
-        _ if role.wait == Some(Wait::Message) && now >= role.waits_since + BLOCKED => true,
+        _ if role.wait == Some(Wait::Message) && now >= role.waits_since + BLOCKED_TIMEOUT => true,
         _ if !is_late => false,
         _ if stateless => role.mode != Mode::Checkpoint && role.has_caught_up(),
         _ => role.mode == Mode::Replay,

@@ -10,7 +10,7 @@ use super::{Halt, Scope, borders, checkpoints, outputs, pressure, steps, waits};
 use crate::role::Wait;
 use crate::session::disk::Disk;
 use crate::session::effects::Effect;
-use crate::worker_api::{Garbage, WorkerLine};
+use crate::worker_api::{InvalidLine, WorkerLine};
 
 /// How much of stray output a failure report quotes.
 const EXCERPT_CHARACTERS: usize = 200;
@@ -63,19 +63,19 @@ pub(in crate::session) fn process(
             scope.log(text);
         }
         WorkerLine::Alive => scope.role.idle_since = now,
-        WorkerLine::Garbage(Garbage { what, said }) => {
-            if !said.is_empty() {
-                let text = format!("on standard output: {said}");
-                scope.role.last_words = printable::excerpt(&text, EXCERPT_CHARACTERS);
+        WorkerLine::InvalidLine(InvalidLine { what, stray_text }) => {
+            if !stray_text.is_empty() {
+                let text = format!("on standard output: {stray_text}");
+                scope.role.stderr_tail = printable::excerpt(&text, EXCERPT_CHARACTERS);
                 scope.log(text);
             }
-            if !log_if_through(scope, &what) {
+            if !log_if_finished(scope, &what) {
                 return Err(scope.violation(&what));
             }
         }
         WorkerLine::TooLong { longest } => {
             let message = format!("a line longer than {longest} bytes (`max_line` in the deployment file allows more)");
-            if !log_if_through(scope, &message) {
+            if !log_if_finished(scope, &message) {
                 // A restart would write the same line again, so this cause pauses the session.
                 return Err(Halt::Fail(FailureCause::CannotRun { message }));
             }
@@ -85,12 +85,12 @@ pub(in crate::session) fn process(
 }
 
 /// A role that has done its last event does not fail because of what its program prints as it ends.
-fn log_if_through(scope: &mut Scope, what: &str) -> bool {
-    let is_through = scope.role.is_through();
-    if is_through {
+fn log_if_finished(scope: &mut Scope, what: &str) -> bool {
+    let has_finished_events = scope.role.has_finished_events();
+    if has_finished_events {
         scope.log(format!("after its last event: {what}"));
     }
-    is_through
+    has_finished_events
 }
 
 /// Consumes the line, or puts it back if it has to wait. Returns whether it was consumed.
@@ -116,11 +116,11 @@ pub(in crate::session) fn end(
     scope.role.lines.push_front((line, bytes));
     match wait {
         Wait::Stable => scope.hold_at_limit(Hold::Events),
-        Wait::Kept => scope.hold_at_limit(Hold::Messages),
+        Wait::StoredSession => scope.hold_at_limit(Hold::Messages),
         Wait::Outside => scope.hold_at_limit(Hold::Outside),
-        Wait::Stored => checkpoints::hold_for_room(scope),
+        Wait::Stored => checkpoints::hold_if_cluster_full(scope),
         Wait::Message
-        | Wait::Room
+        | Wait::Capacity
         | Wait::Others
         | Wait::Reader
         | Wait::Cluster

@@ -39,10 +39,10 @@ pub(super) fn send(
     }
     let wait = match role.outboxes.get(&peer) {
         _ if crashed => delay(scope),
-        None => Some(Wait::Room),
-        Some(outbox) if !outbox.has_room(limits.channel_bytes) => Some(Wait::Room),
+        None => Some(Wait::Capacity),
+        Some(outbox) if !outbox.has_capacity(limits.channel_bytes) => Some(Wait::Capacity),
         _ if role.monitor.is_full() => Some(Wait::Stable),
-        _ if config.durable && role.sent_bytes() >= limits.kept_bytes => Some(Wait::Kept),
+        _ if config.durable && role.sent_bytes() >= limits.kept_bytes => Some(Wait::StoredSession),
         Some(outbox) if disk.is_behind(outbox, limits.unsynced_bytes) => Some(Wait::Disk),
         _ => delay(scope),
     };

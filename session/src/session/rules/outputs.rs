@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 use super::{Halt, Scope};
 use crate::role::load::Load;
 use crate::role::{Published, Wait};
-use crate::session::effects::Wanted;
+use crate::session::effects::ReplyHandling;
 use crate::worker_api::WorkerLine;
 
 /// A worker emits an output.
@@ -32,7 +32,7 @@ pub(super) fn emit(scope: &mut Scope, data: Box<RawValue>) -> Result<(), Halt> {
     let (number, stands_from) = role.outputs.push(role.done(), bytes);
     role.outputs.release(role.monitor.history().base.position);
     let data = data.get().as_bytes().to_vec();
-    scope.report(Wanted::Output(number), |session, generation, role, incarnation| AgentReport::GiveOut {
+    scope.report(ReplyHandling::Output(number), |session, generation, role, incarnation| AgentReport::EmitOutput {
         session,
         generation,
         role,
@@ -51,8 +51,8 @@ pub(super) fn emit(scope: &mut Scope, data: Box<RawValue>) -> Result<(), Halt> {
 pub(super) fn are_awaited(scope: &Scope) -> bool {
     scope.config.durable
         && scope.has_no_state()
-        && scope.role.outputs.committed() < scope.role.outputs.given()
-        && !Mutant::EventBeforeOutput.is_in()
+        && scope.role.outputs.committed() < scope.role.outputs.emitted()
+        && !Mutant::EventBeforeOutput.is_injected()
 }
 
 /// A worker replaces its published value.

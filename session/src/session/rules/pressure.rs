@@ -12,23 +12,23 @@ use rekindle_protocol::recovery::table::groups;
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::spec::Strategy;
-use rekindle_statemachine::waiting::{Awaits, Limit};
+use rekindle_statemachine::waiting::{Limit, WaitReason};
 
 use super::Scope;
 use crate::role::load::Load;
 use crate::role::{Role, Wait};
 use crate::session::config::Config;
-use crate::session::effects::Wanted;
+use crate::session::effects::ReplyHandling;
 use crate::worker_api::WorkerLine;
 
 /// At a raised load, the requested interval is at most this fraction of the borders that it took to get there.
-const INTERVALS: u64 = 4;
+const INTERVAL_DIVISOR: u64 = 4;
 
 /// Requests checkpoints of all roles if this one approaches a limit.
 pub(in crate::session) fn relieve(scope: &mut Scope) {
     let (config, role) = (scope.config, &mut *scope.role);
     let can_relieve = config.level.has(Feature::LimitRelief) && can_rise(config, role);
-    if !can_relieve || Mutant::NoCheckpointBeforeLimit.is_in() {
+    if !can_relieve || Mutant::NoCheckpointBeforeLimit.is_injected() {
         return;
     }
     let retained = role.kept_bytes().max(if config.durable { role.sent_bytes() } else { 0 });
@@ -37,7 +37,7 @@ pub(in crate::session) fn relieve(scope: &mut Scope) {
     let every = match load.max(role.outputs.load()).max(role.steps.load()) {
         Load::Low => return,
         // A power of two, because those checkpoints survive thinning.
-        Load::Raised => 1 << (role.monitor.border().saturating_sub(base.border) / INTERVALS).max(1).ilog2(),
+        Load::Raised => 1 << (role.monitor.border().saturating_sub(base.border) / INTERVAL_DIVISOR).max(1).ilog2(),
         Load::High | Load::Full => 1,
     };
     if role.pressure.requested.is_some_and(|requested| requested <= every) {
@@ -45,7 +45,7 @@ pub(in crate::session) fn relieve(scope: &mut Scope) {
     }
     role.pressure.requested = Some(every);
     let stable = base.position;
-    scope.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::RequestCheckpoints {
+    scope.report(ReplyHandling::Never, |session, generation, role, incarnation| AgentReport::RequestCheckpoints {
         session,
         generation,
         role,
@@ -82,10 +82,10 @@ pub(super) fn limit_reached(config: &Config, role: &Role) -> Option<Limit> {
     }
     match role.wait? {
         Wait::Stable => Some(Limit::History),
-        Wait::Kept => Some(Limit::KeptBytes),
+        Wait::StoredSession => Some(Limit::KeptBytes),
         Wait::Outside if matches!(role.lines.front(), Some((WorkerLine::Output { .. }, _))) => Some(Limit::Outputs),
         Wait::Outside => Some(Limit::Steps),
-        Wait::Message | Wait::Room => {
+        Wait::Message | Wait::Capacity => {
             (role.pressure.refuses && role.kept_bytes() > config.setup.limits.kept_bytes).then_some(Limit::KeptBytes)
         }
         Wait::Disk | Wait::Stored | Wait::Reader | Wait::Others | Wait::Cluster | Wait::Outputs | Wait::Relief => None,
@@ -93,8 +93,8 @@ pub(super) fn limit_reached(config: &Config, role: &Role) -> Option<Limit> {
 }
 
 /// The wait of a role at a limit. It depends on every role that it is connected with, or on none if its line can never rise.
-pub(super) fn awaits_stable_line(config: &Config, id: RoleId, role: &Role, limit: Limit) -> Awaits {
-    let can_drain = matches!(role.wait, Some(Wait::Message | Wait::Room | Wait::Kept))
+pub(super) fn awaits_stable_line(config: &Config, id: RoleId, role: &Role, limit: Limit) -> WaitReason {
+    let can_drain = matches!(role.wait, Some(Wait::Message | Wait::Capacity | Wait::StoredSession))
         && role.received_bytes() <= config.setup.limits.kept_bytes;
     let peers = if can_drain || can_rise(config, role) {
         let group = groups(&config.image).into_iter().find(|group| group.contains(&id.index())).unwrap_or_default();
@@ -102,5 +102,5 @@ pub(super) fn awaits_stable_line(config: &Config, id: RoleId, role: &Role, limit
     } else {
         vec![id]
     };
-    Awaits::StableLine { limit, peers }
+    WaitReason::StableLine { limit, peers }
 }

@@ -8,10 +8,10 @@ use rekindle_statemachine::command::FailureCause;
 use serde_json::value::RawValue;
 
 use super::{Halt, Scope, reports};
-use crate::channel::digest::Repeated;
+use crate::channel::digest::ReplayMatch;
 use crate::channel::message::Message;
 use crate::role::{Role, Wait};
-use crate::worker_api::{SupervisorLine, WorkerLine};
+use crate::worker_api::{AgentLine, WorkerLine};
 
 /// Compares a send with the recorded one. It is not sent again.
 pub(super) fn send(scope: &mut Scope, to: &str, label: &str, payload: &RawValue, now: Instant) -> Result<(), Halt> {
@@ -21,7 +21,7 @@ pub(super) fn send(scope: &mut Scope, to: &str, label: &str, payload: &RawValue,
         return Err(difference(scope, &edge, &format!("{to}!{label}")));
     }
     let compared = scope.role.digests.get(&action.peer).map(|digests| digests.compare(index, payload));
-    if let Some(Repeated::Differs(place)) = compared {
+    if let Some(ReplayMatch::Differs(place)) = compared {
         return Err(difference(scope, &edge, &format!("{to}!{label} with a different payload than before: {place}")));
     }
     advance(scope, &edge, now);
@@ -51,7 +51,7 @@ pub(super) fn receive(scope: &mut Scope, from: Option<String>, now: Instant) -> 
 /// Answers the worker's `receive`.
 pub(super) fn hand_over(scope: &mut Scope, sender: RoleId, message: &Message) {
     let from = scope.config.image.role_name(sender);
-    scope.write(SupervisorLine::Message { from, label: &message.label, payload: &message.payload }.to_bytes());
+    scope.write(AgentLine::Message { from, label: &message.label, payload: &message.payload }.to_bytes());
 }
 
 /// A `receive` line in an error message.

@@ -7,13 +7,13 @@ use rekindle_statemachine::command::{AgentReport, FailureCause, Rejection};
 use rekindle_statemachine::ids::RecoveryNumber;
 
 use super::Scope;
-use crate::session::effects::{Effect, Wanted};
+use crate::session::effects::{Effect, ReplyHandling};
 
 /// Stops the role's events, and reports its position.
 pub(in crate::session) fn freeze(scope: &mut Scope, recovery: RecoveryNumber) {
     scope.role.held = true;
     let history = scope.role.monitor.history().clone();
-    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| AgentReport::ReportPosition {
+    scope.report(ReplyHandling::IfRefused, |session, generation, role, incarnation| AgentReport::ReportPosition {
         session,
         generation,
         role,
@@ -26,7 +26,7 @@ pub(in crate::session) fn freeze(scope: &mut Scope, recovery: RecoveryNumber) {
 /// The role is where the last order wants it.
 pub(in crate::session) fn acknowledge(scope: &mut Scope) {
     let (recovery, revision) = (scope.config.recovery, Some(scope.config.revision));
-    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| AgentReport::AcknowledgeRestore {
+    scope.report(ReplyHandling::IfRefused, |session, generation, role, incarnation| AgentReport::AcknowledgeRestore {
         session,
         generation,
         role,
@@ -38,7 +38,7 @@ pub(in crate::session) fn acknowledge(scope: &mut Scope) {
 
 pub(in crate::session) fn finish(scope: &mut Scope, fault: Option<FailureCause>) {
     let history = scope.role.monitor.history().clone();
-    scope.report(Wanted::IfRefused, |session, generation, role, incarnation| AgentReport::FinishRole {
+    scope.report(ReplyHandling::IfRefused, |session, generation, role, incarnation| AgentReport::FinishRole {
         session,
         generation,
         role,
@@ -49,22 +49,22 @@ pub(in crate::session) fn finish(scope: &mut Scope, fault: Option<FailureCause>)
 }
 
 pub(in crate::session) fn worker_failed(scope: &mut Scope, cause: FailureCause, now: Instant) {
-    failure(scope, FailureKind::Worker, cause, Some(now), Wanted::IfRefused);
+    failure(scope, FailureKind::Worker, cause, Some(now), ReplyHandling::IfRefused);
 }
 
 /// The role's data on disk cannot be trusted.
 pub(in crate::session) fn disk_lost(scope: &mut Scope) {
-    failure(scope, FailureKind::Host, FailureCause::SupervisorLost, None, Wanted::IfRefused);
+    failure(scope, FailureKind::Host, FailureCause::SupervisorLost, None, ReplyHandling::IfRefused);
 }
 
 /// The cluster has rejected a report about the current process. No later report can repair that, so the session pauses.
 pub(in crate::session) fn refused(scope: &mut Scope, rejection: &Rejection, now: Instant) {
     let message = format!("the cluster rejected a report about it: {rejection}");
-    failure(scope, FailureKind::Worker, FailureCause::CannotRun { message }, Some(now), Wanted::Never);
+    failure(scope, FailureKind::Worker, FailureCause::CannotRun { message }, Some(now), ReplyHandling::Never);
 }
 
-fn failure(scope: &mut Scope, kind: FailureKind, cause: FailureCause, since: Option<Instant>, answer: Wanted) {
-    let (last_words, history) = (std::mem::take(&mut scope.role.last_words), scope.role.monitor.history().clone());
+fn failure(scope: &mut Scope, kind: FailureKind, cause: FailureCause, since: Option<Instant>, answer: ReplyHandling) {
+    let (stderr_tail, history) = (std::mem::take(&mut scope.role.stderr_tail), scope.role.monitor.history().clone());
     let command = |session, generation, role, incarnation| AgentReport::ReportFailure {
         session,
         generation,
@@ -74,7 +74,7 @@ fn failure(scope: &mut Scope, kind: FailureKind, cause: FailureCause, since: Opt
         cause,
         history,
         age_ms: 0,
-        last_words,
+        stderr_tail,
     };
     let mut report = scope.effects.draft(scope.id, scope.role.incarnation, answer, command);
     report.since = since;

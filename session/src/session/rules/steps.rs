@@ -12,9 +12,9 @@ use serde_json::value::RawValue;
 use super::{Halt, Scope};
 use crate::channel::message::Message;
 use crate::role::Wait;
-use crate::role::steps::Inquiry;
-use crate::session::effects::{Effects, Wanted};
-use crate::worker_api::{StepState, SupervisorLine, WorkerLine};
+use crate::role::steps::ClusterRequest;
+use crate::session::effects::{Effects, ReplyHandling};
+use crate::worker_api::{AgentLine, StepState, WorkerLine};
 
 pub(super) fn begin(scope: &mut Scope, key: &str, idempotent: bool, thread: Option<u64>) -> Result<(), Halt> {
     if key.len() > STEP_KEY_BYTES {
@@ -31,7 +31,7 @@ pub(super) fn begin(scope: &mut Scope, key: &str, idempotent: bool, thread: Opti
         key: key.to_owned(),
         position,
     };
-    let answer = if scope.reads() { consult(scope, command) } else { Err(Wait::Reader) };
+    let answer = if scope.reads() { request_reply(scope, command) } else { Err(Wait::Reader) };
     let reply =
         answer.map_err(|wait| Halt::Later(wait, WorkerLine::Step { key: key.to_owned(), idempotent, thread }))?;
     let (state, result) = match reply {
@@ -49,7 +49,7 @@ pub(super) fn begin(scope: &mut Scope, key: &str, idempotent: bool, thread: Opti
             steps.guarded.insert(key.to_owned(), thread);
         }
     }
-    scope.write(SupervisorLine::Step { key, state, result: result.as_deref() }.to_bytes());
+    scope.write(AgentLine::Step { key, state, result: result.as_deref() }.to_bytes());
     Ok(())
 }
 
@@ -65,12 +65,12 @@ pub(super) fn end(scope: &mut Scope, key: String, data: Box<RawValue>) -> Result
              elsewhere, and return a reference"
         )));
     }
-    if let Err(wait) = consult(scope, end_step(position, &key, &data)) {
+    if let Err(wait) = request_reply(scope, end_step(position, &key, &data)) {
         return Err(Halt::Later(wait, WorkerLine::Result { key, data }));
     }
     scope.role.steps.close(&key);
     scope.role.steps.count_result(length);
-    scope.write(SupervisorLine::Remembered { key: &key }.to_bytes());
+    scope.write(AgentLine::Remembered { key: &key }.to_bytes());
     Ok(())
 }
 
@@ -96,7 +96,7 @@ pub(in crate::session) fn report_result(
     data: &RawValue,
 ) {
     if data.get().len() <= STEP_RESULT_BYTES {
-        effects.report(role, incarnation, Wanted::Never, end_step(position, key, data));
+        effects.report(role, incarnation, ReplyHandling::Never, end_step(position, key, data));
     }
 }
 
@@ -117,15 +117,20 @@ fn end_step(
 /// position. The cluster then withdraws the answer to the earlier question before the role's worker can read it.
 pub(super) fn record_question(scope: &mut Scope, sender: RoleId) -> Result<(), Wait> {
     let (config, role) = (scope.config, &mut *scope.role);
-    if !config.is_external(scope.id) || !config.level.has(Feature::Questions) || Mutant::AnswerToAnyQuestion.is_in() {
+    if !config.is_external(scope.id)
+        || !config.level.has(Feature::Questions)
+        || Mutant::AnswerToAnyQuestion.is_injected()
+    {
         return Ok(());
     }
     let Some((_, message)) = role.inboxes.get(&sender).and_then(|inbox| inbox.head()) else { return Ok(()) };
     let digest = digest(sender, message);
-    match role.steps.inquiry {
-        Inquiry::Asked => return Err(Wait::Cluster),
+    match role.steps.request {
+        ClusterRequest::Asked => return Err(Wait::Cluster),
         // A recovery has replaced the message while the cluster recorded it.
-        _ if role.question != Some(digest) => (role.steps.inquiry, role.question) = (Inquiry::None, Some(digest)),
+        _ if role.question != Some(digest) => {
+            (role.steps.request, role.question) = (ClusterRequest::None, Some(digest));
+        }
         _ => {}
     }
     let (position, sent) = (role.monitor.position(), role.sent().sum());
@@ -138,7 +143,7 @@ pub(super) fn record_question(scope: &mut Scope, sender: RoleId) -> Result<(), W
         sent,
         digest,
     };
-    consult(scope, command).map(drop)
+    request_reply(scope, command).map(drop)
 }
 
 fn digest(sender: RoleId, message: &Message) -> [u8; 32] {
@@ -151,24 +156,24 @@ fn digest(sender: RoleId, message: &Message) -> [u8; 32] {
 }
 
 /// The cluster's answer to the current line. The first call sends the question.
-fn consult(
+fn request_reply(
     scope: &mut Scope,
     command: impl FnOnce(SessionId, Generation, RoleId, Incarnation) -> AgentReport,
 ) -> Result<Reply, Wait> {
     let steps = &mut scope.role.steps;
-    match std::mem::replace(&mut steps.inquiry, Inquiry::Asked) {
-        Inquiry::Answered(reply) => {
-            steps.inquiry = Inquiry::None;
+    match std::mem::replace(&mut steps.request, ClusterRequest::Asked) {
+        ClusterRequest::Answered(reply) => {
+            steps.request = ClusterRequest::None;
             Ok(reply)
         }
-        Inquiry::Full => {
-            steps.inquiry = Inquiry::Full;
+        ClusterRequest::Full => {
+            steps.request = ClusterRequest::Full;
             Err(Wait::Outside)
         }
-        Inquiry::Asked => Err(Wait::Cluster),
-        Inquiry::None => {
+        ClusterRequest::Asked => Err(Wait::Cluster),
+        ClusterRequest::None => {
             steps.questions += 1;
-            scope.report(Wanted::Step, command);
+            scope.report(ReplyHandling::Step, command);
             Err(Wait::Cluster)
         }
     }

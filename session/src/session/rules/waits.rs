@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::command::{AgentReport, Hold};
-use rekindle_statemachine::waiting::{Awaits, Blocked};
+use rekindle_statemachine::waiting::{Blocked, WaitReason};
 
 use super::{Scope, pressure};
 use crate::channel::inbox::Inbox;
 use crate::role::{Role, Wait};
 use crate::session::config::Config;
-use crate::session::effects::Wanted;
+use crate::session::effects::ReplyHandling;
 use crate::worker_api::WorkerLine;
 
 /// How long a role waits before that is reported.
@@ -22,7 +22,7 @@ pub(in crate::session) const REPORT_DELAY: Duration = Duration::from_secs(5);
 const MAX_REPORT_DELAY: Duration = Duration::from_secs(30);
 
 /// What other roles have to do before the role can continue, if it waits for that.
-pub(in crate::session) fn awaits(config: &Config, id: RoleId, role: &Role) -> Option<Awaits> {
+pub(in crate::session) fn awaits(config: &Config, id: RoleId, role: &Role) -> Option<WaitReason> {
     if let Some(limit) = pressure::limit_reached(config, role) {
         return Some(pressure::awaits_stable_line(config, id, role, limit));
     }
@@ -30,11 +30,13 @@ pub(in crate::session) fn awaits(config: &Config, id: RoleId, role: &Role) -> Op
         return None;
     }
     match (role.wait?, role.lines.front().map(|(line, _)| line)) {
-        (Wait::Room, Some(WorkerLine::Send { to, .. })) => Some(Awaits::Room { to: config.image.role(to)? }),
+        (Wait::Capacity, Some(WorkerLine::Send { to, .. })) => {
+            Some(WaitReason::Capacity { to: config.image.role(to)? })
+        }
         // It has done its last event, and finishes when all its messages are held.
-        (Wait::Room, None) => {
+        (Wait::Capacity, None) => {
             let open = role.outboxes.iter().find(|(_, outbox)| outbox.acked() < outbox.sent());
-            open.map(|(to, _)| Awaits::Room { to: *to })
+            open.map(|(to, _)| WaitReason::Capacity { to: *to })
         }
         (Wait::Message, Some(line)) => {
             let only = match line {
@@ -42,7 +44,7 @@ pub(in crate::session) fn awaits(config: &Config, id: RoleId, role: &Role) -> Op
                 _ => None,
             };
             let from: BTreeSet<RoleId> = role.senders(only);
-            Some(Awaits::Message { from: from.into_iter().collect() })
+            Some(WaitReason::Message { from: from.into_iter().collect() })
         }
         _ => None,
     }
@@ -56,7 +58,7 @@ pub(in crate::session) fn reported_at(config: &Config, role: &Role) -> Option<In
         Some(Hold::Events | Hold::Messages | Hold::Outside) => is_at_limit(),
         Some(_) => false,
     };
-    (is_unreported && !role.checkpoints.are_being_stored()).then(|| role.waits_since + role.patience)
+    (is_unreported && !role.checkpoints.are_being_stored()).then(|| role.waits_since + role.report_delay)
 }
 
 pub(in crate::session) fn is_reported(role: &Role) -> bool {
@@ -73,11 +75,11 @@ pub(in crate::session) fn report(scope: &mut Scope) {
     let full: Vec<_> =
         role.inboxes.iter().filter(|(peer, inbox)| is_full(**peer, inbox)).map(|(peer, _)| *peer).collect();
     role.hold = Some(Hold::Others(on.clone()));
-    role.told_full.clone_from(&full);
+    role.reported_full.clone_from(&full);
     // A message that has arrived and does not end the wait never will.
     let received = role.inboxes.iter().map(|(peer, inbox)| (*peer, inbox.held().max(inbox.received()))).collect();
     let (blocked, revision) = (Blocked { on, sent: role.sent(), received, full }, config.revision);
-    scope.report(Wanted::Never, |session, generation, role, incarnation| AgentReport::ReportBlocked {
+    scope.report(ReplyHandling::Never, |session, generation, role, incarnation| AgentReport::ReportBlocked {
         session,
         generation,
         role,
@@ -95,7 +97,7 @@ pub(super) fn end(scope: &mut Scope, now: Instant) {
     role.idle_since = now;
     if is_reported(role) && role.may_act() {
         let waited = now.saturating_duration_since(role.waits_since);
-        role.patience = (waited * 2).clamp(role.patience, MAX_REPORT_DELAY);
+        role.report_delay = (waited * 2).clamp(role.report_delay, MAX_REPORT_DELAY);
         scope.set_hold(None);
     }
 }

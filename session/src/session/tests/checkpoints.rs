@@ -112,7 +112,7 @@ fn whoever_is_far_ahead_waits_for_the_stable_line() {
     let now = Instant::now();
     let (mut session, mut plan) = ahead(now);
     let rise = Order { stable: vec![2, 2], ..plan.next(Goal::Run) };
-    session.obey(rise, now);
+    session.apply_order(rise, now);
     let reports = reports(&mut session);
     assert!(reports.iter().any(|it| matches!(it, AgentReport::StoreCheckpoint { role: A, .. })), "{reports:?}");
 }

@@ -6,9 +6,9 @@ use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order, Place};
-use rekindle_statemachine::waiting::Awaits;
+use rekindle_statemachine::waiting::WaitReason;
 
-use super::{A, B, ONE, Wires, held_by, reports, running, write};
+use super::{A, B, CountingWire, ONE, held_by, reports, running, write};
 use crate::limits::Limits;
 use crate::role::Exit;
 use crate::session::Effect;
@@ -88,10 +88,10 @@ fn what_is_sent_to_a_role_that_is_done_and_gone_counts_as_held() {
     let mut session = running(plan.clone(), Limits::default(), now);
     plan.revision = 2;
     plan.places[1] = Place::default();
-    session.obey(Order { outlived: vec![B], ..plan.next(Goal::Run) }, now);
+    session.apply_order(Order { outlived: vec![B], ..plan.next(Goal::Run) }, now);
     write(&mut session, A, &[r#"{"type":"send","to":"B","label":"m"}"#], now);
     session.exited(A, ONE, Exit::Status(0), "", now);
-    session.pump(&mut Wires(0), now);
+    session.pump(&mut CountingWire(0), now);
     let reports = reports(&mut session);
     assert!(matches!(reports.as_slice(), [AgentReport::FinishRole { .. }]), "{reports:?}");
 }
@@ -105,7 +105,7 @@ fn a_role_that_has_ended_and_is_not_done_says_for_whom_it_waits() {
     session.exited(A, ONE, Exit::Status(0), "", now);
     session.take_effects();
     session.on_time(now + Duration::from_secs(5));
-    let on = Awaits::Room { to: B };
+    let on = WaitReason::Capacity { to: B };
     let told = |it: &AgentReport| matches!(it, AgentReport::ReportBlocked { role: A, blocked, .. } if blocked.on == on);
     let reports = reports(&mut session);
     assert!(reports.iter().any(told), "{reports:?}");

@@ -56,7 +56,7 @@ fn what_was_printed_beside_the_protocol_is_told_with_the_failure() {
     let mut session = both(now);
     write(&mut session, A, &["Loading model {\"token\":1}"], now);
     let words = reports(&mut session).into_iter().find_map(|command| match command {
-        AgentReport::ReportFailure { role: A, last_words, .. } => Some(last_words),
+        AgentReport::ReportFailure { role: A, stderr_tail, .. } => Some(stderr_tail),
         _ => None,
     });
     assert_eq!(words.as_deref(), Some("on standard output: Loading model"));
@@ -137,7 +137,7 @@ fn a_process_is_started_as_the_deployment_says_by_then() {
     plan.spec.roles[0].command = vec!["mended".to_owned()];
     (plan.revision, plan.recovery) = (3, 1);
     plan.roles.iter_mut().for_each(|role| role.incarnation = Incarnation(2));
-    session.obey(plan.order(), now);
+    session.apply_order(plan.order(), now);
     let effects = session.take_effects();
     let started = effects.iter().find_map(|effect| match effect {
         Effect::Start(launch) if launch.role == A => Some(&launch.command[..]),

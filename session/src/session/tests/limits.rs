@@ -26,7 +26,7 @@ fn stream() -> Image {
 
 /// The order that answers an urgent request for checkpoints.
 fn save_at_every_border(session: &mut Session, plan: &mut Plan, now: Instant) {
-    session.obey(Order { save_every: Some(NonZeroU64::MIN), ..plan.next(Goal::Run) }, now);
+    session.apply_order(Order { save_every: Some(NonZeroU64::MIN), ..plan.next(Goal::Run) }, now);
 }
 
 fn held(commands: &[AgentReport]) -> Vec<Option<Hold>> {
@@ -184,7 +184,7 @@ fn what_is_kept_of_messages_that_a_role_has_sent_is_limited_too() {
     assert!(held(&reports(&mut session)).contains(&Some(Hold::Messages)));
     plan.revision = 3;
     let rise = Order { stable: vec![first, first], ..plan.next(Goal::Run) };
-    session.obey(rise, now);
+    session.apply_order(rise, now);
     assert!(go_on(&mut session) > first, "it goes on once the stable line has risen");
 }
 

@@ -1,9 +1,9 @@
 //! What workers give out and publish.
 
-use rekindle_statemachine::effect::Given;
+use rekindle_statemachine::effect::RestartOutputs;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::limits::OUTPUTS;
-use rekindle_statemachine::spec::OUTSIDE;
+use rekindle_statemachine::spec::EXTERNAL_COMMAND;
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn output(number: usize) -> String {
 /// What the cluster is given: number, from where it stands, data.
 fn given(session: &mut Session) -> Vec<(u64, u64, String)> {
     let output = |command| match command {
-        AgentReport::GiveOut { number, stands_from, data, .. } => {
+        AgentReport::EmitOutput { number, stands_from, data, .. } => {
             Some((number, stands_from, String::from_utf8_lossy(&data).into_owned()))
         }
         _ => None,
@@ -37,7 +37,7 @@ fn an_output_stands_from_where_no_process_gives_it_out_again() {
     write(&mut session, A, &lines, now);
     let reports = reports(&mut session);
     let stands = reports.iter().filter_map(|command| match command {
-        AgentReport::GiveOut { stands_from, .. } => Some(*stands_from),
+        AgentReport::EmitOutput { stands_from, .. } => Some(*stands_from),
         _ => None,
     });
     assert_eq!(stands.collect::<Vec<_>>(), [1, 1, 2, 2]);
@@ -83,11 +83,11 @@ fn the_last_output_of_a_frozen_worker_that_crashes_precedes_its_failure() {
     plan.spec.roles[0].process.must_exit_with_0 = true;
     let mut session = running(plan.clone(), Limits::default(), now);
     write(&mut session, A, &[SEND], now);
-    session.obey(plan.freeze(&[A]), now);
+    session.apply_order(plan.freeze(&[A]), now);
     session.take_effects();
     write(&mut session, A, &[&output(1), SEND, &output(2)], now);
     session.exited(A, ONE, Exit::Signal(9), "", now);
-    assert!(matches!(reports(&mut session)[..], [AgentReport::GiveOut { number: 1, .. }]));
+    assert!(matches!(reports(&mut session)[..], [AgentReport::EmitOutput { number: 1, .. }]));
     session.output_answered(A, ONE, 1, &Reply::Done, now);
     assert!(matches!(reports(&mut session)[..], [AgentReport::ReportFailure { .. }]));
 }
@@ -116,7 +116,7 @@ fn an_idle_role_without_state_reports_the_last_border_that_it_is_done_with() {
         let mut plan = Plan::launch(rounds(), Mode::Replay, Retention::Retained, &["here"; 2]);
         plan.spec.roles[0].fresh_at_borders = true;
         if external {
-            plan.spec.roles[0].command = OUTSIDE.map(str::to_owned).into();
+            plan.spec.roles[0].command = EXTERNAL_COMMAND.map(str::to_owned).into();
         }
         let mut session = running(plan, Limits::default(), now);
         write(&mut session, A, &[ASK, RECEIVE], now);
@@ -124,7 +124,7 @@ fn an_idle_role_without_state_reports_the_last_border_that_it_is_done_with() {
         if external {
             assert!(matches!(reports(&mut session)[..], [AgentReport::RecordQuestion { position: 1, sent: 1, .. }]));
             assert_eq!(session.describe(now)[0].position, 1, "the question is delivered once it is recorded");
-            session.stepped(A, ONE, Reply::Done, now);
+            session.step_answered(A, ONE, Reply::Done, now);
         }
         write(&mut session, A, after, now);
         assert_eq!(progress_within(&mut session, A, now + Duration::from_secs(1)), reported, "{external} {after:?}");
@@ -136,7 +136,7 @@ fn a_process_that_does_again_what_stands_gives_out_nothing_twice() {
     let now = Instant::now();
     let mut plan = Plan::launch(fan_in(), Mode::Replay, Retention::Retained, &["here"; 3]);
     let restart = plan.roles[A.index()].restart.as_mut().expect("it is launched");
-    restart.outputs = Given { before: 0, standing: 2, waiting: (2, 2) };
+    restart.outputs = RestartOutputs { before: 0, surviving: 2, waiting: (2, 2) };
     let mut session = running(plan, Limits::default(), now);
     let lines = [output(1), output(2), output(3)];
     write(&mut session, A, &lines.each_ref().map(String::as_str), now);
@@ -153,7 +153,7 @@ fn a_role_that_gives_out_more_than_there_is_room_for_waits_for_the_stable_line()
     write(&mut session, A, &lines.iter().map(String::as_str).collect::<Vec<_>>(), now);
     assert_eq!(given(&mut session).len(), OUTPUTS);
     let rise = Order { stable: vec![1, 0, 0], ..plan.next(Goal::Run) };
-    session.obey(rise, now);
+    session.apply_order(rise, now);
     assert_eq!(given(&mut session).len(), 5);
 }
 
@@ -166,7 +166,7 @@ fn what_a_role_has_published_is_there_until_it_publishes_again() {
     assert_eq!(reports(&mut session), [], "nobody hears of it who does not ask");
     (plan.revision, plan.recovery) = (2, 1);
     plan.roles[A.index()].incarnation = Incarnation(2);
-    session.obey(plan.order(), now);
+    session.apply_order(plan.order(), now);
     let published = session.published(A).expect("the next process has said nothing yet");
     assert_eq!((published.incarnation, published.data.get()), (ONE, "[2]"));
     assert!(session.published(B).is_none());

@@ -4,7 +4,7 @@ use std::num::NonZeroU64;
 
 use rekindle_statemachine::command::Step;
 use rekindle_statemachine::limits::{OUTPUTS, STEPS_BYTES};
-use rekindle_statemachine::waiting::{Awaits, Limit};
+use rekindle_statemachine::waiting::{Limit, WaitReason};
 
 use super::*;
 
@@ -35,7 +35,7 @@ fn requested(session: &mut Session, role: RoleId) -> Vec<u64> {
     reports(session).into_iter().filter_map(every).collect()
 }
 
-fn blocked(session: &mut Session, now: Instant) -> Vec<Awaits> {
+fn blocked(session: &mut Session, now: Instant) -> Vec<WaitReason> {
     session.on_time(now + Duration::from_secs(5));
     let on = |command| match command {
         AgentReport::ReportBlocked { blocked, .. } => Some(blocked.on),
@@ -58,7 +58,7 @@ fn checkpoints_are_requested_at_a_quarter_of_a_limit_and_at_every_border_from_ha
     assert_eq!(session.describe(now)[0].position, 136, "it waits until all roles are told");
 
     plan.revision += 1;
-    session.obey(Order { save_every: Some(NonZeroU64::MIN), ..plan.next(Goal::Run) }, now);
+    session.apply_order(Order { save_every: Some(NonZeroU64::MIN), ..plan.next(Goal::Run) }, now);
     assert_eq!(session.describe(now)[0].position, 137);
     write(&mut session, B, &[RECEIVE, ANSWER], now);
     session.take_effects();
@@ -73,7 +73,7 @@ fn outputs_and_steps_request_checkpoints_too() {
     write(&mut session, A, &vec![OUTPUT; OUTPUTS / 4], now);
     assert_eq!(requested(&mut session, A), [1]);
     write(&mut session, B, &[r#"{"type":"step","key":"k"}"#], now);
-    session.stepped(B, ONE, Reply::Step(Step::Done(vec![b'1'; STEPS_BYTES / 4])), now);
+    session.step_answered(B, ONE, Reply::Step(Step::Done(vec![b'1'; STEPS_BYTES / 4])), now);
     assert_eq!(requested(&mut session, B), [1]);
 }
 
@@ -83,11 +83,11 @@ fn a_role_that_is_stuck_at_a_limit_names_it() {
     let (_, mut session) = both(Mode::Restart, &Limits { kept_bytes: 1_000, ..Limits::default() }, now);
     play(&mut session, 20, now);
     let stuck = blocked(&mut session, now);
-    assert!(stuck.contains(&Awaits::StableLine { limit: Limit::KeptBytes, peers: vec![A] }), "{stuck:?}");
+    assert!(stuck.contains(&WaitReason::StableLine { limit: Limit::KeptBytes, peers: vec![A] }), "{stuck:?}");
 
     let (_, mut session) = both(Mode::Checkpoint, &Limits::default(), now);
     write(&mut session, A, &vec![OUTPUT; OUTPUTS + 1], now);
-    assert_eq!(blocked(&mut session, now), [Awaits::StableLine { limit: Limit::Outputs, peers: vec![A, B] }]);
+    assert_eq!(blocked(&mut session, now), [WaitReason::StableLine { limit: Limit::Outputs, peers: vec![A, B] }]);
 }
 
 /// The receiver may need another message of this role before it takes those that the checkpoints wait for.

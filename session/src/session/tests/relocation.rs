@@ -14,7 +14,7 @@ fn leaves(session: &mut Session) -> bool {
 
 fn move_a(plan: &mut Plan, session: &mut Session, now: Instant) {
     plan.revision += 1;
-    session.obey(Order { leaving: vec![A], ..plan.next(Goal::Run) }, now);
+    session.apply_order(Order { leaving: vec![A], ..plan.next(Goal::Run) }, now);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn a_role_without_state_leaves_after_the_work_that_follows_its_last_receive() {
     move_a(&mut plan, &mut session, now);
     assert!(!leaves(&mut session));
     write(&mut session, A, &[r#"{"type":"output","data":1}"#, ASK], now);
-    assert!(matches!(reports(&mut session)[..], [AgentReport::GiveOut { .. }]));
+    assert!(matches!(reports(&mut session)[..], [AgentReport::EmitOutput { .. }]));
     session.output_answered(A, ONE, 1, &Reply::Done, now);
     assert!(leaves(&mut session));
 }

@@ -31,7 +31,7 @@ fn what_follows_a_result_waits_until_the_cluster_has_it() {
     let (_, mut session) = fan_in_here(Mode::Restart, now);
     write(&mut session, A, &[STEP, RESULT, SEND], now);
     assert_eq!(asked(&mut session), ["1: k"]);
-    session.stepped(A, ONE, Reply::Step(Step::New), now);
+    session.step_answered(A, ONE, Reply::Step(Step::New), now);
     let effects = session.take_effects();
     let told =
         effects.iter().any(|effect| matches!(effect, Effect::Write { line, .. } if line.ends_with(b"\"new\"}\n")));
@@ -39,7 +39,7 @@ fn what_follows_a_result_waits_until_the_cluster_has_it() {
     assert!(told && effects.iter().any(told_the_cluster), "{effects:?}");
     assert_eq!(session.describe(now)[0].position, 0, "nobody hears of it yet");
     assert_eq!(session.describe(now)[0].waits_for, "waits for the cluster to record a step");
-    session.stepped(A, ONE, Reply::Done, now);
+    session.step_answered(A, ONE, Reply::Done, now);
     assert_eq!(messages(&mut session), [r#"{"type":"remembered","key":"k"}"#]);
     assert_eq!(session.describe(now)[0].position, 1);
 }
@@ -54,7 +54,7 @@ fn a_worker_is_told_what_is_known_of_a_step() {
     ] {
         let (_, mut session) = fan_in_here(Mode::Restart, now);
         write(&mut session, A, &[line], now);
-        session.stepped(A, ONE, Reply::Step(reply), now);
+        session.step_answered(A, ONE, Reply::Step(reply), now);
         assert_eq!(messages(&mut session), [expected]);
     }
 }
@@ -65,14 +65,14 @@ fn a_result_is_told_also_while_the_role_is_frozen() {
     let now = Instant::now();
     let (mut plan, mut session) = fan_in_here(Mode::Restart, now);
     write(&mut session, A, &[STEP], now);
-    session.stepped(A, ONE, Reply::Step(Step::New), now);
-    session.obey(plan.freeze(&[A]), now);
+    session.step_answered(A, ONE, Reply::Step(Step::New), now);
+    session.apply_order(plan.freeze(&[A]), now);
     session.take_effects();
     write(&mut session, A, &[RESULT, SEND], now);
     assert_eq!(asked(&mut session), ["k = 7"]);
-    session.stepped(A, ONE, Reply::Done, now);
+    session.step_answered(A, ONE, Reply::Done, now);
     assert_eq!(session.describe(now)[0].position, 0);
-    session.obey(plan.next(Goal::Run), now);
+    session.apply_order(plan.next(Goal::Run), now);
     assert_eq!(session.describe(now)[0].position, 1);
 }
 
@@ -81,12 +81,12 @@ fn what_a_worker_said_of_a_step_before_it_died_counts() {
     let now = Instant::now();
     let (_, mut session) = fan_in_here(Mode::Restart, now);
     write(&mut session, A, &[STEP], now);
-    session.stepped(A, ONE, Reply::Step(Step::New), now);
+    session.step_answered(A, ONE, Reply::Step(Step::New), now);
     write(&mut session, A, &[RESULT], now);
     session.exited(A, ONE, Exit::Signal(9), "", now);
     let told = reports(&mut session);
     assert!(matches!(told.as_slice(), [AgentReport::BeginStep { .. }, AgentReport::EndStep { .. }]), "{told:?}");
-    session.stepped(A, ONE, Reply::Done, now);
+    session.step_answered(A, ONE, Reply::Done, now);
     assert!(matches!(reports(&mut session).as_slice(), [AgentReport::ReportFailure { .. }]));
 }
 
@@ -97,7 +97,7 @@ fn where_no_more_steps_can_be_remembered_the_worker_waits_for_the_stable_line() 
     write(&mut session, A, &[SEND, STEP], now);
     session.take_effects();
     let full = Rejection::Limit { what: "steps".to_owned(), limit: 1 };
-    session.stepped(A, ONE, Reply::Rejected(full), now);
+    session.step_answered(A, ONE, Reply::Rejected(full), now);
     let held = reports(&mut session);
     assert!(
         matches!(
@@ -112,7 +112,7 @@ fn where_no_more_steps_can_be_remembered_the_worker_waits_for_the_stable_line() 
     write(&mut session, A, &[RESULT], now);
     assert_eq!(reports(&mut session), [], "it is not asked again and again");
     let rise = Order { stable: vec![1, 0, 0], ..plan.next(Goal::Run) };
-    session.obey(rise, now);
+    session.apply_order(rise, now);
     assert_eq!(asked(&mut session), ["2: k"]);
 }
 
@@ -127,7 +127,7 @@ fn a_result_of_nothing_and_one_that_is_too_large_are_violations() {
         let (_, mut session) = fan_in_here(Mode::Restart, now);
         if begun {
             write(&mut session, A, &[STEP], now);
-            session.stepped(A, ONE, Reply::Step(Step::New), now);
+            session.step_answered(A, ONE, Reply::Step(Step::New), now);
             session.take_effects();
         }
         write(&mut session, A, &[line], now);
@@ -145,7 +145,7 @@ fn a_role_does_not_leave_in_the_middle_of_a_step() {
     let now = Instant::now();
     let (_, mut session) = fan_in_here(Mode::Stateless, now);
     write(&mut session, A, &[STEP], now);
-    session.stepped(A, ONE, Reply::Step(Step::New), now);
+    session.step_answered(A, ONE, Reply::Step(Step::New), now);
     session.take_effects();
     let leaves = |session: &mut Session| {
         reports(session).iter().any(|command| matches!(command, AgentReport::LeaveRole { role: A, .. }))
@@ -154,7 +154,7 @@ fn a_role_does_not_leave_in_the_middle_of_a_step() {
     assert!(!leaves(&mut session));
     write(&mut session, A, &[RESULT], now);
     assert!(!leaves(&mut session));
-    session.stepped(A, ONE, Reply::Done, now);
+    session.step_answered(A, ONE, Reply::Done, now);
     assert!(leaves(&mut session));
 }
 
@@ -175,13 +175,13 @@ fn sent_back_in(line: &str, reply: Option<Step>, now: Instant) -> Session {
     let (mut plan, mut session) = fan_in_here(Mode::Restart, now);
     write(&mut session, A, &[line], now);
     if let Some(reply) = reply {
-        session.stepped(A, ONE, Reply::Step(reply), now);
+        session.step_answered(A, ONE, Reply::Step(reply), now);
     }
-    session.obey(plan.freeze(&[A]), now);
+    session.apply_order(plan.freeze(&[A]), now);
     session.take_effects();
     plan.roles[A.index()].incarnation = Incarnation(2);
     (plan.revision, plan.recovery) = (plan.revision + 1, 1);
-    session.obey(plan.order(), now);
+    session.apply_order(plan.order(), now);
     session
 }
 
@@ -203,7 +203,7 @@ fn a_step_that_the_cluster_takes_for_begun_is_done_though_the_answer_comes_after
     for (reply, expected) in [(Step::New, &["answer"][..]), (Step::Unknown, &["stop", "start"])] {
         let mut session = sent_back_in(STEP, None, now);
         assert!(done_about_it(&mut session).is_empty());
-        session.stepped(A, ONE, Reply::Step(reply), now);
+        session.step_answered(A, ONE, Reply::Step(reply), now);
         assert_eq!(done_about_it(&mut session), expected);
     }
 }
@@ -229,14 +229,14 @@ fn a_recovery_waits_for_every_running_step() {
     let (mut plan, mut session) = fan_in_here(Mode::Restart, now);
     for thread in 1..=4 {
         write(&mut session, A, &[&step(thread)], now);
-        session.stepped(A, ONE, Reply::Step(Step::New), now);
+        session.step_answered(A, ONE, Reply::Step(Step::New), now);
     }
     // The main thread continues meanwhile.
     write(&mut session, A, &[SEND], now);
     session.take_effects();
     plan.roles[A.index()].incarnation = Incarnation(2);
     (plan.revision, plan.recovery) = (plan.revision + 2, 1);
-    session.obey(plan.order(), now);
+    session.apply_order(plan.order(), now);
 
     // A thread that is done starts its next task, and another one gets an exception.
     write(&mut session, A, &[&result(1), r#"{"type":"step","key":"next","thread":1}"#], now);
@@ -251,7 +251,7 @@ fn a_result_behind_an_open_question_survives_a_crash() {
     let now = Instant::now();
     let (_, mut session) = fan_in_here(Mode::Restart, now);
     write(&mut session, C, &[STEP], now);
-    session.stepped(C, ONE, Reply::Step(Step::New), now);
+    session.step_answered(C, ONE, Reply::Step(Step::New), now);
     write(&mut session, C, &[r#"{"type":"receive"}"#, RESULT], now);
     session.exited(C, ONE, Exit::Signal(9), "", now);
     assert_eq!(asked(&mut session), ["1: k", "k = 7"]);

@@ -1,6 +1,6 @@
 //! Reports of long waits.
 
-use rekindle_statemachine::waiting::{Awaits, Blocked};
+use rekindle_statemachine::waiting::{Blocked, WaitReason};
 
 use super::*;
 use crate::session::rules::waits::REPORT_DELAY;
@@ -19,7 +19,7 @@ fn told(session: &mut Session) -> Vec<(RoleId, Option<Blocked>)> {
 }
 
 fn from_a() -> Blocked {
-    let on = Awaits::Message { from: vec![A] };
+    let on = WaitReason::Message { from: vec![A] };
     Blocked { on, sent: [].into_iter().collect(), received: [].into_iter().collect(), full: Vec::new() }
 }
 
@@ -41,12 +41,12 @@ fn a_long_wait_is_told_once_with_its_end_and_again_when_the_cluster_asks() {
     assert_eq!(session.next_deadline(), None);
     session.on_time(asked + REPORT_DELAY * 2);
     assert_eq!(told(&mut session), [], "once");
-    session.obey(plan.next(Goal::Run), asked + REPORT_DELAY * 2);
+    session.apply_order(plan.next(Goal::Run), asked + REPORT_DELAY * 2);
     assert_eq!(told(&mut session), [(B, Some(from_a()))], "it is asked whether it waits still");
     let sent = asked + REPORT_DELAY * 2;
     write(&mut session, A, &[r#"{"type":"send","to":"B","label":"ping"}"#], sent);
     assert_eq!(told(&mut session), [(B, None)]);
-    session.obey(plan.next(Goal::Run), sent);
+    session.apply_order(plan.next(Goal::Run), sent);
     assert_eq!(told(&mut session), [], "it does not wait any more");
     // What is usual for it is not told each time.
     write(&mut session, B, &[r#"{"type":"send","to":"A","label":"pong"}"#, RECEIVE], sent);
@@ -67,7 +67,7 @@ fn whoever_computes_is_held_or_stopped_does_not_wait_for_others() {
     let back = start + REPORT_DELAY * 2;
     session.suspend(false, back);
     assert_eq!(session.next_deadline(), Some(back + REPORT_DELAY), "it had no chance to hear anything");
-    session.obey(plan.freeze(&[B]), back);
+    session.apply_order(plan.freeze(&[B]), back);
     session.on_time(back + REPORT_DELAY);
     assert_eq!(told(&mut session), []);
 }
@@ -89,7 +89,7 @@ fn a_sender_waits_for_the_one_whose_channel_is_full_and_that_one_says_so() {
     write(&mut session, B, &[RECEIVE], start);
     session.on_time(start + REPORT_DELAY);
     let from_c = |held: u64, full: Vec<RoleId>| {
-        let on = Awaits::Message { from: vec![RoleId(2)] };
+        let on = WaitReason::Message { from: vec![RoleId(2)] };
         Blocked { on, sent: [].into_iter().collect(), received: [(A, held)].into_iter().collect(), full }
     };
     assert_eq!(told(&mut session), [(B, Some(from_c(0, vec![])))]);
@@ -100,6 +100,6 @@ fn a_sender_waits_for_the_one_whose_channel_is_full_and_that_one_says_so() {
     assert_eq!(told(&mut session), [(B, Some(from_c(held, vec![A])))], "nothing more of A has room");
     session.on_time(full + REPORT_DELAY);
     let sent = session.roles[&A].sent();
-    let waits = Blocked { on: Awaits::Room { to: B }, sent, received: [].into_iter().collect(), full: vec![] };
+    let waits = Blocked { on: WaitReason::Capacity { to: B }, sent, received: [].into_iter().collect(), full: vec![] };
     assert_eq!(told(&mut session), [(A, Some(waits))]);
 }

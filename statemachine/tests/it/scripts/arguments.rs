@@ -8,7 +8,7 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::FailureCause;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, Generation, Incarnation, RecoveryNumber, SessionId};
 use rekindle_statemachine::spec::{
-    Backoff, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy, Wanted,
+    Backoff, LabelConstraint, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy,
 };
 
 /// Arguments of one directive.
@@ -95,7 +95,7 @@ pub(super) fn spec(arguments: &mut Arguments<'_>, image: &Image) -> SessionSpec 
     let (modes, pins) = (pairs(arguments.words("modes")), pairs(arguments.words("pin")));
     let wanted = |words: Vec<String>, required: bool| {
         pairs(words).into_iter().filter_map(move |(role, label)| {
-            Some((image.role(&role)?, Wanted { label: label.replace('.', "="), required }))
+            Some((image.role(&role)?, LabelConstraint { label: label.replace('.', "="), required }))
         })
     };
     // `place=(A,gpu)`, `prefer=(B,zone.a)`
@@ -129,7 +129,7 @@ pub(super) fn spec(arguments: &mut Arguments<'_>, image: &Image) -> SessionSpec 
             max_restarts: arguments.number("restarts").map_or(5, |number| u32::try_from(number).expect("small")),
             window_ms: arguments.number("window").unwrap_or(60_000),
             widen: arguments.flag("widen"),
-            backoff: (!arguments.flag("of-old")).then_some(Backoff { first_ms: 100, most_ms: 10_000 }),
+            backoff: (!arguments.flag("of-old")).then_some(Backoff { initial_ms: 100, max_ms: 10_000 }),
         },
         folder: "/srv".to_owned(),
         checkpoint_every: 1,

@@ -4,17 +4,17 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::FailureKind;
 use rekindle_protocol::recovery::table::{Policy, RecoveryTable, recovery_table};
-use rekindle_statemachine::access::{Access, Right, TokenDigest};
+use rekindle_statemachine::access::{Access, Permission, TokenDigest};
 use rekindle_statemachine::command::{
-    AgentReport, Command, Duty, FailureCause, Hold, ResumeFrom, Saying, Version, Warning,
+    AgentReport, Command, Duty, ExternalMessage, FailureCause, Hold, ResumeFrom, Version, Warning,
 };
 use rekindle_statemachine::ids::{
     AgentId, Generation, Incarnation, ProtocolId, RequestId, SessionSecret, StoreId, TokenName,
 };
 use rekindle_statemachine::protocols::protocol_id;
 use rekindle_statemachine::saved::{Blob, BlobName, Content, SavedState};
-use rekindle_statemachine::traits::{Traits, namespace_label};
-use rekindle_statemachine::waiting::{Awaits, Blocked, Limit};
+use rekindle_statemachine::traits::{AgentProfile, namespace_label};
+use rekindle_statemachine::waiting::{Blocked, Limit, WaitReason};
 
 use super::Script;
 use super::arguments::{Arguments, cause, spec};
@@ -47,7 +47,7 @@ impl Script {
                 let labels = arguments.words("labels").into_iter().map(|label| label.replace('.', "="));
                 let labels = labels.chain(arguments.words("namespaces").iter().map(|it| namespace_label(it))).collect();
                 let capacity = arguments.number("capacity").map(|number| u32::try_from(number).expect("small"));
-                Command::RegisterAgent { agent, instance, address, store, traits: Traits { labels, capacity } }
+                Command::RegisterAgent { agent, instance, address, store, traits: AgentProfile { labels, capacity } }
             }
             "lost" => Command::LoseAgent { agent: arguments.agent() },
             "cordon" => Command::CordonAgent { agent: arguments.agent(), duty: Duty::Cordoned },
@@ -72,10 +72,10 @@ impl Script {
                 let role = self.role(&session, &arguments.word("role").expect("role="));
                 let to = self.role(&session, &arguments.word("to").expect("to="));
                 let (label, payload) = (arguments.word("label").expect("label="), b"null".to_vec());
-                let saying = Saying { to, label, payload };
+                let signal = ExternalMessage { to, label, payload };
                 match arguments.number("after") {
-                    Some(after) => Command::Answer { session, generation, role, saying, after },
-                    None => Command::Say { session, generation, role, saying },
+                    Some(after) => Command::Answer { session, generation, role, signal, after },
+                    None => Command::SendSignal { session, generation, role, signal },
                 }
             }
             "save" => {
@@ -105,12 +105,12 @@ impl Script {
             }
             "token" => {
                 let right = match arguments.word("right").expect("right=").as_str() {
-                    "read" => Right::Read,
-                    "operate" => Right::Operate,
-                    "admin" => Right::Admin,
+                    "read" => Permission::Read,
+                    "operate" => Permission::Operate,
+                    "admin" => Permission::Admin,
                     other => panic!("no right `{other}`"),
                 };
-                let access = Access { right, sessions: arguments.word("sessions").unwrap_or_default() };
+                let access = Access { permission: right, sessions: arguments.word("sessions").unwrap_or_default() };
                 let token = TokenName(arguments.word("name").expect("name="));
                 Command::CreateToken { token, digest: TokenDigest([7; 32]), access }
             }
@@ -123,7 +123,7 @@ impl Script {
             }
             "know" => {
                 let token = TokenDigest([u8::try_from(arguments.number("token").expect("token=")).expect("small"); 32]);
-                Command::KnowAgent { agent: arguments.agent(), instance: arguments.instance(), token }
+                Command::RecordAgentToken { agent: arguments.agent(), instance: arguments.instance(), token }
             }
             "expire" => Command::ExpireAgent { agent: arguments.agent(), instance: arguments.instance() },
             _ => self.report(directive, arguments),
@@ -154,7 +154,7 @@ impl Script {
                 cause: cause(arguments),
                 history: history(arguments.position()),
                 age_ms: arguments.number("age").unwrap_or(0),
-                last_words: arguments.word("words").unwrap_or_default(),
+                stderr_tail: arguments.word("words").unwrap_or_default(),
             }),
             "report-position" => Command::Report(AgentReport::ReportPosition {
                 session,
@@ -180,9 +180,13 @@ impl Script {
                 let history = history(arguments.position());
                 Command::Report(AgentReport::FinishRole { session, generation, role, incarnation, history, fault })
             }
-            "let-go" => {
-                Command::Report(AgentReport::LetGo { session, generation, role, agent: arguments.agent(), revision })
-            }
+            "let-go" => Command::Report(AgentReport::ConfirmRelease {
+                session,
+                generation,
+                role,
+                agent: arguments.agent(),
+                revision,
+            }),
             "leave" => Command::Report(AgentReport::LeaveRole {
                 session,
                 generation,
@@ -218,7 +222,7 @@ impl Script {
                 result: arguments.word("result").expect("result=").into_bytes(),
                 position: arguments.position() as u64,
             }),
-            "give-out" => Command::Report(AgentReport::GiveOut {
+            "give-out" => Command::Report(AgentReport::EmitOutput {
                 session,
                 generation,
                 role,
@@ -245,10 +249,10 @@ impl Script {
                 let (sent, received) = (counts(arguments.words("sent")), counts(arguments.words("received")));
                 let on = match arguments.word("room") {
                     _ if arguments.flag("limit") => {
-                        Awaits::StableLine { limit: Limit::KeptBytes, peers: roles(arguments.words("from")) }
+                        WaitReason::StableLine { limit: Limit::KeptBytes, peers: roles(arguments.words("from")) }
                     }
-                    Some(to) => Awaits::Room { to: self.role(&session, &to) },
-                    None => Awaits::Message { from: roles(arguments.words("from")) },
+                    Some(to) => WaitReason::Capacity { to: self.role(&session, &to) },
+                    None => WaitReason::Message { from: roles(arguments.words("from")) },
                 };
                 let blocked = Blocked { on, sent, received, full: roles(arguments.words("full")) };
                 Command::Report(AgentReport::ReportBlocked {

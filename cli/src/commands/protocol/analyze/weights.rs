@@ -12,10 +12,9 @@ use rekindle_client::watch::Done;
 use rekindle_protocol::image::Image;
 use serde::Deserialize;
 
-/// Most of a run's size.
-const RUN_BYTES: u64 = 64 << 20;
-/// No event takes longer than a day: so sums of many stay numbers.
-const LONGEST_US: u64 = 24 * 60 * 60 * 1_000_000;
+const MAX_RUN_BYTES: u64 = 64 << 20;
+/// One day, so that sums over many events do not overflow.
+const MAX_EVENT_US: u64 = 24 * 60 * 60 * 1_000_000;
 
 /// The last line of a run, as far as it matters here.
 #[derive(Deserialize)]
@@ -26,7 +25,7 @@ struct Summary {
 
 /// Microseconds for each role.
 pub(super) fn read(file: &Path, image: &Image) -> Result<Vec<u64>> {
-    let text = rekindle_files::read_document(file, RUN_BYTES)
+    let text = rekindle_files::read_document(file, MAX_RUN_BYTES)
         .with_context(|| format!("cannot read the run {}", file.display()))?;
     event_us(&text, image).with_context(|| format!("in {}", file.display()))
 }
@@ -47,7 +46,7 @@ fn event_us(text: &str, image: &Image) -> Result<Vec<u64>> {
         };
         let took_us = after_ms.saturating_mul(1_000);
         // A role without events does none again.
-        Ok((took_us / (*events).max(1)).clamp(1, LONGEST_US))
+        Ok((took_us / (*events).max(1)).clamp(1, MAX_EVENT_US))
     };
     image.roles.iter().map(of).collect()
 }

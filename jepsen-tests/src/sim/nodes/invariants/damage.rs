@@ -1,24 +1,24 @@
 //! A node that meets damage on its disk says so, and stops.
 
-use super::super::disk::DAMAGE;
-use super::{Seen, broken};
+use super::super::disk::CORRUPTION_ERROR;
+use super::{NodeObservations, broken};
 
 pub(crate) const NAME: &str = "damage";
 
-/// What it may take for the news to go through a node.
-const TURNS: u32 = 100;
+/// Turns that a node may take to react to corruption.
+const MAX_DETECTION_TURNS: u32 = 100;
 
 /// A node that has met damage has had another turn.
-pub(crate) fn goes_on(at: usize, seen: &mut Seen) {
+pub(crate) fn goes_on(at: usize, seen: &mut NodeObservations) {
     seen.damaged += 1;
-    if seen.damaged > TURNS {
+    if seen.damaged > MAX_DETECTION_TURNS {
         broken(NAME, format!("n{} read corrupt data from its disk, but keeps running", at + 1));
     }
 }
 
 /// It has ended with these words.
 pub(crate) fn ends(at: usize, reason: &str) {
-    if !reason.contains(DAMAGE) {
+    if !reason.contains(CORRUPTION_ERROR) {
         broken(NAME, format!("n{} read corrupt data from its disk, but exits for another reason: {reason}", at + 1));
     }
 }

@@ -1,13 +1,13 @@
 //! State machine safety: what one node has applied at an index, every node applies there.
 
-use rekindle_node::{Content, Logged, Reign};
+use rekindle_node::{Content, LeaderTerm, LoggedEntry};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::codec::decode_entry;
-use rekindle_statemachine::events::{Happened, SessionEventKind};
+use rekindle_statemachine::events::{EmittedEvent, SessionEventKind};
 
 use super::broken;
 use super::requests::Requests;
-use crate::checkers::settling::{Change, Deed, Log};
+use crate::checkers::settling::{Change, ChangeKind, Log};
 use crate::load::commands::PREFIX;
 
 pub(crate) const NAME: &str = "decided";
@@ -16,7 +16,7 @@ pub(crate) const NAME: &str = "decided";
 #[derive(Default)]
 pub(crate) struct Decided {
     /// By index: whose it is, and the latest leader that whoever applied it first had heard of.
-    entries: Vec<(Reign, Reign)>,
+    entries: Vec<(LeaderTerm, LeaderTerm)>,
     pub(crate) machine: StateMachine,
     pub(crate) requests: Requests,
     /// What they did to the names of the clients.
@@ -29,7 +29,7 @@ impl Decided {
     }
 
     /// Entries from an index on, with whose they are and by whom they were decided at the latest.
-    pub(crate) fn from(&self, index: u64) -> impl Iterator<Item = (u64, Reign, Reign)> {
+    pub(crate) fn from(&self, index: u64) -> impl Iterator<Item = (u64, LeaderTerm, LeaderTerm)> {
         let skip = usize::try_from(index).unwrap_or(usize::MAX);
         (0..).zip(&self.entries).skip(skip).map(|(index, (of, by))| (index, *of, *by))
     }
@@ -38,35 +38,35 @@ impl Decided {
     pub(crate) fn check<'a>(
         &mut self,
         at: usize,
-        by: Reign,
-        entries: impl Iterator<Item = &'a Logged>,
-    ) -> Option<Reign> {
+        by: LeaderTerm,
+        entries: impl Iterator<Item = &'a LoggedEntry>,
+    ) -> Option<LeaderTerm> {
         let mut last = None;
         for entry in entries {
             let place = usize::try_from(entry.index).unwrap_or(usize::MAX);
             match self.entries.get(place) {
-                Some((known, _)) if *known == entry.reign => {}
+                Some((known, _)) if *known == entry.leader_term => {}
                 Some((known, _)) => broken(
                     NAME,
                     format!(
                         "n{} applies entry {} of {:?}, but other nodes applied that of {known:?}",
                         at + 1,
                         entry.index,
-                        entry.reign
+                        entry.leader_term
                     ),
                 ),
                 None if place == self.entries.len() => {
-                    self.entries.push((entry.reign, by));
+                    self.entries.push((entry.leader_term, by));
                     self.apply(entry);
                 }
                 None => broken(NAME, format!("entry {} is applied, and was not seen before", entry.index)),
             }
-            last = Some(entry.reign);
+            last = Some(entry.leader_term);
         }
         last
     }
 
-    fn apply(&mut self, logged: &Logged) {
+    fn apply(&mut self, logged: &LoggedEntry) {
         match &logged.content {
             Content::Nothing => {}
             Content::Nodes(nodes) => self.machine.note_nodes(nodes.iter().copied()),
@@ -74,7 +74,7 @@ impl Decided {
                 Ok(entry) => {
                     let applied = self.machine.apply(logged.index, &entry);
                     self.requests.check(&entry, &applied);
-                    self.log.changes.extend(applied.happened.iter().filter_map(|event| change(logged.index, event)));
+                    self.log.changes.extend(applied.emitted.iter().filter_map(|event| change(logged.index, event)));
                 }
                 Err(error) => broken(NAME, format!("entry {} cannot be read: {error}", logged.index)),
             },
@@ -82,12 +82,12 @@ impl Decided {
     }
 }
 
-fn change(index: u64, happened: &Happened) -> Option<Change> {
-    let deed = match happened.event.kind {
-        SessionEventKind::Started => Deed::Started,
-        SessionEventKind::Ended { .. } => Deed::Cancelled,
+fn change(index: u64, emitted: &EmittedEvent) -> Option<Change> {
+    let deed = match emitted.event.kind {
+        SessionEventKind::Started => ChangeKind::Started,
+        SessionEventKind::Ended { .. } => ChangeKind::Cancelled,
         _ => return None,
     };
-    let name = Some(happened.session.0.clone()).filter(|name| name.starts_with(PREFIX))?;
+    let name = Some(emitted.session.0.clone()).filter(|name| name.starts_with(PREFIX))?;
     Some(Change { index, name, deed, seen: u64::MAX })
 }

@@ -1,11 +1,11 @@
 //! A leadership belongs to one run of one node: whoever was killed is elected again before it leads again. It may have
 //! forgotten entries that it gave to others.
 //!
-//! In a term there may be several, one after the other: see [`Reign`].
+//! In a term there may be several, one after the other: see [`LeaderTerm`].
 
 use std::collections::BTreeMap;
 
-use rekindle_node::{NodeNow, Reign};
+use rekindle_node::{LeaderTerm, RaftStatus};
 
 use super::broken;
 
@@ -13,16 +13,16 @@ pub(crate) const NAME: &str = "leaders";
 
 /// The run of each leader.
 #[derive(Default)]
-pub(crate) struct Leaders(BTreeMap<Reign, u32>);
+pub(crate) struct Leaders(BTreeMap<LeaderTerm, u32>);
 
 impl Leaders {
     /// Whether this is the first that is seen of a leader.
-    pub(crate) fn check(&mut self, now: &NodeNow, run: u32) -> bool {
+    pub(crate) fn check(&mut self, now: &RaftStatus, run: u32) -> bool {
         if !now.leads {
             return false;
         }
-        let Reign { term, node } = now.reign;
-        match self.0.insert(now.reign, run) {
+        let LeaderTerm { term, node } = now.leader_term;
+        match self.0.insert(now.leader_term, run) {
             None => true,
             Some(first) if first == run => false,
             Some(first) => {
@@ -31,7 +31,7 @@ impl Leaders {
         }
     }
 
-    pub(crate) fn reigns(&self) -> impl Iterator<Item = Reign> + Clone {
+    pub(crate) fn reigns(&self) -> impl Iterator<Item = LeaderTerm> + Clone {
         self.0.keys().copied()
     }
 }

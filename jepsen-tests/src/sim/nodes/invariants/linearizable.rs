@@ -4,18 +4,18 @@
 use super::broken;
 use crate::checkers::names::{Call, Names};
 use crate::checkers::settling::Log;
-use crate::checkers::{Judgement, linearizable, order};
-use crate::load::commands::{Asked, logged};
+use crate::checkers::{CheckResult, linearizable, order};
+use crate::load::commands::{NameOperation, logged};
 
 pub(crate) const NAME: &str = "linearizable";
 
 /// Whether that could be judged within bounds.
-pub(crate) fn holds(heard: &[Asked], log: &Log) -> bool {
+pub(crate) fn holds(heard: &[NameOperation], log: &Log) -> bool {
     let (settled, name) = (log.settle(heard), |call: &Call| call.name().to_owned());
     let answers = linearizable::check(&Names, &settled, name).and(order::check(&Names, &logged(&settled), name));
     match log.check(heard).and(answers) {
-        Judgement::Violated(findings) => broken(NAME, findings.join("\n")),
-        Judgement::Holds { .. } => true,
-        Judgement::Undecided(_) | Judgement::Stalled(_) => false,
+        CheckResult::Violated(findings) => broken(NAME, findings.join("\n")),
+        CheckResult::Holds { .. } => true,
+        CheckResult::Undecided(_) | CheckResult::Stalled(_) => false,
     }
 }

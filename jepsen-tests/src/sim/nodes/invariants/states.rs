@@ -7,13 +7,13 @@ use super::decided::Decided;
 
 pub(crate) const NAME: &str = "states";
 
-/// A digest takes as long as the state is large.
-const EVERY: u64 = 16;
+/// The cost of a digest grows with the state.
+const DIGEST_EVERY: u64 = 16;
 
 /// Compares the state of a node with that after the last entry that was decided, if it is there; `now` is every time.
 pub(crate) fn check(at: usize, observer: &Observer, decided: &Decided, now: bool) {
     let last = decided.count().saturating_sub(1);
-    if !now && !last.is_multiple_of(EVERY) {
+    if !now && !last.is_multiple_of(DIGEST_EVERY) {
         return;
     }
     if let Some((applied, digest)) = observer.digest()
