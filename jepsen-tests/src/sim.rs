@@ -277,7 +277,7 @@ impl World {
         known
             .map(|(id, role)| {
                 let now = now.iter().find(|now| now.role == id && now.incarnation == role.incarnation);
-                now.map_or(role.known(), |now| now.position)
+                now.map_or(role.progress.known(), |now| now.position)
             })
             .collect()
     }

@@ -335,7 +335,7 @@ fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
         for (role, known) in (0..).zip(&session.roles) {
             let stored =
                 |&blob| StoredBlob::Checkpoint { session: (session.id.clone(), session.generation), role, blob };
-            blobs.extend(known.checkpoint_blobs().map(stored));
+            blobs.extend(known.progress.checkpoint_blobs().map(stored));
         }
     }
     Contents {

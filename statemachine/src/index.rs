@@ -159,7 +159,7 @@ impl Index {
         if let Some(table) = session.table {
             *self.by_table.entry(table).or_default() += 1;
         }
-        for home in session.roles.iter().filter_map(|role| role.home.as_ref()) {
+        for home in session.roles.iter().filter_map(|role| role.placement.home.as_ref()) {
             self.homes.entry(home.agent.clone()).or_default().insert(id());
         }
         for agent in awaiting_disk(session) {
@@ -197,7 +197,7 @@ impl Index {
                 self.by_table.remove(table);
             }
         }
-        for home in session.roles.iter().filter_map(|role| role.home.as_ref()) {
+        for home in session.roles.iter().filter_map(|role| role.placement.home.as_ref()) {
             take(&mut self.homes, &home.agent, &session.id);
         }
         for agent in awaiting_disk(session) {
@@ -404,7 +404,7 @@ fn take<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, session: &
 
 /// Agents with messages of a session on their disks, and without an order of it.
 fn awaiting_disk(session: &Session) -> BTreeSet<&AgentId> {
-    let homes = session.roles.iter().filter_map(|role| role.home.as_ref()).map(|home| &home.agent);
+    let homes = session.roles.iter().filter_map(|role| role.placement.home.as_ref()).map(|home| &home.agent);
     homes.filter(|agent| !session.orders.contains_key(*agent)).collect()
 }
 
@@ -422,8 +422,9 @@ fn roles_of_agents(session: &Session) -> BTreeMap<&AgentId, u64> {
 fn selectors(session: &Session) -> BTreeSet<AgentSelector> {
     let (placement, namespace) = (&session.spec.placement, session.id.namespace());
     if session.phase == Phase::Running {
-        let misplaced =
-            session.numbered_roles().filter(|(_, role)| role.misplaced && !role.done && !role.has_pending_move());
+        let misplaced = session
+            .numbered_roles()
+            .filter(|(_, role)| role.placement.misplaced && !role.done && !role.placement.has_pending_move());
         let selector = |label: &String| AgentSelector {
             agent: None,
             group: AgentGroup::of(namespace, &session.spec, Some(label.clone())),
@@ -436,9 +437,9 @@ fn selectors(session: &Session) -> BTreeSet<AgentSelector> {
     }
     let places = session.has_placeable_role();
     // A transfer never waits for a destination.
-    let waits = |role: &Role| role.can_be_placed() && !role.is_in_transfer();
+    let waits = |role: &Role| role.can_be_placed() && !role.placement.is_in_transfer();
     let roles = session.numbered_roles().zip(&session.spec.roles).filter(|((_, role), _)| waits(role));
-    let selector = |((id, role), spec): ((RoleId, &Role), &RoleSpec)| match &role.home {
+    let selector = |((id, role), spec): ((RoleId, &Role), &RoleSpec)| match &role.placement.home {
         // If it comes without that disk, the disk is lost.
         Some(home) => Some(AgentSelector {
             agent: Some(home.agent.clone()),

@@ -15,9 +15,10 @@ mod registry;
 mod reports;
 
 #[cfg(test)]
-mod bounds;
-#[cfg(test)]
-mod costs;
+mod tests {
+    mod bounds;
+    mod costs;
+}
 
 use crate::agents::Agent;
 use crate::apps::AppIndex;

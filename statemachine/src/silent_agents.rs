@@ -50,7 +50,7 @@ impl SilentAgents {
             return true;
         }
         for session in sessions.keys().filter_map(|id| self.view.session(id)).filter(|session| !session.has_ended()) {
-            if session.roles.iter().any(|role| role.pending_releases.contains_key(agent)) {
+            if session.roles.iter().any(|role| role.placement.pending_releases.contains_key(agent)) {
                 return true;
             }
             runs |= session.roles.iter().any(|role| role.agent.as_ref() == Some(agent));
@@ -74,7 +74,7 @@ impl SilentAgents {
 fn movable_groups<'a>(session: &'a Session, agent: &'a AgentId) -> impl Iterator<Item = AgentGroup> + 'a {
     let roles = session.numbered_roles().zip(&session.spec.roles);
     let free = roles.filter(move |((_, role), spec)| {
-        role.agent.as_ref() == Some(agent) && role.home.is_none() && spec.agent.is_none() && !role.done
+        role.agent.as_ref() == Some(agent) && role.placement.home.is_none() && spec.agent.is_none() && !role.done
     });
     free.map(move |((id, _), _)| {
         AgentGroup::of(session.id.namespace(), &session.spec, session.spec.placement.required(id).cloned())

@@ -6,28 +6,26 @@
 //! * it has one batch of changes at the disk at a time: what comes meanwhile makes the next one.
 
 mod describe;
+mod effects;
+mod handover;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_session::store::{Change, PendingSync, StoredRole};
-use rekindle_session::{ArrivingRole, Effect, Launch, Report, Session, Source};
-use rekindle_statemachine::command::AgentReport;
+use rekindle_session::{ArrivingRole, Launch, Report, Session};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::Incarnation;
-use rekindle_statemachine::saved::BlobName;
 use rekindle_statemachine::spec::RoleSpec;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::routes::SessionRoutes;
 use super::shutdown::Shutdown;
 use crate::channel::carrier::{CarrierHandle, SessionKey};
-use crate::channel::handover::{answer as encode_ack, answered, fetch, parcel};
+use crate::channel::handover::{answer as encode_ack, answered, parcel};
 use crate::channel::mac::MacKey;
 use crate::inbox::{Control, Input};
 use crate::local_event::LocalEvent;
@@ -43,7 +41,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a failed process start is retried. It doubles each time.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// Whoever comes so late to an appointment was stopped, or had no processor: its workers too, maybe.
+/// A timer this late means that the agent was suspended or starved of CPU, and perhaps its workers too.
 const SUSPEND_THRESHOLD: Duration = Duration::from_secs(1);
 
 pub(crate) struct Actor {
@@ -260,73 +258,6 @@ impl Actor {
         }
     }
 
-    /// Carries an order out, once everything is here that its roles have left elsewhere.
-    fn order(&mut self, order: Order, now: Instant) {
-        let arriving = self.session.arriving_roles(&order);
-        if arriving.is_empty() {
-            return self.apply_order(order, now);
-        }
-        if self.awaiting.as_ref().is_some_and(|(awaiting, _)| awaiting.revision == order.revision) {
-            return;
-        }
-        for ArrivingRole { role, incarnation, former, .. } in &arriving {
-            let (role, incarnation, address) = (*role, *incarnation, former.address.clone());
-            let grace = self.session.grace(role);
-            let asked = fetch(
-                self.host.carriers.dialer(),
-                address,
-                self.session_key(),
-                (role, grace),
-                incarnation,
-                self.mac_key,
-            );
-            let inputs = self.ctx.inputs.clone();
-            self.host.tasks.spawn(async move {
-                let role_data = tokio::select! {
-                    role_data = asked => role_data,
-                    () = inputs.closed() => return,
-                };
-                // The session may have ended meanwhile.
-                drop(inputs.send(Input::HandoverReceived { role, incarnation, role_data }).await);
-            });
-        }
-        self.awaiting = Some((order, arriving));
-    }
-
-    fn apply_order(&mut self, order: Order, now: Instant) {
-        self.awaiting = None;
-        self.session.apply_order(order, now);
-        let session = &self.session;
-        self.carrier_handles.retain(|address, _| session.involves(address));
-    }
-
-    fn on_handover(&mut self, role: RoleId, incarnation: Incarnation, role_data: Option<StoredRole>, now: Instant) {
-        let Some((_, arriving)) = &mut self.awaiting else { return };
-        let Some(at) = arriving.iter().position(|it| (it.role, it.incarnation) == (role, incarnation)) else { return };
-        let missing = arriving.swap_remove(at);
-        let complete = arriving.is_empty();
-        let Some(role_data) = role_data else {
-            // Nobody has said that the former process is gone: the order is not carried out.
-            self.awaiting = None;
-            return self.session.handover_failed(missing);
-        };
-        self.session.accept_handover(role, role_data);
-        if complete && let Some((order, _)) = self.awaiting.take() {
-            self.apply_order(order, now);
-        }
-    }
-
-    /// Gives away the messages of roles whose processes are gone.
-    fn hand_over(&mut self) {
-        let workers = &self.workers;
-        for (role, next, answer) in self.handovers.extract_if(.., |(role, ..)| !workers.contains_key(role)) {
-            if let Some(role_data) = self.session.start_handover(role, next) {
-                // Who asked may have gone; it asks again.
-                let _ = answer.send(role_data);
-            }
-        }
-    }
-
     fn inputs(&mut self, first: Input) {
         self.input(first);
         for _ in 1..MAX_INPUT_BATCH {
@@ -422,115 +353,6 @@ impl Actor {
             Input::Connected { address } => self.session.connected(&address),
             Input::Disconnected { address } => self.session.disconnected(&address, now),
         }
-    }
-
-    fn apply_effects(&mut self) {
-        let mut wire =
-            SessionRoutes { open: &mut self.carrier_handles, host: &self.host, ctx: &self.ctx, mac_key: self.mac_key };
-        self.session.pump(&mut wire, Instant::now());
-        for effect in self.session.take_effects() {
-            self.perform(effect);
-        }
-        self.standbys.retain(|role| self.session.hosts(role));
-        let acts = |role: &RoleId| self.workers.get(role).is_some_and(Worker::can_act);
-        self.reports.extend(self.exit_reports.extract_if(.., |report| !acts(&report.role)));
-        for (role, incarnation) in std::mem::take(&mut self.unflushed_logs) {
-            self.ctx.logs.end(self.log_source(role, incarnation));
-        }
-        self.flush_changes();
-        if let fenced @ 1.. = self.session.take_fenced() {
-            self.host.fenced.fetch_add(fenced, Ordering::Relaxed);
-        }
-        let leaving = self.session.leaving();
-        self.leaving.send_if_modified(|known| std::mem::replace(known, leaving) != leaving);
-    }
-
-    fn perform(&mut self, effect: Effect) {
-        match effect {
-            Effect::Start(launch) => {
-                if self.workers.contains_key(&launch.role) {
-                    self.launches.insert(launch.role, *launch);
-                } else {
-                    self.launch(*launch);
-                }
-            }
-            Effect::Stop { role, gently } => {
-                self.launches.remove(&role);
-                match self.workers.get(&role) {
-                    Some(worker) if gently => worker.stop("the role is being restarted or moved"),
-                    Some(worker) => worker.kill(),
-                    None => {}
-                }
-            }
-            Effect::Crash { role, incarnation, events } => {
-                let leader = *self.host.leader.borrow();
-                self.emit_event(
-                    |session, name| LocalEvent::WorkerCrashedByFault {
-                        session,
-                        role: name,
-                        incarnation,
-                        events,
-                        leader,
-                    },
-                    role,
-                );
-                if let Some(worker) = self.workers.get(&role) {
-                    worker.kill();
-                }
-            }
-            Effect::Write { role, incarnation, line } => {
-                if let Some(worker) = self.worker(role, incarnation) {
-                    worker.write(line);
-                }
-            }
-            Effect::Consumed { role, incarnation, bytes } => {
-                if let Some(worker) = self.worker(role, incarnation) {
-                    worker.consumed(bytes);
-                }
-            }
-            Effect::Save { role, name, source } => self.save(role, name, source),
-            Effect::BlobCleanup { role, blob_cleanup } => {
-                if let Some(blobs) = &self.host.blobs {
-                    blobs.blob_cleanup(&self.session_key(), role, blob_cleanup);
-                }
-            }
-            Effect::Log { role, incarnation, text } => {
-                self.ctx.logs.log(self.log_source(role, incarnation), &text);
-            }
-            Effect::Warn { role, text } => {
-                tracing::warn!(session = %self.ctx.session, role = self.session.role_name(role), "{text}");
-            }
-            Effect::Fault { role, text } => {
-                tracing::error!(session = %self.ctx.session, role = self.session.role_name(role), "{text}");
-            }
-            Effect::Report(mut report) => {
-                if let AgentReport::ReportFailure { stderr_tail, .. } = &mut report.command {
-                    let name = self.log_source(report.role, report.incarnation).name;
-                    *stderr_tail = self.ctx.logs.redact(name, stderr_tail);
-                }
-                self.reports.push_back(*report);
-            }
-            Effect::ReportOnceGone(report) => self.exit_reports.push(*report),
-            Effect::Keep { changes, last } => {
-                self.changes.0.extend(changes);
-                self.changes.1 = last;
-            }
-            Effect::End => self.over = true,
-        }
-    }
-
-    fn save(&self, role: RoleId, name: BlobName, source: Source) {
-        let Some(blobs) = self.host.blobs.clone() else { return };
-        let (session, limit) = (self.session_key(), self.session.spec().sizes.checkpoint_bytes);
-        let inputs = self.ctx.inputs.clone();
-        self.host.tasks.spawn(async move {
-            let outcome = tokio::select! {
-                outcome = blobs.save_with_retries(&session, role, name, &source, limit) => outcome,
-                () = inputs.closed() => return,
-            };
-            // The session may have ended meanwhile.
-            drop(inputs.send(Input::Saved { role, name, outcome }).await);
-        });
     }
 
     fn log_source(&self, role: RoleId, incarnation: Incarnation) -> LogSource<'_> {

@@ -2,11 +2,11 @@
 
 #![allow(clippy::unwrap_used, clippy::missing_panics_doc)]
 
-mod arrows;
 mod channels;
 mod failures;
 mod forged;
 mod host;
+mod layering;
 #[path = "../../../statemachine/tests/it/layers.rs"]
 mod layers;
 mod leader;

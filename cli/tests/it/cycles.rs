@@ -8,6 +8,7 @@ use crate::support::root;
 
 const CRATES: &[&str] = &[
     "agent",
+    "apps",
     "bench",
     "cli",
     "client",

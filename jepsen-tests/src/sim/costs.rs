@@ -144,7 +144,7 @@ impl World {
             Some(RoleRun {
                 history: self.history(image, id),
                 mode: deployed.mode,
-                checkpoints: role.checkpoints().map(|(position, _)| position).collect(),
+                checkpoints: role.progress.checkpoints().map(|(position, _)| position).collect(),
                 fresh_at_borders: deployed.fresh_at_borders,
                 failed: None,
                 lost: Lost::default(),

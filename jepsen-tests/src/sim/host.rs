@@ -131,7 +131,7 @@ impl World {
     /// What a worker is told to be safe is in the log, as long as its process is the one that the log knows.
     fn check_stored(&self, role: RoleId, incarnation: Incarnation, position: Option<u64>) {
         let known = self.session().role(role).filter(|known| known.incarnation == incarnation);
-        if known.is_some_and(|known| position > Some(known.known())) && !self.has_ended() {
+        if known.is_some_and(|known| position > Some(known.progress.known())) && !self.has_ended() {
             broken("answers", format!("{role:?} is notified that its checkpoint at {position:?} is stored"));
         }
     }

@@ -41,7 +41,7 @@ struct State {
 
 impl Cuts {
     /// The world of one node.
-    pub(crate) fn seams(&self, id: u64, peers: &BTreeMap<NodeId, String>) -> Environment {
+    pub(crate) fn environment(&self, id: u64, peers: &BTreeMap<NodeId, String>) -> Environment {
         self.state().addresses = peers.iter().map(|(id, endpoint)| (endpoint.clone(), id.0)).collect();
         Environment {
             connector: Arc::new(CuttableConnector { from: id, cuts: self.clone() }),

@@ -90,9 +90,9 @@ impl Cluster {
     /// In a thread of its own, since a test may be inside of a runtime.
     fn run(&mut self, id: u64, listener: &TcpListener) {
         let config = self.config(id);
-        let seams = (self.world)(id, &self.addresses());
+        let environment = (self.world)(id, &self.addresses());
         let running =
-            std::thread::scope(|scope| scope.spawn(|| run(&config, &seams, listener)).join().expect("no panic"));
+            std::thread::scope(|scope| scope.spawn(|| run(&config, &environment, listener)).join().expect("no panic"));
         self.nodes.get_mut(&id).expect("a known node").running = Some(running);
     }
 
@@ -126,12 +126,13 @@ impl Cluster {
 
     /// Starts a killed node again, which does not go on: at once, or when it hears from the others. Says why.
     pub(crate) fn refuses_to_restart(&mut self, id: u64) -> FailureCause {
-        let (config, seams) = (self.config(id), (self.world)(id, &self.addresses()));
+        let (config, environment) = (self.config(id), (self.world)(id, &self.addresses()));
         let address = self.nodes[&id].address;
         wait_for("the node to refuse", || {
-            let (config, seams, listener) = (config.clone(), seams.clone(), TcpListener::bind(address).ok()?);
+            let (config, environment, listener) =
+                (config.clone(), environment.clone(), TcpListener::bind(address).ok()?);
             aside(async move {
-                match start(config, seams, listener).await {
+                match start(config, environment, listener).await {
                     Ok(mut node) => {
                         Some(tokio::time::timeout(TEST_TIMEOUT, node.failed()).await.expect("it ends").cause)
                     }
@@ -265,12 +266,12 @@ pub(crate) fn calm() -> Timings {
 }
 
 /// Waits while the folder is in use: the writer of a killed node ends a moment after the node.
-fn run(config: &NodeConfig, seams: &Environment, listener: &TcpListener) -> (RunningNode, Runtime) {
+fn run(config: &NodeConfig, environment: &Environment, listener: &TcpListener) -> (RunningNode, Runtime) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     let running = wait_for("the folder to be free", || {
         let listener = listener.try_clone().expect("another handle");
-        match runtime.block_on(start(config.clone(), seams.clone(), listener)) {
+        match runtime.block_on(start(config.clone(), environment.clone(), listener)) {
             Ok(running) => Some(running),
             Err(StartError::Locked { .. }) => None,
             Err(error) => panic!("the node does not start: {error}"),
@@ -279,12 +280,12 @@ fn run(config: &NodeConfig, seams: &Environment, listener: &TcpListener) -> (Run
     (running, runtime)
 }
 
-async fn start(config: NodeConfig, seams: Environment, listener: TcpListener) -> Result<RunningNode, StartError> {
+async fn start(config: NodeConfig, environment: Environment, listener: TcpListener) -> Result<RunningNode, StartError> {
     let address = listener.local_addr().map_err(StartError::Listen)?;
     listener.set_nonblocking(true).map_err(StartError::Listen)?;
     let listener = tokio::net::TcpListener::from_std(listener).map_err(StartError::Listen)?;
     let incoming = incoming(listener, config.connections, CancellationToken::new());
-    rekindle_node::start_with(config, seams, address, incoming).await
+    rekindle_node::start_with(config, environment, address, incoming).await
 }
 
 /// Waits for a condition, on whatever machine; fails loudly if it never comes.

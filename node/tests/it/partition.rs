@@ -26,7 +26,7 @@ pub(crate) fn cuttable(count: u64) -> (Cluster, Cuts) {
 fn cuttable_with(count: u64, config: fn(NodeConfig) -> NodeConfig) -> (Cluster, Cuts) {
     let cuts = Cuts::default();
     let world = cuts.clone();
-    let cluster = Cluster::start_in(count, config, move |id, peers| world.seams(id, peers));
+    let cluster = Cluster::start_in(count, config, move |id, peers| world.environment(id, peers));
     (cluster, cuts)
 }
 

@@ -238,7 +238,7 @@ fn role_view(state: &View, session: &Session, image: &Image, (id, role): (RoleId
     let spec = session.spec.roles.get(id.index());
     let mode = spec.map(|spec| spec.mode).unwrap_or_default();
     let before = Incarnation(role.incarnation.0.saturating_sub(1));
-    let trouble = role.crash_loop.as_ref().filter(|trouble| role.known() <= trouble.position);
+    let trouble = role.restarts.crash_loop.as_ref().filter(|trouble| role.progress.known() <= trouble.position);
     let warning = session.events.iter().rev().find_map(|event| match &event.kind {
         SessionEventKind::Warned { role, warning } if *role == id => Some(cause::warning(warning)),
         _ => None,
@@ -249,9 +249,9 @@ fn role_view(state: &View, session: &Session, image: &Image, (id, role): (RoleId
         incarnation: role.incarnation.0,
         mode: mode.to_wire(),
         done: role.done,
-        proven_position: role.proven,
-        checkpoints: role.checkpoints().map(|(position, _)| position).collect(),
-        stable_position: role.stable(),
+        proven_position: role.progress.proven,
+        checkpoints: role.progress.checkpoints().map(|(position, _)| position).collect(),
+        stable_position: role.progress.stable(),
         waiting: waiting(state, session, image, id, role),
         now: None,
         trouble: trouble.map(|trouble| cause::sentence(&trouble.cause)).unwrap_or_default(),
@@ -272,21 +272,21 @@ fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Ro
     }
     // Whoever waits for others tells its agent better than the log knows.
     if let Some(hold) = role.hold.as_ref().filter(|hold| !matches!(hold, Hold::Others(_))) {
-        let elsewhere = role.unsuitable.iter().filter(|(agent, _)| role.agent.as_ref() != Some(agent));
+        let elsewhere = role.restarts.unsuitable.iter().filter(|(agent, _)| role.agent.as_ref() != Some(agent));
         let elsewhere: Vec<String> =
             elsewhere.map(|(agent, unsuitable)| format!("; on `{agent}` it {}", reword(&unsuitable.why))).collect();
         return cause::held(hold, image) + &elsewhere.concat();
     }
-    if role.has_pending_restart() {
+    if role.placement.has_pending_restart() {
         return "restarts at the next position where no work is repeated".to_owned();
     }
-    if role.has_pending_move() {
+    if role.placement.has_pending_move() {
         return "moves to another agent at the next position where no work is repeated".to_owned();
     }
     if !role.needs_agent() {
         return String::new();
     }
-    if let Some(agent) = role.agents_pending_release().next() {
+    if let Some(agent) = role.placement.agents_pending_release().next() {
         return format!("waits for `{agent}` to stop its previous process, or for that agent's lease to expire");
     }
     let pinned = session.spec.roles.get(id.index()).and_then(|spec| spec.agent.as_ref());

@@ -1,8 +1,8 @@
 //! Recovery: the line, the table, the plan, and sessions that crash and go on.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a property says its seed and what it covered")]
 
-mod arrows;
 mod goldens;
+mod layering;
 pub(crate) mod line;
 mod oracle;
 mod plan;

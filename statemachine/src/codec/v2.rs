@@ -498,12 +498,14 @@ impl Role {
             incarnation: self.incarnation,
             done: self.done,
             restarting: self.restarting,
-            proven: self.proven,
-            checkpoints: self.checkpoints.into_iter().map(|(at, data)| (at, Shared::new(data.into()))).collect(),
-            recorded,
-            reached,
-            floors: self.floors.into_iter().map(floor).collect(),
-            lost: self.lost.into(),
+            progress: session::RoleProgress {
+                proven: self.proven,
+                checkpoints: self.checkpoints.into_iter().map(|(at, data)| (at, Shared::new(data.into()))).collect(),
+                recorded,
+                reached,
+                floors: self.floors.into_iter().map(floor).collect(),
+                lost: self.lost.into(),
+            },
             ..session::Role::new()
         })
     }

@@ -328,14 +328,16 @@ impl From<Role> for session::Role {
             incarnation: old.incarnation,
             done: old.done,
             restarting: old.restarting,
-            proven: old.proven,
-            checkpoints: v4::inline(old.checkpoints),
-            recorded: old.recorded,
-            reached: old.reached,
-            floors: old.floors,
-            lost: old.lost,
+            progress: session::RoleProgress {
+                proven: old.proven,
+                checkpoints: v4::inline(old.checkpoints),
+                recorded: old.recorded,
+                reached: old.reached,
+                floors: old.floors,
+                lost: old.lost,
+            },
             hold: old.hold,
-            home: old.home,
+            placement: session::RolePlacement { home: old.home, ..session::RolePlacement::new() },
             ..session::Role::new()
         }
     }

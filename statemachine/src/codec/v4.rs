@@ -24,14 +24,12 @@ use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RequestId, SessionId,
     SessionSecret, StoreId,
 };
-use crate::outputs::Outputs;
 use crate::recovery::{self, Acknowledged, Gathering, Opening};
 use crate::saved::SavedState;
 use crate::session::{self, CrashLoop, Home, IssuedOrder, Pause, UnsuitableAgent};
 use crate::shared::{Shared, SharedMap};
 use crate::spec::{self, ProcessLimits, RestartBudget, Secret, Sizes};
 use crate::state;
-use crate::steps::Steps;
 use crate::tables::{table_id, tables_of};
 use crate::tokens::Tokens;
 use crate::traits::AgentProfile;
@@ -344,31 +342,28 @@ impl From<Role> for session::Role {
             incarnation: old.incarnation,
             done: old.done,
             restarting: old.restarting,
-            proven: old.proven,
-            checkpoints: inline(old.checkpoints),
-            recorded: old.recorded,
-            reached: old.reached,
-            floors: old.floors,
-            lost: old.lost,
+            progress: session::RoleProgress {
+                proven: old.proven,
+                checkpoints: inline(old.checkpoints),
+                recorded: old.recorded,
+                reached: old.reached,
+                floors: old.floors,
+                lost: old.lost,
+            },
             hold: old.hold,
-            home: old.home,
-            arrival_position: old.arrival_position,
-            arrival_incarnation: old.arrival_incarnation,
-            former: old.former,
-            moving: None,
-            pending_releases: BTreeMap::new(),
-            misplaced: false,
-            delay_ms: old.delay_ms,
-            crash_loop: old.crash_loop,
-            unsuitable: old.unsuitable,
-            signals: VecDeque::new(),
-            version: None,
-            running: None,
-            save_at: 0,
-            waits: None,
-            steps: Steps::default(),
-            outputs: Outputs::default(),
-            extension: crate::session::RoleExtension::default(),
+            placement: session::RolePlacement {
+                home: old.home,
+                arrival_position: old.arrival_position,
+                arrival_incarnation: old.arrival_incarnation,
+                former: old.former,
+                ..session::RolePlacement::new()
+            },
+            restarts: session::RestartState {
+                delay_ms: old.delay_ms,
+                crash_loop: old.crash_loop,
+                unsuitable: old.unsuitable,
+            },
+            ..session::Role::new()
         }
     }
 }

@@ -101,14 +101,16 @@ impl StateMachine {
         let roles = sessions
             .filter(|session| !session.has_ended())
             .flat_map(|session| session.numbered_roles().map(move |(id, role)| (session, id, role)));
-        let is_here = |role: &Role| role.home.as_ref().is_some_and(|home| home.agent == *agent && home.store == store);
+        let is_here =
+            |role: &Role| role.placement.home.as_ref().is_some_and(|home| home.agent == *agent && home.store == store);
         let missing = |(session, id, role): &(&Session, RoleId, &Role)| {
-            let known = RoleProgress { incarnation: role.incarnation, position: role.known() };
+            let known = RoleProgress { incarnation: role.incarnation, position: role.progress.known() };
             let has_restored = matches!(&session.phase, Phase::Restoring(open) if open.has_restored(*id));
             let kept = disk.get(&(session.id.clone(), session.generation, *id));
             if role.restarting && !has_restored {
                 // Of one that has done nothing here there may be nothing, or a copy from an earlier stay.
-                kept.map_or(0, |kept| surviving_events(session, *id, *kept)).max(role.arrival_position) < known.position
+                kept.map_or(0, |kept| surviving_events(session, *id, *kept)).max(role.placement.arrival_position)
+                    < known.position
             } else {
                 kept.is_none_or(|kept| *kept < known)
             }

@@ -59,8 +59,9 @@ impl StateMachine {
         };
         // Nobody owes anything for a role that waits for an agent, but for those that are to let go of it.
         let runs = roles.iter().filter_map(|id| Some((*id, session.role(*id)?.agent.as_ref()?, what)));
-        let releases =
-            session.numbered_roles().flat_map(|(id, role)| role.agents_pending_release().map(move |agent| (id, agent)));
+        let releases = session
+            .numbered_roles()
+            .flat_map(|(id, role)| role.placement.agents_pending_release().map(move |agent| (id, agent)));
         let releases =
             releases.map(|(id, agent)| (id, agent, AckKind::Release)).filter(|_| what == AckKind::Acknowledgements);
         let mut awaited: Vec<AwaitedAck> = Vec::new();

@@ -70,7 +70,7 @@ fn resume(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect
     }
     for role in &mut session.roles {
         role.restarting = false;
-        (role.former, role.delay_ms) = (None, 0);
+        (role.placement.former, role.restarts.delay_ms) = (None, 0);
     }
     directives::order_everyone(session, effects);
     if session.spec.max_rollback.is_some() {

@@ -43,7 +43,8 @@ pub(crate) fn lose_agent(
     effects: &mut Vec<Effect>,
 ) {
     session.orders.remove(agent);
-    let was_released = session.roles.iter_mut().filter_map(|role| role.pending_releases.remove(agent)).count() > 0;
+    let was_released =
+        session.roles.iter_mut().filter_map(|role| role.placement.pending_releases.remove(agent)).count() > 0;
     fail_roles(ctx, session, gone, Some(agent), |role| failure_of(role, agent, gone), effects);
     if was_released {
         placement::place_waiting(ctx, session, effects);
@@ -76,10 +77,10 @@ fn fail_roles(
             left = true;
             continue;
         }
-        let known = role.home.is_none() || kind == FailureKind::Host || role.restarting || role.done;
+        let known = role.placement.home.is_none() || kind == FailureKind::Host || role.restarting || role.done;
         let history = known.then(|| recovery_start::history_after(role, kind, retention));
         if kind == FailureKind::Host {
-            role.home = None;
+            role.placement.home = None;
         }
         let cause = FailureCause::SupervisorLost;
         // A host that goes down again and again would get it back each time, having least to do. Whoever would rather run there than
@@ -91,14 +92,15 @@ fn fail_roles(
         }
         // Whoever was about to get its messages may have begun with it, and goes on. Else only who is asked keeps it; the others
         // are placed with the decision. Where nobody else could have it, it was to begin again on the agent that it had left.
-        let has_left = role.former.is_some() && role.former.as_ref() == lost && role.agent.as_ref() != lost;
+        let has_left =
+            role.placement.former.is_some() && role.placement.former.as_ref() == lost && role.agent.as_ref() != lost;
         let goes_on = rules == Rules::Current && has_left;
         if !goes_on && (known || gone == AgentLoss::Lease) {
             role.agent = None;
         }
         let failed = FailedRole { role: id, kind, cause, incarnation: role.incarnation };
         // Whoever it left may have its messages still: they do not come from there any more. What is lost has no process of it.
-        if let Some(former) = role.former.take().filter(|former| !goes_on && Some(former) != lost) {
+        if let Some(former) = role.placement.former.take().filter(|former| !goes_on && Some(former) != lost) {
             placement::await_release(ctx, &session.spec, role, former, session.revision);
         }
         fresh.push(Failure { failed, history, stderr_tail: String::new() });
@@ -130,8 +132,8 @@ fn failure_of(role: &Role, agent: &AgentId, gone: AgentLoss) -> Option<FailureKi
         // Its home is still the source disk.
         return Some(FailureKind::Supervisor);
     }
-    let runs = role.agent.as_ref() == Some(agent) || role.former.as_ref() == Some(agent);
-    let home = role.home.as_ref().filter(|home| home.agent == *agent);
+    let runs = role.agent.as_ref() == Some(agent) || role.placement.former.as_ref() == Some(agent);
+    let home = role.placement.home.as_ref().filter(|home| home.agent == *agent);
     let disk_is_lost = match gone {
         AgentLoss::Lease => false,
         AgentLoss::Process { before, now } => home.map_or(before, |home| home.store) != now,
@@ -147,7 +149,7 @@ fn failure_of(role: &Role, agent: &AgentId, gone: AgentLoss) -> Option<FailureKi
 /// Otherwise a recovery that needs the positions on it requests them.
 pub(crate) fn reattach_disks(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let lost = |role: &Role| {
-        let home = role.home.as_ref().filter(|_| role.agent.is_none())?;
+        let home = role.placement.home.as_ref().filter(|_| role.agent.is_none())?;
         (owner(ctx, home).is_some() && !is_there(ctx, home)).then_some(FailureKind::Host)
     };
     fail_roles(ctx, session, AgentLoss::Host, None, lost, effects);
@@ -157,7 +159,7 @@ pub(crate) fn reattach_disks(ctx: &RuleContext<'_>, session: &mut Session, effec
     };
     let mut back: BTreeMap<AgentId, Vec<RoleId>> = BTreeMap::new();
     for (id, role) in (0u16..).map(RoleId).zip(&mut session.roles) {
-        let home = role.home.as_ref().filter(|home| role.waits_for_disk() && is_there(ctx, home));
+        let home = role.placement.home.as_ref().filter(|home| role.waits_for_disk() && is_there(ctx, home));
         if let Some(agent) = home.map(|home| home.agent.clone()) {
             back.entry(agent.clone()).or_default().extend(awaited.contains(&id).then_some(id));
             role.agent = Some(agent);

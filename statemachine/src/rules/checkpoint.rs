@@ -58,7 +58,7 @@ pub(crate) fn store_checkpoint(
     if saved.after > MAX_POSITION || !saved.raised.unwrap_or_default().iter().all(is_near) {
         return Err(Rejection::Invalid(format!("nobody has done what role `{name}` is said to have")));
     }
-    if saved.after + (saved.steps.len() as u64) < role.stable() {
+    if saved.after + (saved.steps.len() as u64) < role.progress.stable() {
         // It comes again: since then it was stored, and forgotten.
         return Ok(Reply::Done);
     }
@@ -66,20 +66,23 @@ pub(crate) fn store_checkpoint(
     check_name(process, saved)?;
     let position = append_events(ctx, session, id, machine, saved)?;
     let role = &mut session.roles[id.index()];
-    role.proven = role.proven.max(position);
-    let blobs = role.blobs().len();
+    role.progress.proven = role.progress.proven.max(position);
+    let blobs = role.progress.blobs().len();
     if mode != Mode::Stateless {
-        role.checkpoints.insert(position, Shared::new(saved.data.clone()));
+        role.progress.checkpoints.insert(position, Shared::new(saved.data.clone()));
         match saved.raised {
             Some(_) => thin_out(role, machine),
             // Who replays such a log and who has a snapshot of it are to agree.
-            None => role.checkpoints = role.checkpoints.split_off(&nth_newest(role, LEGACY_KEPT_CHECKPOINTS)),
+            None => {
+                role.progress.checkpoints =
+                    role.progress.checkpoints.split_off(&nth_newest(role, LEGACY_KEPT_CHECKPOINTS));
+            }
         }
     }
-    let fewer = role.blobs().len() < blobs;
+    let fewer = role.progress.blobs().len() < blobs;
     if let Some(last) = saved.outputs {
         role.outputs.cover(last, position);
-        if position == role.stable() {
+        if position == role.progress.stable() {
             role.outputs.release_until(position, ctx.meta.level);
         }
     }
@@ -97,7 +100,7 @@ pub(crate) fn store_checkpoint(
 
 /// The position of the nth newest checkpoint, or of the oldest.
 fn nth_newest(role: &Role, nth: usize) -> u64 {
-    let mut positions = role.checkpoints.keys();
+    let mut positions = role.progress.checkpoints.keys();
     let oldest = positions.next();
     positions.rev().nth(nth - 1).or(oldest).copied().unwrap_or_default()
 }
@@ -123,7 +126,8 @@ fn check_size(ctx: &RuleContext<'_>, session: &Session, id: RoleId, data: &Saved
 /// sessions would stand still, and nothing would ever be forgotten that makes room. A role without state takes next to none.
 fn frees_space(session: &Session, id: RoleId) -> bool {
     let (role, spec) = (&session.roles[id.index()], &session.spec.roles[id.index()]);
-    let is_next = role.checkpoints.contains_key(&role.stable()) && role.checkpoints.len() == 1;
+    let is_next =
+        role.progress.checkpoints.contains_key(&role.progress.stable()) && role.progress.checkpoints.len() == 1;
     session.spec.rules == Rules::Current && (is_next || spec.fresh_at_borders || spec.mode == Mode::Stateless)
 }
 
@@ -154,27 +158,27 @@ fn append_events(
     if !raised.iter().all(|(before, _)| within.contains(before)) || !raised.is_sorted_by(|one, next| one.0 < next.0) {
         return Err(Rejection::Invalid(format!("role `{name}` takes border numbers over where it does nothing")));
     }
-    if after == role.known() && held_at(session, id, role).is_none() {
-        if role.recorded.steps.len() + steps.len() > limits::HISTORY {
+    if after == role.progress.known() && held_at(session, id, role).is_none() {
+        if role.progress.recorded.steps.len() + steps.len() > limits::HISTORY {
             return Err(Rejection::limit("events of a role since the stable line", limits::HISTORY));
         }
-        let mut reached = role.reached.clone();
+        let mut reached = role.progress.reached.clone();
         let wrong =
             |position| Rejection::Invalid(format!("event {position} of role `{name}` is no edge of its machine"));
         reached.append_steps(machine, steps, raised).map_err(wrong)?;
         let (position, role) = (reached.position, &mut session.roles[id.index()]);
-        role.recorded.steps.extend_from_slice(steps);
-        role.recorded.raised.extend_from_slice(raised);
-        role.reached = reached;
+        role.progress.recorded.steps.extend_from_slice(steps);
+        role.progress.recorded.raised.extend_from_slice(raised);
+        role.progress.reached = reached;
         return Ok(position);
     }
     // It comes again, or the log has heard of the role in another way since.
-    let reached = continued(&role.recorded, saved).ok_or_else(|| {
-        let known = role.known();
+    let reached = continued(&role.progress.recorded, saved).ok_or_else(|| {
+        let known = role.progress.known();
         Rejection::Invalid(format!("role `{name}` goes on after event {after}, but the log knows {known}"))
     })?;
     let recorded = reconcile(ctx, session, id, &reached)?;
-    session.roles[id.index()].record(machine, recorded);
+    session.roles[id.index()].progress.record(machine, recorded);
     Ok(reached.position())
 }
 
@@ -192,24 +196,25 @@ fn continued(history: &History, saved: &Saved<'_>) -> Option<History> {
 /// Past the limit, keeps of the older checkpoints those at borders whose number is a multiple of 2, or 4, or 8…: all roles then
 /// keep the same ones, which is what makes them of use together.
 fn thin_out(role: &mut Role, machine: &Machine) {
-    if role.checkpoints.len() <= limits::CHECKPOINTS {
+    if role.progress.checkpoints.len() <= limits::CHECKPOINTS {
         return;
     }
-    let numbers = role.border_numbers(machine);
+    let numbers = role.progress.border_numbers(machine);
     // Whatever fails, the role can go back to the stable line, and only to that.
-    let (stable, newest) = (role.stable(), role.known());
+    let (stable, newest) = (role.progress.stable(), role.progress.known());
     for shift in 1..u64::BITS {
-        role.checkpoints.retain(|position, _| {
+        role.progress.checkpoints.retain(|position, _| {
             *position == stable
                 || *position >= newest
                 || numbers.get(position).is_some_and(|number| number.trailing_zeros() >= shift)
         });
-        if role.checkpoints.len() <= limits::CHECKPOINTS / 2 {
+        if role.progress.checkpoints.len() <= limits::CHECKPOINTS / 2 {
             return;
         }
     }
     // Without borders nothing tells them apart but their age.
-    let spare = role.checkpoints.len().saturating_sub(limits::CHECKPOINTS / 2);
-    let oldest: Vec<u64> = role.checkpoints.range(stable + 1..).map(|(position, _)| *position).take(spare).collect();
-    role.checkpoints.retain(|position, _| !oldest.contains(position));
+    let spare = role.progress.checkpoints.len().saturating_sub(limits::CHECKPOINTS / 2);
+    let oldest: Vec<u64> =
+        role.progress.checkpoints.range(stable + 1..).map(|(position, _)| *position).take(spare).collect();
+    role.progress.checkpoints.retain(|position, _| !oldest.contains(position));
 }

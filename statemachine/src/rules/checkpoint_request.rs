@@ -55,7 +55,7 @@ pub(crate) fn request_checkpoints(
 ) -> Result<Reply, Rejection> {
     let (role, _) = require_current(ctx, session, process)?;
     let every = NonZeroU64::new(every).ok_or_else(|| Rejection::invalid("a checkpoint interval must be at least 1"))?;
-    if role.stable() <= stable {
+    if role.progress.stable() <= stable {
         save_more_often(ctx, session, process.role, every, effects);
     }
     Ok(Reply::Done)

@@ -127,7 +127,7 @@ pub(crate) fn reconcile(
     if !reported.is_plausible() {
         return Err(Rejection::Invalid(format!("nobody has done what role `{name}` is said to have")));
     }
-    let recorded = &known.recorded;
+    let recorded = &known.progress.recorded;
     let mut reported = since(machine, reported, recorded.base.position).map_err(|position| {
         Rejection::Invalid(format!("event {position} of role `{name}` is no edge of its machine"))
     })?;
@@ -158,7 +158,7 @@ fn since(machine: &Machine, reported: &History, stable: u64) -> Result<History, 
 /// The position that the role must not go past before the session resumes.
 pub(crate) fn held_at(session: &Session, id: RoleId, role: &Role) -> Option<u64> {
     if role.restarting {
-        return Some(role.recorded.position());
+        return Some(role.progress.recorded.position());
     }
     match &session.phase {
         Phase::Gathering(open) => open.positions.get(&id).map(History::position),

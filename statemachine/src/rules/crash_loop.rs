@@ -25,16 +25,16 @@ const SUSPECT_HOST_FAILURES: u32 = 2;
 /// Notes a failure at `position`. Whether the same fault comes again for certain: however long the worker takes to get there, it
 /// leaves the protocol once more where it left it last.
 pub(super) fn note(role: &mut Role, backoff: Backoff, cause: &FailureCause, position: u64, now: EntryTime) -> bool {
-    let calm = backoff.max_ms.saturating_add(role.delay_ms);
-    let before = role.crash_loop.take();
+    let calm = backoff.max_ms.saturating_add(role.restarts.delay_ms);
+    let before = role.restarts.crash_loop.take();
     let certain = before.as_ref().is_some_and(|it| it.position == position && is_same_fault(&it.cause, cause));
     let goes_on = |before: &CrashLoop| position <= before.position && now.0.saturating_sub(before.time.0) <= calm;
     let before = before.filter(|before| certain || goes_on(before));
     let failures = before.as_ref().map_or(0, |before| before.failures).saturating_add(1);
     let leaves_protocol = matches!(cause, FailureCause::Violation { .. });
     let position = before.filter(|_| !leaves_protocol).map_or(position, |before| before.position);
-    role.delay_ms = backoff.pause_ms(failures);
-    role.crash_loop = Some(CrashLoop { failures, position, cause: cause.clone(), time: now });
+    role.restarts.delay_ms = backoff.pause_ms(failures);
+    role.restarts.crash_loop = Some(CrashLoop { failures, position, cause: cause.clone(), time: now });
     certain
 }
 
@@ -52,8 +52,9 @@ fn is_same_fault(before: &FailureCause, now: &FailureCause) -> bool {
 /// Takes a role that failed at `position` from its host, if that may be at fault and another one can have it.
 pub(super) fn suspect_host(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) {
     let Some(role) = session.role(failed.role) else { return };
-    let often = role.crash_loop.as_ref().is_some_and(|crash_loop| crash_loop.failures >= SUSPECT_HOST_FAILURES);
-    if position <= role.arrival_position && often {
+    let often =
+        role.restarts.crash_loop.as_ref().is_some_and(|crash_loop| crash_loop.failures >= SUSPECT_HOST_FAILURES);
+    if position <= role.placement.arrival_position && often {
         leave_host(ctx, session, failed);
     }
 }
@@ -66,12 +67,12 @@ pub(super) fn leave_host(ctx: &RuleContext<'_>, session: &mut Session, failed: &
     let Some(agent) = role.agent.clone() else { return false };
     let avoided = equally_exhausted(ctx, role, &agent, &why);
     mark_unsuitable(role, agent, why, now);
-    if role.is_in_transfer() {
+    if role.placement.is_in_transfer() {
         // The recovery that follows aborts the transfer.
         return true;
     }
     // What is on a disk stays there, and what the log knows of the peers counts on it.
-    let on_disk = retention == Retention::Durable && session.roles.iter().any(|role| role.known() > 0);
+    let on_disk = retention == Retention::Durable && session.roles.iter().any(|role| role.progress.known() > 0);
     if on_disk || !placement::can_go_elsewhere_than(ctx, &session.spec, &session.roles, failed.role, &avoided) {
         return false;
     }
@@ -79,16 +80,17 @@ pub(super) fn leave_host(ctx: &RuleContext<'_>, session: &mut Session, failed: &
     let role = &mut roles[failed.role.index()];
     let Some(agent) = role.agent.take() else { return false };
     // Placement avoids them too.
-    role.unsuitable
+    role.restarts
+        .unsuitable
         .iter_mut()
         .filter(|(other, _)| avoided.contains(other))
         .for_each(|(_, unsuitable)| unsuitable.since = now);
     if retention == Retention::Durable {
-        (role.home, failed.kind) = (None, FailureKind::Host);
+        (role.placement.home, failed.kind) = (None, FailureKind::Host);
         // It goes on trying.
         placement::await_release(ctx, spec, role, agent, *revision);
     } else {
-        role.former = Some(agent);
+        role.placement.former = Some(agent);
     }
     true
 }
@@ -104,6 +106,7 @@ fn equally_exhausted(ctx: &RuleContext<'_>, role: &Role, here: &AgentId, why: &s
     };
     let is_as_busy = |agent: &AgentId| ctx.index.load(agent) + 1 >= ctx.index.load(here);
     let avoided = role
+        .restarts
         .unsuitable
         .iter()
         .filter(|(agent, unsuitable)| is_exhaustion(&unsuitable.why) && is_recent(unsuitable) && is_as_busy(agent));
@@ -127,10 +130,14 @@ pub(super) fn lost_lately(session: &Session, now: EntryTime) -> BTreeSet<RoleId>
 }
 
 pub(super) fn mark_unsuitable(role: &mut Role, agent: AgentId, why: String, since: EntryTime) {
-    role.unsuitable.insert(agent, UnsuitableAgent { why, since });
-    if role.unsuitable.len() > limits::AVOIDED_AGENTS {
-        let oldest =
-            role.unsuitable.iter().min_by_key(|(_, unsuitable)| unsuitable.since).map(|(agent, _)| agent.clone());
-        oldest.and_then(|agent| role.unsuitable.remove(&agent));
+    role.restarts.unsuitable.insert(agent, UnsuitableAgent { why, since });
+    if role.restarts.unsuitable.len() > limits::AVOIDED_AGENTS {
+        let oldest = role
+            .restarts
+            .unsuitable
+            .iter()
+            .min_by_key(|(_, unsuitable)| unsuitable.since)
+            .map(|(agent, _)| agent.clone());
+        oldest.and_then(|agent| role.restarts.unsuitable.remove(&agent));
     }
 }

@@ -149,7 +149,7 @@ fn takes_no_more(session: &Session, to: RoleId, from: RoleId) -> bool {
 /// How many messages a role that waits, or is done, has sent to another one.
 fn sent(session: &Session, from: RoleId, to: RoleId) -> u64 {
     let Some(role) = session.role(from) else { return 0 };
-    let sent = role.waits.as_ref().map_or(&role.reached.sent, |waits| &waits.blocked.sent);
+    let sent = role.waits.as_ref().map_or(&role.progress.reached.sent, |waits| &waits.blocked.sent);
     sent.get(to)
 }
 
@@ -163,7 +163,7 @@ fn describe_limit(session: &Session, image: &Image, id: RoleId) -> Option<String
             Mode::Checkpoint | Mode::Replay => !spec.fresh_at_borders,
             Mode::Stateless => false,
         };
-        group.contains(&id.index()) && has_state && role.checkpoints.is_empty()
+        group.contains(&id.index()) && has_state && role.progress.checkpoints.is_empty()
     };
     let roles = session.numbered_roles().zip(&session.spec.roles).filter(never_saved);
     let roles: Vec<RoleId> = roles.map(|((id, _), _)| id).take(MAX_NAMED_ROLES).collect();

@@ -65,7 +65,7 @@ fn undone(session: &Session, line: &RecoveryLine, positions: &BTreeMap<RoleId, H
             return RollbackLoss::default();
         };
         let events = reached.position().saturating_sub(position);
-        RollbackLoss { events, checkpoints: role.checkpoints.range(position + 1..).count() as u64 }
+        RollbackLoss { events, checkpoints: role.progress.checkpoints.range(position + 1..).count() as u64 }
     };
     session.numbered_roles().zip(&line.roles).map(of).collect()
 }
@@ -92,12 +92,12 @@ fn follow(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, mut po
     let machines = ctx.image.role_ids().zip(&ctx.image.machines);
     for (((id, machine), role_line), role) in machines.zip(&line.roles).zip(roles) {
         let (Some(mut history), Some(position)) = (positions.remove(&id), role_line.position) else { continue };
-        role.lost = role_line.lost.clone();
+        role.progress.lost = role_line.lost.clone();
         if !role_line.restarted {
             continue;
         }
         history.truncate(position);
-        let proven = proven(&history, machine, id, role.proven.min(position), line);
+        let proven = proven(&history, machine, id, role.progress.proven.min(position), line);
         restart(role, machine, history, proven, &role_line.sent);
     }
 }
@@ -107,14 +107,14 @@ fn follow(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, mut po
 fn role_run(opening: &Opening, id: RoleId, role: &Role, spec: &RoleSpec, history: &History) -> RoleRun {
     let failed = opening.failed.iter().find(|failed| failed.role == id).map(|failed| failed.kind);
     let widened = opening.widened.contains(&id);
-    let checkpoints = role.checkpoints.keys().copied().filter(|&position| position <= history.position());
+    let checkpoints = role.progress.checkpoints.keys().copied().filter(|&position| position <= history.position());
     RoleRun {
         history: history.clone(),
         mode: if widened { Mode::Restart } else { version::mode(opening, id, spec.mode) },
         checkpoints: if widened { BTreeSet::new() } else { checkpoints.collect() },
         failed: if widened { failed.or(Some(FailureKind::Worker)) } else { failed },
         fresh_at_borders: spec.fresh_at_borders && !widened,
-        lost: role.lost.clone(),
+        lost: role.progress.lost.clone(),
     }
 }
 
@@ -136,7 +136,8 @@ fn disprove(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, open
     }
     for ((id, machine), role) in ctx.image.role_ids().zip(&ctx.image.machines).zip(roles) {
         let gone = |_, peer, index| lost(peer) && index > taken(line, peer, id);
-        role.proven = role.proven.min(first_send(&role.recorded, machine, gone).unwrap_or(u64::MAX));
+        role.progress.proven =
+            role.progress.proven.min(first_send(&role.progress.recorded, machine, gone).unwrap_or(u64::MAX));
     }
 }
 
@@ -161,20 +162,20 @@ fn restart(role: &mut Role, machine: &Machine, history: History, proven: u64, se
     role.done = false;
     (role.hold, role.waits) = (None, None);
     // Whoever wanted it to be started anew has that now.
-    role.moving.take_if(|moving| moving.is_restart());
+    role.placement.moving.take_if(|moving| moving.is_restart());
     role.restarting = true;
-    role.checkpoints.retain(|&position, _| position <= history.position());
-    role.proven = proven;
-    if let Some(running) = &mut role.running {
+    role.progress.checkpoints.retain(|&position, _| position <= history.position());
+    role.progress.proven = proven;
+    if let Some(running) = &mut role.versions.running {
         // What comes after this is done again, by the process that comes.
         running.since = running.since.min(history.position());
     }
-    role.version = role.running;
+    role.versions.recorded = role.versions.running;
     role.steps.undo(history.position());
     role.outputs.undo(history.position());
-    role.record(machine, history);
+    role.progress.record(machine, history);
     let floor = Floor { incarnation: role.incarnation, sent: sent.clone() };
     // What an earlier floor undoes, a later one that is nowhere higher undoes too.
-    role.floors.retain(|earlier| !earlier.sent.covers(sent));
-    role.floors.push(floor);
+    role.progress.floors.retain(|earlier| !earlier.sent.covers(sent));
+    role.progress.floors.push(floor);
 }

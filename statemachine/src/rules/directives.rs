@@ -77,14 +77,14 @@ pub(crate) fn build_order(
     let (places, stable) = if session.has_ended() {
         (Vec::new(), Vec::new())
     } else if Mutant::RunWithoutAddresses.is_injected() && goal == Goal::Run {
-        (Vec::new(), session.roles.iter().map(Role::stable).collect())
+        (Vec::new(), session.roles.iter().map(|role| role.progress.stable()).collect())
     } else {
-        (places(session, agents), session.roles.iter().map(Role::stable).collect())
+        (places(session, agents), session.roles.iter().map(|role| role.progress.stable()).collect())
     };
     let (id, generation) = (session.id.clone(), session.generation);
     let here = || session.numbered_roles().filter(|(_, role)| role.agent.as_ref() == Some(agent));
-    let leaving = here().filter(|(_, role)| role.has_pending_move()).map(|(id, _)| id).collect();
-    let blobs = here().map(|(id, role)| (id, role.blobs())).collect();
+    let leaving = here().filter(|(_, role)| role.placement.has_pending_move()).map(|(id, _)| id).collect();
+    let blobs = here().map(|(id, role)| (id, role.progress.blobs())).collect();
     let saves = here().filter(|(_, role)| role.save_at > 0 && !session.has_ended());
     let save_at = saves.map(|(id, role)| (id, role.save_at)).collect();
     let outlived = session.numbered_roles().filter(|(_, role)| role.is_done_without_agent() && !session.has_ended());
@@ -129,9 +129,9 @@ fn restore(
     let role_order = |(id, role): (RoleId, &Role)| RoleOrder {
         incarnation: role.incarnation,
         restart: restart(session, (id, role), open, image, agents, is_here(id)),
-        floors: role.floors.clone(),
-        confirm_release: role.pending_releases.contains_key(receiver),
-        lost: role.lost.sent.iter().filter(|(peer, _)| is_here(*peer)).collect(),
+        floors: role.progress.floors.clone(),
+        confirm_release: role.placement.pending_releases.contains_key(receiver),
+        lost: role.progress.lost.sent.iter().filter(|(peer, _)| is_here(*peer)).collect(),
     };
     Restore {
         recovery: open.opening.number,
@@ -152,14 +152,15 @@ fn restart(
     is_here: bool,
 ) -> Option<RestartOrder> {
     let line = open.decision.line.roles.get(id.index()).filter(|line| line.restarted)?;
-    let checkpoint = role.checkpoints.get(&line.base).filter(|_| is_here);
+    let checkpoint = role.progress.checkpoints.get(&line.base).filter(|_| is_here);
     // Of a role elsewhere it matters only how far it is; or, where messages are sent again, what it has when it begins.
     let history = if is_here {
-        role.recorded.clone()
+        role.progress.recorded.clone()
     } else {
         let again = session.spec.retention == Retention::Durable;
-        let begins = image.machine(id).filter(|_| again).and_then(|machine| role.recorded.at(machine, line.base).ok());
-        let far = || Base { position: role.recorded.position(), ..Base::default() };
+        let begins =
+            image.machine(id).filter(|_| again).and_then(|machine| role.progress.recorded.at(machine, line.base).ok());
+        let far = || Base { position: role.progress.recorded.position(), ..Base::default() };
         History { base: begins.unwrap_or_else(far), ..History::default() }
     };
     Some(RestartOrder {
@@ -168,12 +169,18 @@ fn restart(
         checkpoint: checkpoint.map(|data| SavedState::clone(data)),
         sent: line.sent.clone(),
         received: line.received.clone(),
-        delay_ms: role.delay_ms,
+        delay_ms: role.restarts.delay_ms,
         gently: open.opening.failed.iter().any(|it| it.role == id && it.cause == FailureCause::Restarted),
-        former: place(role.former.as_ref(), agents),
-        arrival_incarnation: role.arrival_incarnation,
-        version: role.version,
+        former: place(role.placement.former.as_ref(), agents),
+        arrival_incarnation: role.placement.arrival_incarnation,
+        version: role.versions.recorded,
         outputs: role.outputs.for_restart(line.base),
-        saved: role.checkpoints.keys().copied().filter(|&at| role.stable() < at && at <= line.base).collect(),
+        saved: role
+            .progress
+            .checkpoints
+            .keys()
+            .copied()
+            .filter(|&at| role.progress.stable() < at && at <= line.base)
+            .collect(),
     })
 }

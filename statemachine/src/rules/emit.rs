@@ -18,7 +18,7 @@ pub(crate) fn emit_output(
     role.outputs.push(number, stands_from, data)?;
     // The stable line may be there already. The order that restarts a role must stay as it was sent.
     if ctx.meta.has_feature(Feature::OutputRetention) && !role.restarting {
-        role.outputs.release_until(role.stable(), ctx.meta.level);
+        role.outputs.release_until(role.progress.stable(), ctx.meta.level);
     }
     Ok(Reply::Done)
 }

@@ -89,7 +89,7 @@ fn fail_at_destination(
     let (kind, cause) = (seen.kind.min(FailureKind::Supervisor), seen.cause.bounded());
     let failed = FailedRole { role: process.role, kind, cause, incarnation: process.incarnation };
     transfer::note_failure(session, &failed, ctx.meta.time);
-    let history = Some(session.roles[process.role.index()].recorded.clone());
+    let history = Some(session.roles[process.role.index()].progress.recorded.clone());
     let failure = Failure { failed, history, stderr_tail: truncate_front(seen.stderr_tail) };
     recovery_start::open(ctx, session, vec![failure], Scope::Minimal, seen.detected, effects);
 }
@@ -104,7 +104,7 @@ fn done_by(
 ) -> Result<(History, bool), Rejection> {
     match reconcile(ctx, session, process.role, history) {
         Err(_) if matches!(cause, FailureCause::CannotRun { .. }) && session.spec.rules == Rules::Current => {
-            Ok((session.roles[process.role.index()].recorded.clone(), false))
+            Ok((session.roles[process.role.index()].progress.recorded.clone(), false))
         }
         done => Ok((done?, true)),
     }
@@ -114,8 +114,8 @@ fn done_by(
 /// to an end, so the budget does not count it.
 fn drop_lost_checkpoint(ctx: &RuleContext<'_>, session: &mut Session, failed: &FailedRole, position: u64) {
     let role = &mut session.roles[failed.role.index()];
-    if position > role.stable() {
-        role.checkpoints.remove(&position);
+    if position > role.progress.stable() {
+        role.progress.checkpoints.remove(&position);
         return;
     }
     let name = ctx.image.role_name(failed.role);
@@ -139,16 +139,16 @@ fn answer(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole,
         // Its messages are lost, where they were and on their way here. That says nothing about the worker, which may run there.
         let Session { spec, revision, roles, .. } = session;
         let role = &mut roles[failed.role.index()];
-        if let Some(former) = role.former.take() {
+        if let Some(former) = role.placement.former.take() {
             placement::await_release(ctx, spec, role, former, *revision);
         }
-        if !role.pending_releases.is_empty() {
+        if !role.placement.pending_releases.is_empty() {
             role.agent = None;
         }
         return Some(Scope::Minimal);
     }
     if let Some(backoff) = limit.backoff {
-        let before = session.roles[failed.role.index()].crash_loop.as_ref().map(|crash_loop| crash_loop.time);
+        let before = session.roles[failed.role.index()].restarts.crash_loop.as_ref().map(|crash_loop| crash_loop.time);
         let certain = crash_loop::note(&mut session.roles[failed.role.index()], backoff, &failed.cause, position, now);
         if certain || matches!(failed.cause, FailureCause::CannotRun { .. }) {
             let again = if certain { ", as it did before" } else { "" };

@@ -32,9 +32,9 @@ pub(crate) fn finish(
     let reached = history.position();
     let role = &mut session.roles[id.index()];
     role.done = true;
-    role.proven = reached;
-    role.record(machine, history.clone());
-    (role.crash_loop, role.hold, role.waits, role.moving) = (None, None, None, None);
+    role.progress.proven = reached;
+    role.progress.record(machine, history.clone());
+    (role.restarts.crash_loop, role.hold, role.waits, role.placement.moving) = (None, None, None, None);
     session.record_event(ctx.meta.time, SessionEventKind::RoleDone { role: id, position: reached });
     if let Some(fault) = fault {
         session.record_event(ctx.meta.time, SessionEventKind::UncleanExit { role: id, fault: fault.bounded() });

@@ -33,7 +33,7 @@ const AWAITED_SCAN_EVENTS: u64 = 65_536;
 
 /// Looks for the stable line, if that is worth it, and forgets what lies below it, here and with the agents.
 pub(super) fn forget(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
-    let known: u64 = session.roles.iter().map(|role| role.recorded.steps.len() as u64).sum();
+    let known: u64 = session.roles.iter().map(|role| role.progress.recorded.steps.len() as u64).sum();
     let few = if session.spec.max_rollback.is_some() || session.checkpoint_requested {
         AWAITED_SCAN_EVENTS
     } else {
@@ -83,9 +83,9 @@ fn raise_line(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Ef
     let Ok(line) = line else { return };
     let mut rises = false;
     for ((role, machine), position) in session.roles.iter_mut().zip(&ctx.image.machines).zip(line) {
-        let sent = role.recorded.base.sent.sum();
-        if position > role.stable() && role.recorded.forget_before(machine, position).is_ok() {
-            let sent = usize::try_from(role.recorded.base.sent.sum() - sent).unwrap_or(usize::MAX);
+        let sent = role.progress.recorded.base.sent.sum();
+        if position > role.progress.stable() && role.progress.recorded.forget_before(machine, position).is_ok() {
+            let sent = usize::try_from(role.progress.recorded.base.sent.sum() - sent).unwrap_or(usize::MAX);
             role.signals.drain(..sent.min(role.signals.len()));
             settle(role, ctx.meta.level);
             rises = true;
@@ -105,7 +105,7 @@ fn raise_line(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Ef
 /// Whether a checkpoint was requested and the line may have advanced: every role has passed the requested border, or is
 /// blocked before it.
 fn may_have_advanced(session: &Session) -> bool {
-    let is_there = |role: &Role| role.done || role.hold.is_some() || role.reached.border >= role.save_at;
+    let is_there = |role: &Role| role.done || role.hold.is_some() || role.progress.reached.border >= role.save_at;
     session.checkpoint_requested && (session.spec.rules == Rules::Before5 || session.roles.iter().all(is_there))
 }
 
@@ -116,7 +116,7 @@ fn report_stall(ctx: &RuleContext<'_>, session: &mut Session) {
     }
     let anew = |(role, spec): (&Role, &RoleSpec)| match spec.mode {
         Mode::Restart => true,
-        Mode::Replay => !spec.fresh_at_borders && role.checkpoints.is_empty(),
+        Mode::Replay => !spec.fresh_at_borders && role.progress.checkpoints.is_empty(),
         Mode::Checkpoint | Mode::Stateless => false,
     };
     let roles = session.numbered_roles().zip(&session.spec.roles);
@@ -128,26 +128,28 @@ fn report_stall(ctx: &RuleContext<'_>, session: &mut Session) {
 /// Whether every role has checkpointed or reported its progress often enough that the line should have advanced.
 fn is_stalled(ctx: &RuleContext<'_>, session: &Session) -> bool {
     let misses = |(role, spec): (&Role, &RoleSpec)| {
-        spec.mode == Mode::Checkpoint && !spec.fresh_at_borders && !role.done && role.checkpoints.is_empty()
+        spec.mode == Mode::Checkpoint && !spec.fresh_at_borders && !role.done && role.progress.checkpoints.is_empty()
     };
     // Whatever a recovery has asked for is known of all, and says nothing of how they will save from there on.
     let line = session.recoveries().filter_map(|recovery| recovery.decision).next_back();
     let since = |id: RoleId, role: &Role| {
         let asked = line.and_then(|decision| decision.line.roles.get(id.index())?.position);
-        role.stable().max(asked.filter(|_| session.spec.rules == Rules::Current).unwrap_or_default())
+        role.progress.stable().max(asked.filter(|_| session.spec.rules == Rules::Current).unwrap_or_default())
     };
     let is_alone = session.roles.iter().zip(&session.spec.roles).any(misses);
     let often =
         if is_alone || session.spec.rules == Rules::Before5 { LENIENT_STALL_CHECKPOINTS } else { STALL_CHECKPOINTS };
-    let is_late = |id: RoleId, role: &Role| role.checkpoints.range(since(id, role) + 1..).count() < often;
+    let is_late = |id: RoleId, role: &Role| role.progress.checkpoints.range(since(id, role) + 1..).count() < often;
     let saves = |((_, role), spec): &((RoleId, &Role), &RoleSpec)| {
-        matches!(spec.mode, Mode::Checkpoint | Mode::Replay) && !spec.fresh_at_borders && !role.checkpoints.is_empty()
+        matches!(spec.mode, Mode::Checkpoint | Mode::Replay)
+            && !spec.fresh_at_borders
+            && !role.progress.checkpoints.is_empty()
     };
     // Roles without state report less often than others save theirs, and the line waits for them.
     let waits_for = |((id, role), spec): ((RoleId, &Role), &RoleSpec)| match spec.mode {
         _ if role.done || session.spec.rules == Rules::Before5 => false,
         Mode::Restart => false,
-        Mode::Stateless => role.recorded.position() <= since(id, role),
+        Mode::Stateless => role.progress.recorded.position() <= since(id, role),
         Mode::Checkpoint | Mode::Replay => spec.fresh_at_borders && is_late(id, role),
     };
     let roles = || session.numbered_roles().zip(&session.spec.roles);
@@ -161,13 +163,13 @@ fn is_stalled(ctx: &RuleContext<'_>, session: &Session) -> bool {
 /// still has a checkpoint. The roles could then have had a common one.
 fn checkpoints_overlap(ctx: &RuleContext<'_>, session: &Session, since: impl Fn(RoleId, &Role) -> u64) -> bool {
     let saved = session.numbered_roles().zip(&ctx.image.machines).filter_map(|((id, role), machine)| {
-        let mut numbers = role.border_numbers(machine);
+        let mut numbers = role.progress.border_numbers(machine);
         let numbers: Vec<u64> = numbers.split_off(&(since(id, role) + 1)).into_values().collect();
         (!numbers.is_empty()).then_some((role.done, numbers))
     });
     let saved: Vec<(bool, Vec<u64>)> = saved.collect();
     let first = saved.iter().filter_map(|(_, numbers)| numbers.first()).max().copied().unwrap_or_default();
-    let known = session.roles.iter().filter(|role| !role.done).map(|role| role.reached.border);
+    let known = session.roles.iter().filter(|role| !role.done).map(|role| role.progress.reached.border);
     let lasts = saved.iter().filter(|(done, _)| !done).filter_map(|(_, numbers)| numbers.last().copied());
     let last = known.chain(lasts).min().unwrap_or(u64::MAX);
     first <= last && saved.iter().all(|(done, numbers)| *done || numbers.iter().any(|it| (first..=last).contains(it)))
@@ -176,9 +178,9 @@ fn checkpoints_overlap(ctx: &RuleContext<'_>, session: &Session, since: impl Fn(
 fn run<'a>(ctx: &RuleContext<'a>, session: &Session) -> Run<'a> {
     let roles = session.roles.iter().zip(&session.spec.roles).map(|(role, spec)| {
         Some(RoleRun {
-            history: role.recorded.clone(),
+            history: role.progress.recorded.clone(),
             mode: spec.mode,
-            checkpoints: role.checkpoints.keys().copied().collect(),
+            checkpoints: role.progress.checkpoints.keys().copied().collect(),
             fresh_at_borders: spec.fresh_at_borders,
             failed: None,
             lost: Lost::default(),
@@ -189,10 +191,10 @@ fn run<'a>(ctx: &RuleContext<'a>, session: &Session) -> Run<'a> {
 
 /// Drops what only events before the role's new base would need.
 fn settle(role: &mut Role, level: Level) {
-    let base = &role.recorded.base;
-    role.proven = role.proven.max(base.position);
-    role.checkpoints = role.checkpoints.split_off(&base.position);
-    role.lost = role.lost.since(base);
+    let base = &role.progress.recorded.base;
+    role.progress.proven = role.progress.proven.max(base.position);
+    role.progress.checkpoints = role.progress.checkpoints.split_off(&base.position);
+    role.progress.lost = role.progress.lost.since(base);
     role.steps.forget_before(base.position);
     role.outputs.release_until(base.position, level);
     role.extension.questions.forget_before(base.position);
@@ -200,6 +202,6 @@ fn settle(role: &mut Role, level: Level) {
     role.waits.take_if(|waits| waits.blocked.on.limit().is_some());
     // Of the restarts before the stable line the last one undoes whatever the ones before it undid past that line, and what
     // lies before it is received.
-    let passed = role.floors.iter().take_while(|floor| base.sent.covers(&floor.sent)).count();
-    role.floors.drain(..passed.saturating_sub(1));
+    let passed = role.progress.floors.iter().take_while(|floor| base.sent.covers(&floor.sent)).count();
+    role.progress.floors.drain(..passed.saturating_sub(1));
 }

@@ -68,8 +68,8 @@ pub(crate) fn resume(
     }
     session.failures.clear();
     for role in &mut session.roles {
-        (role.crash_loop, role.delay_ms) = (None, 0);
-        role.unsuitable.clear();
+        (role.restarts.crash_loop, role.restarts.delay_ms) = (None, 0);
+        role.restarts.unsuitable.clear();
     }
     let now = ctx.meta.time;
     session.record_event(now, SessionEventKind::Continued { from });
@@ -89,11 +89,11 @@ pub(crate) fn resume(
 /// Forgets what a role has saved since the stable line: it may be what it fails of.
 fn without_its_states(session: &mut Session, id: RoleId) -> Failure {
     let role = &mut session.roles[id.index()];
-    let stable = role.stable();
-    role.checkpoints.retain(|&position, _| position <= stable);
+    let stable = role.progress.stable();
+    role.progress.checkpoints.retain(|&position, _| position <= stable);
     let (cause, incarnation) = (FailureCause::Restarted, role.incarnation);
     // Whoever stands still since a decision stands where that wants it; others are asked.
-    let history = (role.restarting || role.done).then(|| role.recorded.clone());
+    let history = (role.restarting || role.done).then(|| role.progress.recorded.clone());
     let failed = FailedRole { role: id, kind: FailureKind::Worker, cause, incarnation };
     Failure { failed, history, stderr_tail: String::new() }
 }

@@ -47,12 +47,15 @@ pub(super) fn can_go_elsewhere_than(
     let (Some(role), Some(role_spec)) = (roles.get(id.index()), spec.roles.get(id.index())) else { return false };
     let here = |agent: &AgentId| roles.iter().filter(|role| role.agent.as_ref() == Some(agent)).count() as u64;
     let other = |agent: &&AgentId| {
-        role.agent.as_ref() != Some(*agent) && !role.avoids(agent, ctx.meta.time) && !avoided.contains(agent)
+        role.agent.as_ref() != Some(*agent) && !role.restarts.avoids(agent, ctx.meta.time) && !avoided.contains(agent)
     };
     let has_capacity = |agent: &AgentId| ctx.index.has_capacity(agent, if ctx.counted { 0 } else { here(agent) });
     // Whoever leaves because it is better off elsewhere goes nowhere else.
-    let better =
-        spec.placement.preferred(id).filter(|_| role.moving.as_ref().is_some_and(|it| it.only_better)).cloned();
+    let better = spec
+        .placement
+        .preferred(id)
+        .filter(|_| role.placement.moving.as_ref().is_some_and(|it| it.only_better))
+        .cloned();
     let AgentSelector { agent, group } = AgentSelector::of(ctx.namespace, spec, id, role_spec);
     let group = AgentGroup { label: better.or(group.label), ..group };
     agent.is_none() && ctx.index.least_loaded(&group).filter(other).any(has_capacity)
@@ -89,14 +92,16 @@ pub(super) fn place(ctx: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Role
             continue;
         }
         let selector = AgentSelector::of(ctx.namespace, spec, id, role_spec);
-        let to = role.moving.take().and_then(|moving| moving.to);
+        let to = role.placement.moving.take().and_then(|moving| moving.to);
         let to = to.filter(|to| may_go_to(ctx, spec, id, to));
-        let agent = match (role.home.as_ref().filter(|_| !role.is_in_transfer()), &selector.agent) {
+        let agent = match (role.placement.home.as_ref().filter(|_| !role.placement.is_in_transfer()), &selector.agent) {
             (Some(home), _) => is_there(ctx, home).then(|| home.agent.clone()),
             _ if to.is_some() => to,
             (None, Some(agent)) => ctx.index.can_satisfy(&selector).then(|| agent.clone()),
             (None, None) => {
-                let fits = |agent: &AgentId| role.former.as_ref() != Some(agent) && !role.avoids(agent, ctx.meta.time);
+                let fits = |agent: &AgentId| {
+                    role.placement.former.as_ref() != Some(agent) && !role.restarts.avoids(agent, ctx.meta.time)
+                };
                 let choice = AgentPicker { ctx, here: &here, spread: spec.placement.spread.as_deref() };
                 let better =
                     spec.placement.preferred(id).cloned().map(|label| AgentGroup::of(ctx.namespace, spec, Some(label)));
@@ -108,18 +113,20 @@ pub(super) fn place(ctx: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Role
             }
         };
         // A transfer without another destination ends where it began.
-        let stays_home = role.is_in_transfer() && (agent.is_none() || agent == role.former);
-        let agent = if stays_home { role.former.take() } else { agent };
+        let stays_home = role.placement.is_in_transfer() && (agent.is_none() || agent == role.placement.former);
+        let agent = if stays_home { role.placement.former.take() } else { agent };
         if let Some(agent) = agent {
             *here.entry(agent.clone()).or_default() += 1;
-            let stays = role.home.is_some() && ctx.meta.has_feature(Feature::StaysAtHome);
-            role.arrival_position = if stays { role.arrival_position.min(role.known()) } else { role.known() };
+            let stays = role.placement.home.is_some() && ctx.meta.has_feature(Feature::StaysAtHome);
+            role.placement.arrival_position =
+                if stays { role.placement.arrival_position.min(role.progress.known()) } else { role.progress.known() };
             let known = ctx.agents.get(&agent);
-            if let Some(known) = known.filter(|_| disk && !role.is_in_transfer()) {
-                role.home = Some(Home { agent: agent.clone(), store: known.store });
+            if let Some(known) = known.filter(|_| disk && !role.placement.is_in_transfer()) {
+                role.placement.home = Some(Home { agent: agent.clone(), store: known.store });
             }
-            role.misplaced = known.is_some_and(|known| is_misplaced(spec, id, role, known));
-            role.arrival_incarnation = if role.former.is_some() { role.incarnation } else { Incarnation(0) };
+            role.placement.misplaced = known.is_some_and(|known| is_misplaced(spec, id, role, known));
+            role.placement.arrival_incarnation =
+                if role.placement.former.is_some() { role.incarnation } else { Incarnation(0) };
             role.agent = Some(agent);
             placed = true;
         }
@@ -132,12 +139,12 @@ fn is_misplaced(spec: &SessionSpec, id: RoleId, role: &Role, agent: &Agent) -> b
     let can_leave = spec.retention != Retention::Durable
         && spec.roles.get(id.index()).is_some_and(|spec| spec.mode != Mode::Restart && spec.agent.is_none());
     let better = spec.placement.preferred(id).is_some_and(|label| !agent.traits.labels.contains(label));
-    better && can_leave && role.unsuitable.is_empty()
+    better && can_leave && role.restarts.unsuitable.is_empty()
 }
 
 /// The agent that a role left because it was drained, for when no other agent accepts the role any more.
 fn former_agent_fallback(ctx: &RuleContext<'_>, rules: Rules, role: &Role) -> Option<AgentId> {
-    let former = role.former.as_ref().filter(|former| !role.avoids(former, ctx.meta.time))?;
+    let former = role.placement.former.as_ref().filter(|former| !role.restarts.avoids(former, ctx.meta.time))?;
     let lives = ctx.agents.get(former).is_some_and(|agent| agent.holds_lease() && agent.traits.serves(ctx.namespace));
     (lives && rules == Rules::Current).then(|| former.clone())
 }
@@ -148,7 +155,7 @@ pub(super) fn await_release(ctx: &RuleContext<'_>, spec: &SessionSpec, role: &mu
     let lives = ctx.agents.get(&agent).is_some_and(Agent::holds_lease);
     // Agents of earlier versions do not know how to say that it is gone.
     if lives && spec.rules == Rules::Current {
-        role.pending_releases.insert(agent, revision);
+        role.placement.pending_releases.insert(agent, revision);
     }
 }
 

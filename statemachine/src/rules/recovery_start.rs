@@ -35,7 +35,7 @@ pub(super) fn open(
 ) {
     for failure in &fresh {
         let FailedRole { role, kind, cause, incarnation } = failure.failed.clone();
-        let known = session.roles[role.index()].known();
+        let known = session.roles[role.index()].progress.known();
         let position = failure.history.as_ref().map_or(known, History::position);
         session.record_event(ctx.meta.time, SessionEventKind::RoleFailed { role, incarnation, kind, cause, position });
         session.record_stderr_tail(ctx.meta.time, role, incarnation, failure.stderr_tail.clone());
@@ -102,8 +102,8 @@ fn supersede(session: &mut Session, fresh: Vec<Failure>, scope: Scope) -> (BTree
             for failed in &opening.failed {
                 let role = &session.roles[failed.role.index()];
                 // What is not known yet is on a disk, or with a worker that lives: it is asked for again.
-                let asked = role.home.is_some() || failed.cause == FailureCause::Restarted;
-                let history = positions.remove(&failed.role).or_else(|| (!asked).then(|| role.start()));
+                let asked = role.placement.home.is_some() || failed.cause == FailureCause::Restarted;
+                let history = positions.remove(&failed.role).or_else(|| (!asked).then(|| role.progress.start()));
                 failures.insert(failed.role, Failure { failed: failed.clone(), history, stderr_tail: String::new() });
             }
             session.close_recovery(opening, Ending::Superseded { decision: None });
@@ -116,7 +116,7 @@ fn supersede(session: &mut Session, fresh: Vec<Failure>, scope: Scope) -> (BTree
             for (id, role) in (0u16..).map(RoleId).zip(&mut session.roles) {
                 // Its agent has what it needs, unless it is the one that it leaves now.
                 if open.has_restored(id) && role.agent.is_some() {
-                    role.former = None;
+                    role.placement.former = None;
                 }
             }
             session.close_recovery(open.opening, Ending::Superseded { decision: Some(open.decision) });
@@ -132,7 +132,7 @@ fn unfinished(open: &Restoring, id: RoleId, role: &Role, retention: Retention) -
     if open.has_restored(id) || !(open.opening.has_failed(id) || open.decision.restarts(id)) {
         return None;
     }
-    let kept = role.agent.is_some() || role.former.is_some();
+    let kept = role.agent.is_some() || role.placement.former.is_some();
     let kind = if kept { FailureKind::Worker } else { FailureKind::Supervisor };
     let failed = FailedRole { role: id, kind, cause: FailureCause::Unfinished, incarnation: role.incarnation };
     Some(Failure { failed, history: Some(history_after(role, kind, retention)), stderr_tail: String::new() })
@@ -142,14 +142,14 @@ fn unfinished(open: &Restoring, id: RoleId, role: &Role, retention: Retention) -
 pub(super) fn history_after(role: &Role, kind: FailureKind, retention: Retention) -> History {
     // An agent reports nothing of a role before the messages that belong to it are on disk.
     let kept = kind < FailureKind::Host && retention == Retention::Durable;
-    if kept || kind == FailureKind::Worker { role.recorded.clone() } else { role.proven_history() }
+    if kept || kind == FailureKind::Worker { role.progress.recorded.clone() } else { role.progress.proven_history() }
 }
 
 /// Roles that the failures can concern: those in the table's rows, or all where the table says nothing.
 fn affected(ctx: &RuleContext<'_>, session: &Session, failures: &BTreeMap<RoleId, Failure>) -> BTreeSet<RoleId> {
     let everyone = || ctx.image.role_ids().collect();
     // A row holds for failures of kind `worker`, with every message kept that the retention keeps.
-    if session.roles.iter().any(|role| !role.lost.is_empty()) {
+    if session.roles.iter().any(|role| !role.progress.lost.is_empty()) {
         return everyone();
     }
     // It also holds for the modes of the deployment, and for a place that is known: who answers too late has got further.
@@ -177,10 +177,10 @@ fn known_positions(
 ) -> BTreeMap<RoleId, History> {
     if opening.scope == Scope::All {
         // Everybody goes back to the start, or to the stable line, wherever they are.
-        return opening.frozen.iter().filter_map(|&id| Some((id, roles.get(id.index())?.start()))).collect();
+        return opening.frozen.iter().filter_map(|&id| Some((id, roles.get(id.index())?.progress.start()))).collect();
     }
     let done = opening.frozen.iter().filter_map(|&id| Some((id, roles.get(id.index())?)));
-    let done = done.filter(|(_, role)| role.done).map(|(id, role)| (id, role.recorded.clone()));
+    let done = done.filter(|(_, role)| role.done).map(|(id, role)| (id, role.progress.recorded.clone()));
     let mut known: BTreeMap<RoleId, History> = done.collect();
     for (role, failure) in failures {
         match failure.history {

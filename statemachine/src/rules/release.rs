@@ -29,8 +29,8 @@ pub(crate) fn confirm_release(
     let unknown = Rejection::UnknownRole { session: session.id.clone(), role: id.0 };
     let role = session.roles.get_mut(id.index()).ok_or(unknown)?;
     // It may have been given the role again since it said so.
-    if role.pending_releases.get(agent).is_some_and(|last| revision > *last) {
-        role.pending_releases.remove(agent);
+    if role.placement.pending_releases.get(agent).is_some_and(|last| revision > *last) {
+        role.placement.pending_releases.remove(agent);
         placement::place_waiting(ctx, session, effects);
     }
     Ok(Reply::Done)
@@ -66,9 +66,9 @@ pub(crate) fn relieve(
         let role = &mut roles[id.index()];
         mark_unsuitable(role, agent.clone(), FailureCause::Late.to_string(), now);
         role.agent = None;
-        let kind = match role.former.take() {
+        let kind = match role.placement.former.take() {
             None => {
-                role.former = Some(agent.clone());
+                role.placement.former = Some(agent.clone());
                 FailureKind::Worker
             }
             // It may not have got the messages from there yet.

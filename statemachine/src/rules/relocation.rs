@@ -32,8 +32,8 @@ pub(crate) fn restart_role(
     }
     let can_wait = session.spec.rules == Rules::Current
         && session.spec.roles.get(id.index()).is_some_and(|spec| spec.mode != Mode::Restart);
-    if let Some(agent) = role.agent.clone().filter(|_| can_wait && !role.has_pending_move()) {
-        session.roles[id.index()].moving = Some(PendingMove::nowhere(agent));
+    if let Some(agent) = role.agent.clone().filter(|_| can_wait && !role.placement.has_pending_move()) {
+        session.roles[id.index()].placement.moving = Some(PendingMove::restart_on(agent));
         // Else the order that ends the recovery says it.
         if session.phase == Phase::Running {
             directives::order_everyone(session, effects);
@@ -82,7 +82,7 @@ pub(crate) fn move_role(
         }
         _ => {}
     }
-    session.roles[id.index()].moving = Some(PendingMove { to: to.cloned(), only_better: false });
+    session.roles[id.index()].placement.moving = Some(PendingMove { to: to.cloned(), only_better: false });
     // Else the order that ends the recovery says it.
     if session.phase == Phase::Running {
         directives::order_everyone(session, effects);
@@ -98,12 +98,14 @@ pub(crate) fn move_to_preferred(ctx: &RuleContext<'_>, session: &mut Session, ef
     }
     let Session { spec, roles, .. } = session;
     let mut any = false;
-    for (id, role) in
-        (0..).map(RoleId).zip(roles).filter(|(_, role)| role.misplaced && !role.done && !role.has_pending_move())
+    for (id, role) in (0..)
+        .map(RoleId)
+        .zip(roles)
+        .filter(|(_, role)| role.placement.misplaced && !role.done && !role.placement.has_pending_move())
     {
         let group = spec.placement.preferred(id).map(|label| AgentGroup::of(ctx.namespace, spec, Some(label.clone())));
         if group.is_some_and(|group| ctx.index.least_loaded(&group).next().is_some()) {
-            role.moving = Some(PendingMove { to: None, only_better: true });
+            role.placement.moving = Some(PendingMove { to: None, only_better: true });
             any = true;
         }
     }
@@ -127,20 +129,20 @@ pub(crate) fn leave_role(
     if role.done {
         return Err(Rejection::Invalid(format!("role `{name}` is done")));
     }
-    if role.has_pending_restart() {
+    if role.placement.has_pending_restart() {
         let (kind, cause, incarnation) = (FailureKind::Worker, FailureCause::Restarted, role.incarnation);
         let history = reconcile(ctx, session, id, report.history)?;
         let failed = FailedRole { role: id, kind, cause, incarnation };
         open(ctx, session, Failure { failed, history: Some(history), stderr_tail: String::new() }, effects);
         return Ok(Reply::Done);
     }
-    let to = role.moving.as_ref().and_then(|moving| moving.to.clone());
+    let to = role.placement.moving.as_ref().and_then(|moving| moving.to.clone());
     let can_go = match &to {
         Some(to) => placement::may_go_to(ctx, &session.spec, id, to),
         None => placement::can_go_elsewhere(ctx, &session.spec, &session.roles, id),
     };
     if placement::is_tied_to_disk(ctx, &session.spec) || !can_go {
-        if session.roles[id.index()].moving.take().is_none() {
+        if session.roles[id.index()].placement.moving.take().is_none() {
             return Err(Rejection::NoOtherAgent { role: name });
         }
         // Where it was to go is gone: nobody wants it to leave any more, as this order says.
@@ -150,7 +152,7 @@ pub(crate) fn leave_role(
     let history = reconcile(ctx, session, id, report.history)?;
     let (kind, cause, incarnation) = (FailureKind::Worker, FailureCause::Moved, report.process.incarnation);
     let role = &mut session.roles[id.index()];
-    role.former = role.agent.take();
+    role.placement.former = role.agent.take();
     let failed = FailedRole { role: id, kind, cause, incarnation };
     open(ctx, session, Failure { failed, history: Some(history), stderr_tail: String::new() }, effects);
     Ok(Reply::Done)

@@ -38,16 +38,16 @@ pub(super) fn end(
     session.failures.clear();
     for role in &mut session.roles {
         role.restarting = false;
-        role.checkpoints.clear();
-        role.recorded = History::default();
-        role.reached = Base { position: role.known(), ..Base::default() };
-        role.floors.clear();
+        role.progress.checkpoints.clear();
+        role.progress.recorded = History::default();
+        role.progress.reached = Base { position: role.progress.known(), ..Base::default() };
+        role.progress.floors.clear();
         (role.hold, role.waits) = (None, None);
-        role.home = None;
-        (role.former, role.delay_ms, role.crash_loop) = (None, 0, None);
-        role.unsuitable.clear();
-        role.pending_releases.clear();
-        role.moving = None;
+        role.placement.home = None;
+        (role.placement.former, role.restarts.delay_ms, role.restarts.crash_loop) = (None, 0, None);
+        role.restarts.unsuitable.clear();
+        role.placement.pending_releases.clear();
+        role.placement.moving = None;
         role.signals.clear();
         role.steps = Steps::default();
         role.outputs.end(outcome == Outcome::Completed, ctx.meta.level);

@@ -90,7 +90,7 @@ pub(crate) fn record_question(
     require_current(ctx, session, process)?;
     let role = &mut session.roles[process.role.index()];
     let queued = role.signal_count();
-    if position < role.stable() {
+    if position < role.progress.stable() {
         return Ok(Reply::Done);
     }
     let valid = role.extension.questions.record(Question { position, sent, digest, queued });

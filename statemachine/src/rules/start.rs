@@ -19,8 +19,7 @@ use crate::recovery::{Decision, Opening, Restoring, Scope};
 use crate::rules::context::{EntryMeta, RuleContext};
 use crate::rules::{directives, placement, strategy};
 use crate::saved::{BlobName, SavedRole, SavedState};
-use crate::session::{Phase, Role, Session};
-use crate::shared::Shared;
+use crate::session::{Phase, Role, RoleProgress, Session};
 use crate::spec::{RoleSpec, Secret, SessionSpec};
 
 /// A request to start a session.
@@ -118,18 +117,9 @@ fn at_start() -> SavedRole {
     SavedRole { base: Base::default(), state: None }
 }
 
-/// A role that goes on from there: that is its stable line, and it has no process yet.
+/// A role whose stable line is the saved position, and which has no process yet.
 fn new_role(from: SavedRole) -> Role {
-    let SavedRole { base, state } = from;
-    Role {
-        incarnation: Incarnation(1),
-        restarting: true,
-        proven: base.position,
-        checkpoints: state.map(|state| (base.position, Shared::new(state))).into_iter().collect(),
-        recorded: History { base: base.clone(), ..History::default() },
-        reached: base,
-        ..Role::new()
-    }
+    Role { incarnation: Incarnation(1), restarting: true, progress: RoleProgress::starting_from(from), ..Role::new() }
 }
 
 /// Handles the rest of [`Command::StartSession`](crate::command::Command::StartSession): starts every role.

@@ -15,7 +15,7 @@ pub(crate) fn begin(
     position: u64,
 ) -> Result<Reply, Rejection> {
     let (role, _) = require_current(ctx, session, process)?;
-    if position < role.stable() {
+    if position < role.progress.stable() {
         // It comes again, long after it was answered: whoever asked has gone on.
         return Ok(Reply::Step(Step::Unknown));
     }

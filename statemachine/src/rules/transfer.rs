@@ -22,8 +22,8 @@ use crate::session::{Home, Role, Session};
 /// The destination has acknowledged a role. Returns whether that commits a transfer.
 pub(super) fn commit(ctx: &RuleContext<'_>, role: &mut Role) -> bool {
     let Some(destination) = role.destination().and_then(|agent| ctx.agents.get(agent)) else { return false };
-    role.home = Some(Home { agent: destination.id.clone(), store: destination.store });
-    role.former = None;
+    role.placement.home = Some(Home { agent: destination.id.clone(), store: destination.store });
+    role.placement.former = None;
     true
 }
 
@@ -32,15 +32,15 @@ pub(super) fn commit(ctx: &RuleContext<'_>, role: &mut Role) -> bool {
 /// `lost` is an agent whose process or lease has ended.
 pub(super) fn abort(ctx: &RuleContext<'_>, session: &mut Session, lost: Option<&AgentId>) {
     let Session { spec, revision, roles, .. } = session;
-    let Some(role) = roles.iter_mut().find(|role| role.is_in_transfer()) else { return };
+    let Some(role) = roles.iter_mut().find(|role| role.placement.is_in_transfer()) else { return };
     let Some(destination) = role.agent.take() else {
         // No destination is chosen yet, so only the loss of the source matters: the role fails there like any other.
-        if role.former.as_ref() == lost {
-            role.agent = role.former.take();
+        if role.placement.former.as_ref() == lost {
+            role.agent = role.placement.former.take();
         }
         return;
     };
-    role.former = None;
+    role.placement.former = None;
     if Some(&destination) != lost {
         placement::await_release(ctx, spec, role, destination, *revision);
     }

@@ -22,8 +22,8 @@ pub(crate) fn report(
 ) -> Result<Reply, Rejection> {
     require_current(ctx, session, process)?;
     let role = &mut session.roles[process.role.index()];
-    if role.running.is_none_or(|known| known.digest != version.digest) {
-        role.running = Some(version);
+    if role.versions.running.is_none_or(|known| known.digest != version.digest) {
+        role.versions.running = Some(version);
     }
     Ok(Reply::Done)
 }

@@ -312,7 +312,11 @@ fn save(role: u16, position: u64) -> Command {
 }
 
 fn saved(harness: &Harness, role: usize) -> Vec<u64> {
-    harness.machine.session(&session(0)).expect("the session").roles[role].checkpoints().map(|(at, _)| at).collect()
+    harness.machine.session(&session(0)).expect("the session").roles[role]
+        .progress
+        .checkpoints()
+        .map(|(at, _)| at)
+        .collect()
 }
 
 /// Where the stable line stands still, old checkpoints are thinned out: all roles keep those at the same borders.

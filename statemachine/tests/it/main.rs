@@ -1,10 +1,10 @@
 //! Tests of the replicated state machine.
 
-mod arrows;
 mod fixture;
 mod formats;
 mod garbage;
 mod images;
+mod layering;
 mod layers;
 mod levels;
 mod limits;

@@ -191,8 +191,8 @@ pub(crate) fn session(session: &Session, image: &Image) -> String {
         let agent = role.agent.as_ref().map_or("nowhere", |agent| agent.0.as_str());
         let name = image.role_name(id);
         let _ = write!(text, "  {name} on {agent} incarnation={}", role.incarnation);
-        let _ = write!(text, " known={} proven={}", role.known(), role.proven);
-        let saved: Vec<String> = role.checkpoints().map(|(position, _)| position.to_string()).collect();
+        let _ = write!(text, " known={} proven={}", role.progress.known(), role.progress.proven);
+        let saved: Vec<String> = role.progress.checkpoints().map(|(position, _)| position.to_string()).collect();
         if !saved.is_empty() {
             let _ = write!(text, " checkpoints={}", saved.join(","));
         }
@@ -201,7 +201,7 @@ pub(crate) fn session(session: &Session, image: &Image) -> String {
         text.push('\n');
     }
     for (id, role) in session.numbered_roles() {
-        for agent in role.agents_pending_release() {
+        for agent in role.placement.agents_pending_release() {
             let _ = writeln!(text, "  {} waits for {agent} to let go of it", image.role_name(id));
         }
     }

@@ -1,6 +1,6 @@
 //! Epochs, revisions, incarnations and stable lines only grow, and no decision sends a role below the stable line.
 
-use rekindle_statemachine::session::{Role, Session};
+use rekindle_statemachine::session::Session;
 
 use super::broken;
 
@@ -22,12 +22,14 @@ impl Growth {
         if session.has_ended() {
             return;
         }
-        let stable: Vec<u64> = session.roles.iter().map(Role::stable).collect();
+        let stable: Vec<u64> = session.roles.iter().map(|role| role.progress.stable()).collect();
         if stable.iter().zip(&self.stable).any(|(now, before)| now < before) {
             broken("growth", format!("the stable line regressed from {:?} to {stable:?}", self.stable));
         }
-        if let Some((role, known)) = session.numbered_roles().find(|(_, role)| role.known() < role.stable()) {
-            broken("growth", format!("{role:?} is rolled back to {}, below the stable line", known.known()));
+        if let Some((role, known)) =
+            session.numbered_roles().find(|(_, role)| role.progress.known() < role.progress.stable())
+        {
+            broken("growth", format!("{role:?} is rolled back to {}, below the stable line", known.progress.known()));
         }
         self.stable = stable;
     }

@@ -31,7 +31,7 @@ pub(crate) fn check(roles: &[RoleStatus]) {
 pub(crate) fn check_state(session: &Session) -> usize {
     let bytes = serde_json::to_vec(session).map_or(usize::MAX, |json| json.len());
     if bytes > MAX_SESSION_BYTES {
-        let known: Vec<u64> = session.roles.iter().map(|role| role.known() - role.stable()).collect();
+        let known: Vec<u64> = session.roles.iter().map(|role| role.progress.known() - role.progress.stable()).collect();
         broken(
             "memory",
             format!("the state of the session takes {bytes} bytes; events since the stable line: {known:?}"),

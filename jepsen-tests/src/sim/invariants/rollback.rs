@@ -57,7 +57,7 @@ impl Rollback {
 /// Positions of the states that do not count, of a role that stands on the stable line after border `before`.
 fn between(role: &Role, machine: &Machine, mut before: u64, every: u64) -> Vec<u64> {
     let mut positions = Vec::new();
-    role.visit_checkpoints(machine, |place| {
+    role.progress.visit_checkpoints(machine, |place| {
         let at_border = machine.state(place.state.unwrap_or(machine.initial)).is_some_and(|state| state.border);
         if at_border && place.border / every == before / every {
             positions.push(place.position);

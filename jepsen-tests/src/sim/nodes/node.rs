@@ -123,7 +123,7 @@ async fn join(config: NodeConfig, at: usize) -> NodeConfig {
 }
 
 async fn live(config: NodeConfig, disk: Arc<Disk>, transport: Transport, door: Listener, life: Arc<Mutex<NodeState>>) {
-    let seams = Environment {
+    let environment = Environment {
         clock: Arc::new(SystemClock::default()),
         disk: Some(Arc::clone(&disk) as Arc<_>),
         free_space: Some(disk),
@@ -133,7 +133,7 @@ async fn live(config: NodeConfig, disk: Arc<Disk>, transport: Transport, door: L
     let set = |now| *life.lock().unwrap_or_else(PoisonError::into_inner) = now;
     // Nobody is told it.
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    let end = match rekindle_node::start_with(config, seams, address, door).await {
+    let end = match rekindle_node::start_with(config, environment, address, door).await {
         Ok(mut node) => {
             set(NodeState::Runs(node.observer()));
             let failure = node.failed().await;

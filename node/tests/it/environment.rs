@@ -43,15 +43,15 @@ async fn start_on(disk: &Arc<MemoryDisk>, free_space: Option<Arc<dyn FreeSpace>>
     let incoming = TcpIncoming::from(tokio::net::TcpListener::from_std(listener).expect("a listener"));
     // It listens on another port at each start; nobody calls it by this name.
     let peers = BTreeMap::from([(NodeId(1), "127.0.0.1:1".to_owned())]);
-    let config = NodeConfig::new(NodeId(1), "seams", PathBuf::from("/nonexistent"), peers);
-    let seams = Environment {
+    let config = NodeConfig::new(NodeId(1), "environment", PathBuf::from("/nonexistent"), peers);
+    let environment = Environment {
         clock: Arc::new(FrozenClock),
         disk: Some(Arc::clone(disk) as Arc<dyn Disk>),
         free_space,
         writer: WriterMode::Task,
         ..Environment::default()
     };
-    let node = rekindle_node::start_with(config, seams, address, incoming).await.expect("started");
+    let node = rekindle_node::start_with(config, environment, address, incoming).await.expect("started");
     let client = Client::connect([address.to_string()]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
     (node, client)
 }

@@ -10,8 +10,8 @@ use rekindle_proto::status::DISK_FULL;
 use rekindle_proto::v1;
 
 use crate::cuts::Cuts;
+use crate::environment;
 use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
-use crate::seams;
 
 /// More than any disk has.
 const UNATTAINABLE_FREE_BYTES: Option<u64> = Some(1 << 62);
@@ -32,7 +32,7 @@ fn is_full(error: &ClientError) -> bool {
 #[tokio::test]
 async fn a_node_without_room_refuses_changes_and_takes_them_again() {
     let free_space = Arc::new(FakeFreeSpace(AtomicU64::new(1 << 30)));
-    let (node, client) = seams::start_in(Arc::clone(&free_space) as Arc<dyn FreeSpace>).await;
+    let (node, client) = environment::start_in(Arc::clone(&free_space) as Arc<dyn FreeSpace>).await;
     client.register_protocol(ping("First")).await.expect("there is room");
     free_space.0.store(1, Ordering::Relaxed);
     // A call asks again until its time is over; on a slow machine that may be before the first answer.
@@ -81,7 +81,7 @@ async fn a_leader_whose_majority_needs_a_full_disk_lets_another_node_lead() {
         keep_free: if config.id.0 == FULL { UNATTAINABLE_FREE_BYTES } else { Some(0) },
         ..config
     };
-    let cluster = Cluster::start_in(5, config, move |id, peers| world.seams(id, peers));
+    let cluster = Cluster::start_in(5, config, move |id, peers| world.environment(id, peers));
     cluster.client().register_protocol(ping("Before")).await.expect("registered");
     let old = cluster.leader().await;
     let others: Vec<u64> = (1..FULL).filter(|id| *id != old).collect();

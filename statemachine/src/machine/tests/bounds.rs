@@ -6,7 +6,6 @@ use super::costs::{World, session};
 use crate::command::{AgentReport, Command, Rejection, Reply};
 use crate::ids::{Generation, Incarnation};
 use crate::limits::CHECKPOINT_TOTAL_BYTES;
-use crate::session::Role;
 
 /// A role of a session saves its state, so many events after `after`.
 fn save(number: u32, role: u16, after: u64, events: usize) -> Command {
@@ -37,8 +36,14 @@ fn sessions_go_on_where_there_is_no_room_for_more_checkpoints() {
             "it has one that may take the place of the last"
         );
         world.done(save(0, 1, position, 2));
-        let stable: Vec<u64> =
-            world.machine.session(&session(0)).expect("it runs").roles.iter().map(Role::stable).collect();
+        let stable: Vec<u64> = world
+            .machine
+            .session(&session(0))
+            .expect("it runs")
+            .roles
+            .iter()
+            .map(|role| role.progress.stable())
+            .collect();
         assert_eq!(stable, [position + 2; 2]);
         assert_eq!(world.machine.index.checkpoint_bytes, CHECKPOINT_TOTAL_BYTES, "the ones before made room");
     }

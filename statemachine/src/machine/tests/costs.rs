@@ -7,10 +7,10 @@ use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, 
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_protocol::recovery::table::{Policy, recovery_table};
 
-use super::StateMachine;
 use crate::command::{AgentReport, Command, Entry, FailureCause, Reply};
 use crate::cost;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, RequestId, SessionId, StoreId};
+use crate::machine::StateMachine;
 use crate::protocols::protocol_id;
 use crate::spec::{Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy};
 use crate::traits::AgentProfile;
