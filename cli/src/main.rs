@@ -2,7 +2,6 @@
 
 mod args;
 mod commands;
-mod descriptors;
 mod embedded;
 mod trust;
 

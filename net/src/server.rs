@@ -1,9 +1,11 @@
-//! What every server of the project is bounded by, whoever calls it.
+//! The resource limits of every server, which apply to all callers.
 //!
-//! * [`incoming`]: how many connections there are, and how soon one has to begin to speak.
+//! * [`descriptors`]: the open file limit, and the share of it that connections may use.
+//! * [`incoming`]: the number of connections, and how soon a new one must send data.
 //! * [`slots`]: which connections stay when there are too many.
 //! * [`request_limits`]: how much memory messages take that have not arrived whole.
 
+pub mod descriptors;
 pub mod incoming;
 pub mod request_limits;
 pub mod slots;

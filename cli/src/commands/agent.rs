@@ -9,6 +9,7 @@ use rekindle_client::terminal::output::{Output, columns, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_client::views::agent::Row;
 use rekindle_local::workers;
+use rekindle_net::server::descriptors;
 use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
@@ -22,7 +23,6 @@ use serde::Serialize;
 use super::{Interrupts, block_on, block_on_agent, client, config};
 use crate::args::settings::Setting;
 use crate::args::{Agent, AgentStart, Global};
-use crate::descriptors;
 
 pub(crate) fn run(agent: Agent, settings: &[Setting], global: &Global, output: &Output) -> Result<ExitCode> {
     match agent {

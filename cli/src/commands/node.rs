@@ -15,6 +15,7 @@ use rekindle_client::terminal::output::Output;
 use rekindle_client::terminal::stderr_log;
 use rekindle_net::pki::join_token::{JoinToken, TrustPaths};
 use rekindle_net::secret::ClusterSecret;
+use rekindle_net::server::descriptors;
 use rekindle_net::transport::Transport;
 use rekindle_node::{Level, NodeConfig, NodeId};
 use rekindle_proto::client::Client;
@@ -25,7 +26,6 @@ use super::cluster::members::follow;
 use super::{Interrupts, block_on, client_of, config};
 use crate::args::settings::Setting;
 use crate::args::{Global, Node, NodeJoin, NodeStart};
-use crate::descriptors;
 
 const MIN_DURATION: Duration = Duration::from_millis(1);
 

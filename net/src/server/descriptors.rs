@@ -1,13 +1,14 @@
 //! How many files and connections this process may have open.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use rekindle_net::server::incoming::ConnectionLimits;
+
+use super::incoming::ConnectionLimits;
 
 /// More than any node needs.
 const MAX_OPEN_FILES: u64 = 1 << 16;
 
 /// Raises the soft limit as far as the hard one allows. Not for a process that starts workers: they would inherit it.
-pub(crate) fn raise() {
+pub fn raise() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(soft, hard)| {
         let wanted = MAX_OPEN_FILES.min(hard);
         if soft < wanted { setrlimit(Resource::RLIMIT_NOFILE, wanted, hard) } else { Ok(()) }
@@ -17,8 +18,8 @@ pub(crate) fn raise() {
     }
 }
 
-/// Connections leave half of the descriptors to the database, to workers and to calls of this process's own.
-pub(crate) fn connections() -> ConnectionLimits {
+/// Limits that leave half of the descriptors to the database, to workers and to outgoing calls.
+pub fn connections() -> ConnectionLimits {
     let bounds = ConnectionLimits::default();
     match getrlimit(Resource::RLIMIT_NOFILE) {
         Ok((soft, _)) => {
