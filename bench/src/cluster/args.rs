@@ -28,7 +28,7 @@ pub struct BenchCluster {
     #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
     pub(crate) etcd: PathBuf,
     /// Directory for the results as CSV, text and an SVG chart
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
 }
 

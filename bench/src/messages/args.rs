@@ -28,6 +28,6 @@ pub struct BenchMessages {
     #[arg(long)]
     pub(crate) apart: bool,
     /// Directory for each row's memory usage, disk usage and recovery times, as CSV files and an SVG chart
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
 }

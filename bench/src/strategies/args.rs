@@ -28,6 +28,6 @@ pub struct BenchStrategies {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) length: u16,
     /// Directory for the results as CSV (one row per run), text and SVG charts
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
 }

@@ -11,7 +11,7 @@ use super::{Sizes, variable};
 pub(crate) struct Test {
     /// The app file (.py) or deployment file
     pub(crate) file: PathBuf,
-    /// The role to test; required for a deployment file
+    /// The role to test; required for a deployment file, not allowed for an app
     #[arg(long)]
     pub(crate) role: Option<String>,
     /// The input of an app's session, as JSON or @FILE (@- is standard input)
@@ -23,7 +23,7 @@ pub(crate) struct Test {
     /// The app file of a child session; may be repeated
     #[arg(long, value_name = "FILE")]
     pub(crate) app: Vec<String>,
-    /// Crash the role only after this many events; may be repeated. By default, a crash is tested after each event
+    /// Crash the role only after this many events (deployment files only); may be repeated. By default, after each event
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at: Vec<u64>,
     /// Maximum number of the role's events to run, if the session does not end earlier. For an app, the most crash points per

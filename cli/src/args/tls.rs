@@ -16,6 +16,7 @@ pub(crate) enum Tls {
 #[derive(Args, Debug)]
 pub(crate) struct TlsCreate {
     /// The directory to write to
+    #[arg(value_name = "DIR")]
     pub(crate) folder: PathBuf,
     /// Comma-separated names or addresses at which the cluster's hosts are reached. By default those in the existing
     /// certificates, or `localhost,127.0.0.1,::1` in a new directory
