@@ -75,6 +75,7 @@ fn row(argument: &clap::Arg) -> String {
         .unwrap_or_default();
     let name = match (argument.get_short(), argument.get_long()) {
         (Some(short), Some(long)) => format!("-{short}, --{long} {value}"),
+        (None, Some(long)) if argument.is_require_equals_set() => format!("--{long}[={value}]"),
         (None, Some(long)) => format!("--{long} {value}"),
         (Some(short), None) => format!("-{short} {value}"),
         (None, None) => value,

@@ -188,7 +188,7 @@ pub(super) fn of(code: Code) -> Explanation {
             "The parts run concurrently, so the receiver could not tell which part a message belongs to."
         ),
         Code::RuntimeBranch => explanation!(
-            "In a branch marked `after`, `on failure` or `on signal`, the choosing role only sends, without further choices, until it ends or starts its next loop iteration (a border). A choice has at most one branch for each trigger. The messages of an `after` branch have no payload.",
+            "Rekindle runs a branch marked `after`, `on failure` or `on signal` on behalf of the choosing role. That role must therefore not receive or choose again until it ends or starts its next loop iteration. A choice has at most one branch for each trigger. The messages of an `after` branch have no payload.",
             "global protocol P(role A, role B) {\n    choice at A { ok() from A to B; }\n    or after 5s { late() from A to B; ack() from B to A; }\n}",
             "global protocol P(role A, role B) {\n    choice at A { ok() from A to B; }\n    or after 5s { late() from A to B; }\n}",
             "The runtime acts in place of the role. It can send for the role, but it cannot compute, choose or handle a reply."
