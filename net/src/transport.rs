@@ -6,7 +6,6 @@
 //! * who is refused is told why, and the log of the other side says it, too;
 //! * files that change count for connections that begin after that; files that cannot be used change nothing.
 
-mod coalescing;
 mod errors;
 mod files;
 mod network;
@@ -33,7 +32,6 @@ use tonic::codegen::http::Uri;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
 
-pub use self::coalescing::Coalescing;
 pub use self::errors::is_refusal;
 use self::files::LoadedTls;
 pub use self::files::{Certificates, TlsError, TlsFiles, certificates};
@@ -120,7 +118,7 @@ impl Transport {
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
         match &self.0 {
             Kind::Plain => {
-                let (endpoint, plain) = Plain::to(endpoint);
+                let (endpoint, plain) = plain_connector(endpoint);
                 endpoint.connect_with_connector(plain).await
             }
             Kind::Tls(tls) => {
@@ -134,7 +132,7 @@ impl Transport {
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
         match &self.0 {
             Kind::Plain => {
-                let (endpoint, plain) = Plain::to(endpoint);
+                let (endpoint, plain) = plain_connector(endpoint);
                 endpoint.connect_with_connector_lazy(plain)
             }
             Kind::Tls(tls) => {
@@ -149,9 +147,9 @@ impl Transport {
     where
         IO: AsyncRead + AsyncWrite + Connected + Unpin,
     {
-        let Kind::Tls(tls) = &self.0 else { return Some(AcceptedStream::Plain(Coalescing::new(io))) };
+        let Kind::Tls(tls) = &self.0 else { return Some(AcceptedStream::Plain(io)) };
         let refused = match timeout(HANDSHAKE_TIMEOUT, tls.accept(io)).await {
-            Ok(Ok(stream)) => return Some(AcceptedStream::Tls(Box::new(Coalescing::new(stream)))),
+            Ok(Ok(stream)) => return Some(AcceptedStream::Tls(Box::new(stream))),
             Ok(Err(error)) => errors::why(&error),
             Err(_) => Some("the TLS handshake timed out"),
         };
@@ -290,33 +288,13 @@ async fn reject_plaintext(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io:
     Ok(())
 }
 
-/// Connects as it is.
-struct Plain(HttpConnector);
-
-impl Plain {
-    /// It keeps the time itself, which it divides among the addresses of a name. The endpoint's own clock is put out of the way: what
-    /// it breaks off is no [`tonic::ConnectError`], by which callers know that nothing was sent.
-    fn to(endpoint: &Endpoint) -> (Endpoint, Self) {
-        let (mut connector, connect_timeout) = (HttpConnector::new(), endpoint.get_connect_timeout());
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(connect_timeout);
-        (endpoint.clone().connect_timeout(Duration::MAX), Plain(connector))
-    }
-}
-
-impl Service<Uri> for Plain {
-    type Response = TokioIo<Coalescing<TcpStream>>;
-    type Error = <HttpConnector as Service<Uri>>::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
-
-    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.0.poll_ready(cx)
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let stream = self.0.call(uri);
-        Box::pin(async move { Ok(TokioIo::new(Coalescing::new(stream.await?.into_inner()))) })
-    }
+/// A connector without TLS. It applies the connect timeout itself, divided among the addresses of a name. The endpoint's own timeout
+/// is disabled, because it does not yield a [`tonic::ConnectError`], which tells callers that nothing was sent.
+fn plain_connector(endpoint: &Endpoint) -> (Endpoint, HttpConnector) {
+    let mut connector = HttpConnector::new();
+    connector.set_nodelay(true);
+    connector.set_connect_timeout(endpoint.get_connect_timeout());
+    (endpoint.clone().connect_timeout(Duration::MAX), connector)
 }
 
 /// Connects over TLS.
@@ -328,7 +306,7 @@ struct TlsDialer {
 }
 
 impl Service<Uri> for TlsDialer {
-    type Response = TokioIo<Coalescing<client::TlsStream<TcpStream>>>;
+    type Response = TokioIo<client::TlsStream<TcpStream>>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
 
@@ -340,7 +318,7 @@ impl Service<Uri> for TlsDialer {
         let TlsDialer { tls, logs_errors } = self.clone();
         Box::pin(async move {
             let error = match tls.dial(&uri).await {
-                Ok(stream) => return Ok(TokioIo::new(Coalescing::new(stream))),
+                Ok(stream) => return Ok(TokioIo::new(stream)),
                 Err(error) => error,
             };
             let Some(reason) = errors::why(&error) else { return Err(error) };
@@ -355,10 +333,10 @@ impl Service<Uri> for TlsDialer {
 
 /// An accepted connection, plain or over TLS.
 pub enum AcceptedStream<IO> {
-    /// As it is.
-    Plain(Coalescing<IO>),
+    /// Without encryption.
+    Plain(IO),
     /// With certificates on both sides.
-    Tls(Box<Coalescing<server::TlsStream<PrefixedStream<IO>>>>),
+    Tls(Box<server::TlsStream<PrefixedStream<IO>>>),
 }
 
 impl<IO: Connected> Connected for AcceptedStream<IO> {
@@ -366,8 +344,8 @@ impl<IO: Connected> Connected for AcceptedStream<IO> {
 
     fn connect_info(&self) -> IO::ConnectInfo {
         match self {
-            AcceptedStream::Plain(io) => io.get_ref().connect_info(),
-            AcceptedStream::Tls(stream) => stream.get_ref().get_ref().0.connect_info(),
+            AcceptedStream::Plain(io) => io.connect_info(),
+            AcceptedStream::Tls(stream) => stream.get_ref().0.connect_info(),
         }
     }
 }
