@@ -142,11 +142,12 @@ pub(crate) enum Session {
         /// The external role
         #[arg(long)]
         role: String,
-        /// The receiver; not needed if only one role can receive this message
+        /// The receiver; not needed if only one role can receive this message. A deployment file's session needs it to queue
+        /// an early signal
         #[arg(long)]
         to: Option<String>,
         /// Send only if the role has sent exactly this many messages (`sent` in `session show -o json`), so that you answer the
-        /// request that you saw. Otherwise the signal answers the current request or, with --to, waits for its turn
+        /// request that you saw. For an app session, use --question
         #[arg(long, value_name = "NUMBER")]
         after: Option<u64>,
         /// For an app session: only as the answer to this open question, which `session show` prints
