@@ -77,7 +77,8 @@ scripts! {
     done_role_rolled_back
     durable
     elsewhere
-    ended_badly exhausted_agents
+    ended_badly
+    exhausted_agents
     failure_during_launch
     finish_while_asked
     flapping_host
@@ -118,7 +119,7 @@ scripts! {
     resume_without_states
     saved_role
     saved_session
-    signals
+    sayings
     scope_is_kept
     second_failure_gathering
     second_failure_restoring
