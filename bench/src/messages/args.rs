@@ -22,7 +22,8 @@ pub struct BenchMessages {
     #[arg(long, default_value_t = 0)]
     pub(crate) crash_every: u64,
     /// Number of requests sent before waiting for their responses; can be repeated
-    #[arg(long, default_values_t = [1], value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    #[arg(long = "in-flight", alias = "under-way", value_name = "N", default_values_t = [1])]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000))]
     pub(crate) under_way: Vec<u64>,
     /// Run each worker on its own agent, and compare with plain gRPC calls
     #[arg(long)]
