@@ -108,11 +108,11 @@ bench-apps: setup
 	bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# Regenerates the results and charts in docs/reference/benchmarks/. Takes half an hour on an idle machine.
+# Regenerates the results and charts in docs/reference/benchmarks/. Takes 20 minutes on an idle machine.
 # Includes Erlang if `erl` is installed.
 evaluation: setup
 	$(CARGO) build --locked --release --bin rekindle
-	$(TARGET)/release/rekindle bench strategies --out docs/reference/benchmarks
+	$(TARGET)/release/rekindle bench strategies $(addprefix --crashes ,0 1 2 4 8) --out docs/reference/benchmarks
 	$(TARGET)/release/rekindle bench strategies ring --crashes 0 --runs 3 --length 20 --out docs/reference/benchmarks/long
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.
