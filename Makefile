@@ -26,12 +26,13 @@ build: setup
 	$(CARGO) build --locked --workspace --bins --examples
 
 # The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=session` narrows it.
-# Every test runs, the randomized ones on fewer seeds than in `make test`.
+# Randomized tests use fewer seeds than in `make test`, and a test binary that passed is skipped until its inputs change.
 CRATES ?= protocol statemachine session
 quick:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
-	REKINDLE_SEEDS=$(or $(REKINDLE_SEEDS),300) $(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests
+	REKINDLE_SEEDS=$(or $(REKINDLE_SEEDS),300) $(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests \
+	    --config 'target."cfg(unix)".runner = ["$(CURDIR)/scripts/run-if-changed.sh"]'
 
 test: test-rust test-python test-typescript test-conformance test-docs compat
 
