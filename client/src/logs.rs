@@ -123,7 +123,7 @@ impl Reader {
         Ok(said)
     }
 
-    /// Tells all words, and those that come, as they come. `emit` says whether anybody still listens.
+    /// Passes each stored log entry to `emit`, then each new one as it arrives. Stops when `emit` returns `false`.
     pub async fn follow(&mut self, until: Until, mut emit: impl FnMut(&LogEntry) -> Result<bool>) -> Result<()> {
         let (mut told, mut over_since) = (BTreeSet::new(), None);
         loop {

@@ -104,18 +104,18 @@ impl Prepared {
         self.spec.roles.iter().map(|role| (role.mode, role.fresh_at_borders)).collect()
     }
 
-    /// Refuses a bound on how far roles go back where some can only begin anew.
+    /// Rejects `max_rollback` if a role can only restart from the beginning.
     fn check_rollback(&self) -> Result<()> {
         let gc_blockers = gc_blockers(&self.image, &self.policy())
             .into_iter()
-            .filter(|anchor| anchor.hold != GcBlockReason::NoBorder);
-        let anew: Vec<String> = gc_blockers.map(|anchor| self.image.role_name(anchor.role).to_owned()).collect();
-        if self.spec.max_rollback.is_some() && !anew.is_empty() {
+            .filter(|blocker| blocker.hold != GcBlockReason::NoBorder);
+        let unbounded: Vec<String> = gc_blockers.map(|blocker| self.image.role_name(blocker.role).to_owned()).collect();
+        if self.spec.max_rollback.is_some() && !unbounded.is_empty() {
             bail!(
                 "`max_rollback` cannot be enforced: {} can only restart from the beginning, so their peers would \
                  wait forever\n\
                  hint: let workers save their state at borders, with `mode = \"checkpoint\"`",
-                cause::roles(&anew)
+                cause::roles(&unbounded)
             );
         }
         Ok(())
@@ -189,8 +189,8 @@ impl Prepared {
 pub fn warnings(image: &Image, policy: &[(Mode, bool)]) -> Vec<Warning> {
     let gc_blockers = gc_blockers(image, policy);
     let of = |hold: GcBlockReason| -> Vec<String> {
-        let roles = gc_blockers.iter().filter(|anchor| anchor.hold == hold);
-        roles.map(|anchor| image.role_name(anchor.role).to_owned()).collect()
+        let roles = gc_blockers.iter().filter(|blocker| blocker.hold == hold);
+        roles.map(|blocker| image.role_name(blocker.role).to_owned()).collect()
     };
     let by_hold = GcBlockReason::ALL.into_iter().map(|hold| (hold, of(hold))).filter(|(_, roles)| !roles.is_empty());
     by_hold.map(|(hold, roles)| Warning::keeps(image, hold, roles)).collect()

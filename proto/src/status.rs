@@ -18,7 +18,7 @@ use crate::v1;
 
 /// Domain of our `google.rpc.ErrorInfo`.
 pub const DOMAIN: &str = "rekindle";
-/// Reason: the cluster answers who has a right to it, and nobody has shown one.
+/// Reason: the cluster requires authentication, and the request has no valid credential.
 pub const UNAUTHENTICATED: &str = "UNAUTHENTICATED";
 /// Reason: the token that was shown is for something else.
 pub const FORBIDDEN: &str = "FORBIDDEN";
@@ -387,8 +387,8 @@ mod tests {
             verdict(&Status::from(error)),
             Verdict::NotLeader { endpoint: Some("10.0.0.2:7001".into()), retry_after: NOT_LEADER_RETRY_DELAY }
         );
-        let nobody = Status::from(RequestError::NotLeader { leader: None });
-        assert_eq!(verdict(&nobody), Verdict::NotLeader { endpoint: None, retry_after: NOT_LEADER_RETRY_DELAY });
+        let no_leader = Status::from(RequestError::NotLeader { leader: None });
+        assert_eq!(verdict(&no_leader), Verdict::NotLeader { endpoint: None, retry_after: NOT_LEADER_RETRY_DELAY });
     }
 
     #[test]

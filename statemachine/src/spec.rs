@@ -176,7 +176,7 @@ impl RoleSpec {
         self.environment.get(STANDBY).and_then(|count| count.parse().ok()).unwrap_or(0).min(MAX_STANDBY)
     }
 
-    /// See [`DEADLINE_VARIABLE`]; `None` if nobody said so.
+    /// See [`DEADLINE_VARIABLE`]; `None` if the session has no deadline.
     pub fn wanted_by_ms(&self) -> Option<u64> {
         self.environment.get(DEADLINE_VARIABLE)?.parse().ok()
     }

@@ -4,7 +4,7 @@
 //! elsewhere.
 //!
 //! Invariants
-//! * nobody comes to the cluster but through [`UserClient`], which refuses what a page of somebody else sends;
+//! * every call to the cluster uses [`UserClient`], which rejects requests from other sites' pages;
 //! * nothing that others wrote becomes markup: the policy that goes with the page allows no script but its own, and none to
 //!   write markup.
 

@@ -232,7 +232,7 @@ mod tests {
         let (let_go, held) = mpsc::channel::<()>();
         let first = pool.result([1; 32], move |_| held.recv().is_ok());
         assert!(first.now_or_never().is_none(), "it is under way, and its caller has gone");
-        let second = pool.result([1; 32], |_| unreachable!("it is under way"));
+        let second = pool.result([1; 32], |_| unreachable!("the job is in flight"));
         let_go.send(()).expect("somebody works");
         assert_eq!(second.await, Some(true));
     }
@@ -264,7 +264,7 @@ mod tests {
         let (let_go, held) = mpsc::channel::<()>();
         let first = pool.result([1; 32], move |_| held.recv().is_ok());
         assert!(first.now_or_never().is_none());
-        let given_up = pool.result([2; 32], |_| unreachable!("nobody waits for it"));
+        let given_up = pool.result([2; 32], |_| unreachable!("no caller waits for the job"));
         assert!(given_up.now_or_never().is_none());
         let again = pool.result([2; 32], |_| false);
         let_go.send(()).expect("somebody works");
