@@ -51,7 +51,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// The mutants that the simulation in `apps/tests` must detect.
+    /// The mutants that the simulation in `agent/app-core/tests` must detect.
     pub const APPLICATION_MUTANTS: [Mutant; 3] =
         [Mutant::AbortedInstanceHeard, Mutant::TimerFiresTwice, Mutant::IdRunsTwice];
 

@@ -245,7 +245,7 @@ fn the_supervisor_uses_only_the_vocabulary_of_the_state_machine() {
         "traits",
         "waiting",
     ];
-    let built = |path: &Path| path.starts_with("session/src") || path.starts_with("agent/src");
+    let built = |path: &Path| path.starts_with("agent/deployment-core/src") || path.starts_with("agent/src");
     for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
         for (at, name) in code.match_indices("rekindle_statemachine::") {
             let word =

@@ -5,7 +5,7 @@
 mod log;
 mod observer;
 mod player;
-#[path = "../../../../protocol/tests/it/frontend/composition/writer.rs"]
+#[path = "../../../../../protocol/tests/it/frontend/composition/writer.rs"]
 mod writer;
 
 use rand::rngs::StdRng;
