@@ -1,6 +1,6 @@
 """The pipe to the `rekindle` binary, which runs a real state machine and agent core in virtual time.
 
-`local/src/simulated/messages.rs` defines the frames of instance 0. All others are those of worker protocol 2.
+`crates/local/src/simulated/messages.rs` defines the frames of instance 0. All others are those of worker protocol 2.
 """
 
 from __future__ import annotations

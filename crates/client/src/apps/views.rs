@@ -1,4 +1,4 @@
-//! The JSON representations of apps and their sessions. `web/src/api/openapi.json` documents them.
+//! The JSON representations of apps and their sessions. `crates/web/src/api/openapi.json` documents them.
 
 use std::collections::BTreeMap;
 

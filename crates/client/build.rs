@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-const PACKAGE: &str = "../clients/typescript";
+const PACKAGE: &str = "../../clients/typescript";
 
 fn main() {
     let mut rows = Vec::new();

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::*;
 
-const DOCUMENT: &str = include_str!("../../../docs/reference/deployment.md");
+const DOCUMENT: &str = include_str!("../../../../docs/reference/deployment.md");
 
 /// The field names that serde knows, but for the hidden alias `recovery`, from its own message about an unknown one.
 fn fields<T: DeserializeOwned>() -> BTreeSet<String> {
