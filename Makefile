@@ -32,7 +32,7 @@ quick:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
 	REKINDLE_SEEDS=$(or $(REKINDLE_SEEDS),300) $(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests \
-	    --config 'target."cfg(unix)".runner = ["$(CURDIR)/scripts/run-if-changed.sh"]'
+	    --config 'target."cfg(unix)".runner = ["$(CURDIR)/tools/scripts/run-if-changed.sh"]'
 
 test: test-rust test-python test-typescript test-conformance test-docs compat
 
@@ -43,14 +43,14 @@ test-rust: setup venv
 
 test-python: build venv
 	cd clients/python && $(IN_VENV) python -m pytest tests
-	cd bench/apps && $(IN_VENV) python -m pytest tests
+	cd tools/bench/apps && $(IN_VENV) python -m pytest tests
 
 test-typescript: setup-node
 	cd clients/typescript && rm -rf build && tsc -p test && node --test build/test/*.test.js
 
-# The same scenarios for every SDK; see conformance/README.md.
+# The same scenarios for every SDK; see clients/conformance/README.md.
 test-conformance: build venv setup-node
-	$(IN_VENV) python -m pytest conformance/tests
+	$(IN_VENV) python -m pytest clients/conformance/tests
 
 # Checks the links of all Markdown pages, and runs the tutorials as printed.
 test-docs: build venv
@@ -58,8 +58,8 @@ test-docs: build venv
 
 # Fails if a program or a data directory of an earlier release would no longer work. The tests show that it can fail.
 compat: build venv
-	$(IN_VENV) python -m compat check $(REKINDLE)
-	$(IN_VENV) python -m pytest compat/tests
+	$(IN_VENV) python -m tools.compat check $(REKINDLE)
+	$(IN_VENV) python -m pytest tools/compat/tests
 
 # Changes no file. CI runs the same, then `jepsen` and `compose`.
 verify: lint test corpus
@@ -67,10 +67,10 @@ verify: lint test corpus
 lint: fmt-check clippy lint-python lint-javascript
 
 lint-javascript: setup-node
-	scripts/lint-javascript.sh
+	tools/scripts/lint-javascript.sh
 
 lint-python: venv
-	$(IN_VENV) scripts/lint-python.sh
+	$(IN_VENV) tools/scripts/lint-python.sh
 
 fmt-check: setup
 	$(CARGO) fmt --all --check
@@ -102,12 +102,12 @@ bench: setup bench-protocol
 	$(CARGO) run --locked --release --bin rekindle -- bench recovery
 	$(CARGO) run --locked --release --bin rekindle -- bench load
 
-# Compares applications with DBOS, Ray and Temporal; see bench/apps/README.md. Needs root. ARGS go to compare.py.
+# Compares applications with DBOS, Ray and Temporal; see tools/bench/apps/README.md. Needs root. ARGS go to compare.py.
 BENCH_VENV := $(abspath $(TARGET))/bench-venv
 bench-apps: setup
 	$(CARGO) build --locked --release --bin rekindle
-	bench/apps/install.sh "$(BENCH_VENV)"
-	"$(BENCH_VENV)/bin/python" bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
+	tools/bench/apps/install.sh "$(BENCH_VENV)"
+	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
 # Regenerates the results and charts in docs/reference/benchmarks/. Takes 20 minutes on an idle machine.
 # Includes Erlang if `erl` is installed.
@@ -121,12 +121,12 @@ bench-protocol:
 	$(CARGO) bench --locked -p rekindle-protocol --bench front_end
 
 # Looks for texts that the front end cannot stand: a panic, 10 s, 1 GiB. Not part of `verify`, which runs the inputs saved
-# in protocol/testdata/fuzz. Needs `cargo install cargo-fuzz`; see fuzz/README.md.
+# in protocol/testdata/fuzz. Needs `cargo install cargo-fuzz`; see tools/fuzz/README.md.
 fuzz:
 	@for target in parser pipeline; do \
-	    mkdir -p fuzz/corpus/$$target; \
-	    $(CARGO) fuzz run --sanitizer none --no-trace-compares $$target fuzz/corpus/$$target protocol/testdata/fuzz/$$target -- \
-	        -dict=fuzz/scribble.dict -max_len=4096 -timeout=10 -rss_limit_mb=1024 -entropic_scale_per_exec_time=1 \
+	    mkdir -p tools/fuzz/corpus/$$target; \
+	    $(CARGO) fuzz run --fuzz-dir tools/fuzz --sanitizer none --no-trace-compares $$target tools/fuzz/corpus/$$target protocol/testdata/fuzz/$$target -- \
+	        -dict=tools/fuzz/scribble.dict -max_len=4096 -timeout=10 -rss_limit_mb=1024 -entropic_scale_per_exec_time=1 \
 	        -runs=$(RUNS) || exit 1; \
 	done
 
@@ -170,11 +170,11 @@ compose: build venv
 # The release: a wheel, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.
 dist: setup venv
 	$(CARGO) build --locked --release -p rekindle --bin rekindle
-	$(IN_VENV) packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)
+	$(IN_VENV) tools/packaging/dist.sh $(TARGET)/release/rekindle $(TARGET)/dist $(PACKAGES)
 
 # Installs each package, and from git with pip and cargo, and runs the demo and a new project. ROUTES selects some.
 check-dist: dist
-	CARGO_TARGET_DIR="$(abspath $(TARGET))" packaging/check.sh $(TARGET)/dist $(ROUTES)
+	CARGO_TARGET_DIR="$(abspath $(TARGET))" tools/packaging/check.sh $(TARGET)/dist $(ROUTES)
 
 # `rekindle:static`: one optimised binary that needs no library, and nothing else. Compiles RocksDB once more.
 image: setup
@@ -183,10 +183,10 @@ image: setup
 	docker build -f docker/Dockerfile.static -t rekindle:static $(TARGET)/image
 
 setup:
-	@scripts/setup.sh
+	@tools/scripts/setup.sh
 
 setup-node:
-	@scripts/setup-node.sh
+	@tools/scripts/setup-node.sh
 
 venv:
-	@scripts/setup-venv.sh "$(VENV)"
+	@tools/scripts/setup-venv.sh "$(VENV)"

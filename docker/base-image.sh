@@ -6,7 +6,7 @@ base=debian:bookworm-slim
 if ! docker image inspect "$base" > /dev/null 2>&1 && ! docker pull -q "$base" > /dev/null 2>&1; then
     base=rekindle-base
     if ! docker image inspect "$base" > /dev/null 2>&1; then
-        command -v debootstrap > /dev/null || "$(dirname "$0")/../scripts/install-packages.sh" debootstrap
+        command -v debootstrap > /dev/null || "$(dirname "$0")/../tools/scripts/install-packages.sh" debootstrap
         system=$(mktemp -d)
         trap 'rm -rf "$system"' EXIT
         chmod 755 "$system"

@@ -25,7 +25,7 @@ jobs:
         if: github.ref_type == 'tag'
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: make dist
-      - run: packaging/check.sh target/dist wheel tarball deb image
+      - run: tools/packaging/check.sh target/dist wheel tarball deb image
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}
@@ -46,7 +46,7 @@ jobs:
         with:
           path: dist
           merge-multiple: true
-      - run: helm package packaging/helm/rekindle --destination dist
+      - run: helm package tools/packaging/helm/rekindle --destination dist
       - run: sha256sum rekindle[-_]* > SHA256SUMS
         working-directory: dist
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes dist/*

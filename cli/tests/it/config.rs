@@ -29,8 +29,8 @@ fn the_files_of_the_page_are_good() {
         assert_eq!(from("timeout").expect("it is there"), "default");
     }
     for noun in ["node", "agent"] {
-        let unit =
-            fs::read_to_string(root().join(format!("packaging/systemd/rekindle-{noun}.service"))).expect("a unit");
+        let unit = fs::read_to_string(root().join(format!("tools/packaging/systemd/rekindle-{noun}.service")))
+            .expect("a unit");
         assert!(unit.contains(&format!("rekindle {noun} start --config /etc/rekindle/{noun}.toml")));
     }
 }

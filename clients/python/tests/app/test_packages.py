@@ -1,4 +1,4 @@
-"""`packaging/dist.sh` with the binary under test. `packaging/check.sh` tries all routes with a release."""
+"""`tools/packaging/dist.sh` with the binary under test. `tools/packaging/check.sh` tries all routes with a release."""
 
 import json
 import os
@@ -20,7 +20,7 @@ def output(*command, **options):
 
 def test_the_wheel_runs_a_new_project_outside_the_checkout(tmp_path):
     tools = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    output(ROOT / "packaging/dist.sh", binary(), tmp_path / "dist", "wheel", env=tools)
+    output(ROOT / "tools/packaging/dist.sh", binary(), tmp_path / "dist", "wheel", env=tools)
     [wheel] = (tmp_path / "dist").glob(f"rekindle-{rekindle.__version__}-py3-none-manylinux*.whl")
     output("sha256sum", "--check", "SHA256SUMS", cwd=wheel.parent)
     venv = tmp_path / "venv"
@@ -38,7 +38,7 @@ def test_the_wheel_runs_a_new_project_outside_the_checkout(tmp_path):
 
 
 def test_all_packages_agree_on_the_version_and_the_dependencies():
-    assert f'appVersion: "{rekindle.__version__}"' in (ROOT / "packaging/helm/rekindle/Chart.yaml").read_text()
+    assert f'appVersion: "{rekindle.__version__}"' in (ROOT / "tools/packaging/helm/rekindle/Chart.yaml").read_text()
 
     def dependencies(directory):
         line = re.search(r"^dependencies = (.*)", (directory / "pyproject.toml").read_text(), re.MULTILINE)[1]

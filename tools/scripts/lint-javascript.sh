@@ -2,7 +2,7 @@
 # Runs `tsc --strict` and eslint on all TypeScript and JavaScript, except the files in .eslintignore.
 # JavaScript declares its types with JSDoc. Debian's eslint cannot parse TypeScript, so it reads what tsc emits.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 emitted=$(mktemp -d)
 trap 'rm -rf "$emitted"' EXIT

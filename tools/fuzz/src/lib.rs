@@ -3,9 +3,9 @@
 use rekindle_protocol::Program;
 use rekindle_protocol::diagnostics::Report;
 
-#[path = "../../protocol/tests/it/frontend/generate.rs"]
+#[path = "../../../protocol/tests/it/frontend/generate.rs"]
 mod generate;
-#[path = "../../protocol/tests/it/frontend/harness.rs"]
+#[path = "../../../protocol/tests/it/frontend/harness.rs"]
 mod harness;
 
 /// The text that an input stands for.

@@ -5,7 +5,7 @@ Starts three nodes and two agents on loopback with default timings, and replaces
 injected, so every worker that starts twice was killed by Rekindle. Exits with status 1 if a worker was killed, a
 session did not complete, or a full minute passed in which no session completed.
 
-    python3 bench/overload.py --rekindle target/release/rekindle --seconds 600
+    python3 tools/bench/overload.py --rekindle target/release/rekindle --seconds 600
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ AGENTS = 2
 # Each client is a process too, so many at once would measure the clients.
 CONCURRENT_STARTS = 3
 ENDED = ("completed", "failed", "cancelled", "paused")
-LIBRARY = Path(__file__).resolve().parent.parent / "clients" / "python"
+LIBRARY = Path(__file__).resolve().parents[2] / "clients" / "python"
 
 WORKER = f"""
 import os

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 
-from compat import record
-from compat.cluster import scratch
-from compat.surfaces import behaviour, protobuf, python_sdk
+from tools.compat import record
+from tools.compat.cluster import scratch
+from tools.compat.surfaces import behaviour, protobuf, python_sdk
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 BINARY = Path(os.environ.get("REKINDLE", ROOT / "target/debug/rekindle"))
 
 

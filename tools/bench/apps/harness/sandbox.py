@@ -20,7 +20,7 @@ import psutil
 from harness import processes
 
 ROOT = Path(__file__).resolve().parents[1]
-REPOSITORY = ROOT.parents[1]
+REPOSITORY = ROOT.parents[2]
 # The SDK comes from this checkout, so that an installed copy cannot be out of date.
 PYTHONPATH = f"{ROOT}:{REPOSITORY / 'clients/python'}"
 # README.md explains each of these.

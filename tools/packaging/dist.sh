@@ -5,7 +5,7 @@
 set -euo pipefail
 [ $# -ge 2 ] || { sed -n 's/^# //; 2,4p' "$0" >&2; exit 2; }
 umask 022
-root=$(realpath "$(dirname "$0")/..")
+root=$(realpath "$(dirname "$0")/../..")
 mkdir -p "$2"
 out=$(realpath "$2")
 work=$(mktemp -d)
@@ -14,7 +14,7 @@ binary=$work/rekindle
 strip -o "$binary" "$1"
 shift 2
 version=$("$binary" --version | cut -d' ' -f2)
-python3 "$root/packaging/licenses.py" > "$work/LICENSE-THIRD-PARTY"
+python3 "$root/tools/packaging/licenses.py" > "$work/LICENSE-THIRD-PARTY"
 
 # Copies the Python packages into a directory.
 copy_python() {
@@ -26,8 +26,8 @@ copy_python() {
 install_tree() {
     local prefix=$1 zsh=$1/share/zsh/$2
     install -D "$binary" "$prefix/bin/rekindle"
-    install -D -m644 -t "$prefix/lib/systemd/system" "$root"/packaging/systemd/*.service
-    install -D -m644 "$root/packaging/systemd/rekindle.sysusers" "$prefix/lib/sysusers.d/rekindle.conf"
+    install -D -m644 -t "$prefix/lib/systemd/system" "$root"/tools/packaging/systemd/*.service
+    install -D -m644 "$root/tools/packaging/systemd/rekindle.sysusers" "$prefix/lib/sysusers.d/rekindle.conf"
     install -D -m644 -t "$prefix/share/doc/rekindle" "$root"/{LICENSE,README.md,CHANGELOG.md} "$work/LICENSE-THIRD-PARTY"
     mkdir -p "$prefix/share/bash-completion/completions" "$prefix/share/fish/vendor_completions.d" "$zsh"
     "$binary" completions bash > "$prefix/share/bash-completion/completions/rekindle"
@@ -41,7 +41,7 @@ make_wheel() {
     cp "$root"/{pyproject.toml,README.md,LICENSE} "$work/LICENSE-THIRD-PARTY" "$work/wheel"
     sed -i "s|^manifest-path = \"|&$root/|" "$work/wheel/pyproject.toml"
     rm -f "$out"/rekindle-*.whl
-    (cd "$work/wheel" && CARGO=$root/packaging/prebuilt-cargo PREBUILT=$binary \
+    (cd "$work/wheel" && CARGO=$root/tools/packaging/prebuilt-cargo PREBUILT=$binary \
         maturin build --auditwheel check --target-dir "$work/maturin" --out "$out")
 }
 
@@ -60,7 +60,7 @@ make_deb() {
     install_tree "$tree/usr" vendor-completions
     copy_python "$tree/usr/lib/python3/dist-packages"
     cp "$root/LICENSE" "$tree/usr/share/doc/rekindle/copyright"
-    install -D -t "$tree/DEBIAN" "$root"/packaging/debian/{postinst,prerm}
+    install -D -t "$tree/DEBIAN" "$root"/tools/packaging/debian/{postinst,prerm}
     touch "$work/deb/debian/control"
     depends=$(cd "$work/deb" && dpkg-shlibdeps -O "$tree/usr/bin/rekindle" | sed 's/^shlibs:Depends=//')
     cat > "$tree/DEBIAN/control" <<CONTROL
@@ -87,7 +87,7 @@ make_image() {
     python=3.11 # That of the base image.
     python3 -m pip download --quiet --only-binary=:all: --python-version "$python" --dest "$work/image/wheels" \
         "$out"/rekindle-*.whl uv
-    cp "$root/packaging/Dockerfile" "$work/image"
+    cp "$root/tools/packaging/Dockerfile" "$work/image"
     docker build --quiet --build-arg "BASE=$base" --build-arg "VERSION=$version" --tag "$image" "$work/image" > /dev/null
     docker save "$image" | gzip > "$out/rekindle-$version-$(uname -m)-image.tar.gz"
 }

@@ -5,10 +5,10 @@
 set -eu
 
 venv=$1
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 if ! python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then
-    scripts/install-packages.sh python3 python3-venv
+    tools/scripts/install-packages.sh python3 python3-venv
 fi
 
 # The editable install points into this checkout, so its path is an input too.

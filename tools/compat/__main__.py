@@ -1,4 +1,4 @@
-"""`python -m compat check BINARY`, and the commands that record a release."""
+"""`python -m tools.compat check BINARY`, and the commands that record a release."""
 
 import argparse
 import sys
@@ -31,7 +31,7 @@ def check(binary: Path, only: list[str]) -> int:
 
 def main() -> int:
     """Parses the command line and runs the command."""
-    parser = argparse.ArgumentParser(prog="python -m compat")
+    parser = argparse.ArgumentParser(prog="python -m tools.compat")
     commands = parser.add_subparsers(dest="command", required=True)
     checking = commands.add_parser("check", help="compare a build with the record, and open the data of each release")
     checking.add_argument("binary", type=Path)

@@ -5,7 +5,7 @@
 # the dependencies of `make dist`, pass its CARGO_TARGET_DIR; QUICK=1 also leaves Rekindle's own crates unoptimised.
 set -euo pipefail
 [ $# -ge 1 ] || { sed -n 's/^# //; 2,5p' "$0" >&2; exit 2; }
-root=$(realpath "$(dirname "$0")/..")
+root=$(realpath "$(dirname "$0")/../..")
 dist=$(realpath "$1")
 shift
 work=$(mktemp -d)
@@ -25,7 +25,7 @@ rekindle test hello/app.py > /dev/null
 # Debian with Python, and nothing else.
 in_container() {
     local image
-    image=$(docker build --quiet --build-arg "BASE=$("$root/docker/base-image.sh")" --target python - < "$root/packaging/Dockerfile")
+    image=$(docker build --quiet --build-arg "BASE=$("$root/docker/base-image.sh")" --target python - < "$root/tools/packaging/Dockerfile")
     docker run --rm --network none --volume "$dist:/dist:ro" --volume "$work/wheels:/wheels:ro" --workdir /tmp \
         "$image" bash -ec "$1$job"
 }
@@ -65,7 +65,7 @@ on_host() {
 }
 
 # The compilers of `.cargo/config.toml`, by the path that `make dist` has used.
-export CC=${CC:-clang} CXX=${CXX:-$root/scripts/rocksdb-c++}
+export CC=${CC:-clang} CXX=${CXX:-$root/tools/scripts/rocksdb-c++}
 
 check_pip_git() {
     python3 -m venv "$work/venv"

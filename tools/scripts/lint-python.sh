@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs ruff on every Python file that ruff.toml does not exclude, and `mypy --strict` on those that are not tests.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 ruff check --config ruff.toml --no-cache .
 

@@ -1,6 +1,6 @@
 """Times the web UI's searches among many sessions, before and after a restart.
 
-Usage: python bench/search/measure.py REKINDLE_BINARY [SESSIONS [SCREENSHOT_DIRECTORY]]
+Usage: python tools/bench/search/measure.py REKINDLE_BINARY [SESSIONS [SCREENSHOT_DIRECTORY]]
 
 Each search is for the oldest session, which a scan finds last. It is timed through the HTTP API, and in headless `chromium`
 from the input event until the result is painted.

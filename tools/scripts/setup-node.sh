@@ -1,14 +1,14 @@
 #!/bin/sh
 # Installs what the TypeScript SDK's tests and linters need and is missing: Node, tsc, eslint and Node's type definitions.
 set -eu
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 missing=""
 command -v node >/dev/null 2>&1 || missing="$missing nodejs"
 command -v tsc >/dev/null 2>&1 || missing="$missing node-typescript"
 command -v eslint >/dev/null 2>&1 || missing="$missing eslint"
 # shellcheck disable=SC2086
-[ -z "$missing" ] || scripts/install-packages.sh $missing
+[ -z "$missing" ] || tools/scripts/install-packages.sh $missing
 
 # The SDK's scripts use the compiler's API, so checking them needs its definitions.
 mkdir -p node_modules/@types
