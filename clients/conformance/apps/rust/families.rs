@@ -68,7 +68,7 @@ async fn sink(ctx: Context, job: Job) -> Result {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let app = App::new("families-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../../conformance/apps/families.scr"))
+    let app = App::new("families-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/families.scr"))
         .role("main", lead)
         .role("sink", sink);
     app.role_with("member", member, RoleSettings::default().count(2)).external("person").run().await

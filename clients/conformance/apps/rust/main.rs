@@ -19,7 +19,7 @@ async fn main() -> Result<ExitCode> {
     {
         return client::check(directory).await.and(Ok(ExitCode::SUCCESS));
     }
-    let app = App::new("scenarios-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../../conformance/apps/scenarios.scr"))
+    let app = App::new("scenarios-rust", concat!(env!("CARGO_MANIFEST_DIR"), "/../conformance/apps/scenarios.scr"))
         .evict_after(Duration::from_millis(100))
         .max_restarts(3)
         .role_with("main", play, RoleSettings::default().checkpoint_every(3))
