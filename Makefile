@@ -57,7 +57,7 @@ test-docs: build venv
 	$(IN_VENV) python -m pytest docs/tests
 
 # Fails if a program or a data directory of an earlier release would no longer work. The tests show that it can fail.
-compat: build venv
+compat: build venv setup-node
 	$(IN_VENV) python -m tools.compat check $(REKINDLE)
 	$(IN_VENV) python -m pytest tools/compat/tests
 
@@ -143,9 +143,9 @@ jepsen: build
 	@$(TARGET)/debug/rekindle-jepsen upgrade --seed $(SEED) --duration 10s \
 	    --out $(TARGET)/jepsen-upgrade || { status=$$?; [ $$status = 77 ] || [ $$status = 75 ] || exit $$status; }
 
-# Upgrades a cluster under load from the previous release to this build, one process at a time, and back. Needs root.
+# Upgrades a cluster with running sessions of both kinds from the previous release to this build, one process at a time, and back. Needs root.
 # Builds that release from git, with its own RocksDB, unless REKINDLE_PREVIOUS names its binary.
-PREVIOUS_COMMIT := ad7c4eb
+PREVIOUS_COMMIT := 9339f13e
 PREVIOUS := $(abspath $(TARGET))/release-$(PREVIOUS_COMMIT)
 REKINDLE_PREVIOUS ?= $(PREVIOUS)/target/debug/rekindle
 mixed-cluster: build $(REKINDLE_PREVIOUS)

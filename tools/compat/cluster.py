@@ -8,6 +8,8 @@ import socket
 import subprocess
 import sys
 import time
+import urllib.error
+import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -37,6 +39,18 @@ def wait_for(what: str, probe: Callable[[], T | None]) -> T:
     return result
 
 
+def http(address: str, route: str, method: str = "GET", body: object = None) -> tuple[int, str]:
+    """The status and text of the reply to one request."""
+    data = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(f"http://{address}{route}", data, {"Host": "localhost"}, method=method)
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        with direct.open(request, timeout=TIMEOUT_S) as response:
+            return response.status, response.read().decode()
+    except urllib.error.HTTPError as error:
+        return error.code, error.read().decode()
+
+
 def deployment(top: str = "", command_b: str = WORKER, protocol: Path = WORKLOAD / "loop.scr") -> str:
     """The text of a deployment file for the workload."""
     mode_b = 'recovery = "checkpoint"' if command_b == WORKER else ""
@@ -64,6 +78,7 @@ class Cluster:
             NO_COLOR="1",
             REKINDLE_TIMEOUT="30s",
             TMPDIR=str(directory),
+            XDG_CACHE_HOME=str(directory / "cache"),
         )
 
     def free_address(self) -> str:

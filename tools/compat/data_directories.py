@@ -1,6 +1,7 @@
 """Data directories that released commits wrote, and the check that a build continues from them.
 
-Each archive holds a node and an agent that were killed with one session completed and another one running.
+Each archive holds a node and an agent that were killed with one session completed and another one running. From 9339f13e on
+it also holds the sessions of `app_sessions`.
 """
 
 import fcntl
@@ -10,11 +11,13 @@ import time
 from pathlib import Path
 from tempfile import NamedTemporaryFile, gettempdir
 
+from . import app_sessions
 from .cluster import WORKLOAD, Cluster, deployment, scratch, wait_for
 
 DIRECTORY = Path(__file__).parent / "data"
 # It has no steps, outputs, borders or feature levels.
 FIRST_RELEASE = "2a9648d"
+_WITHOUT_APPS = {FIRST_RELEASE, "ad7c4eb"}
 # A node's data names its address, so this one is fixed, and checks on one machine take turns.
 _ENDPOINT = "127.85.0.1:17101"
 # For role A to reach its next checkpoint and finish the step after it. `check` fails on an archive for which this was too short.
@@ -46,6 +49,8 @@ def write(commit: str, binary: Path) -> None:
         cluster.query("session", "start", file.name, "--session=running")
         wait_for("checkpoints", lambda: lines.read_text().count('"stored"') >= 20)
         cluster.write("hold", "")
+        if commit not in _WITHOUT_APPS:
+            app_sessions.create(cluster)
         time.sleep(_SETTLE_S)
         (status,) = cluster.query("cluster", "status")
         for process in processes:
@@ -53,7 +58,7 @@ def write(commit: str, binary: Path) -> None:
             process.wait()
         cluster.write("level", str(status.get("level", 1)))
         with tarfile.open(DIRECTORY / f"{commit}.tar.xz", "w:xz") as archive:
-            for name in ("node", "west", "level"):
+            for name in ["node", "west", "level"] + ["effects"] * (commit not in _WITHOUT_APPS):
                 archive.add(cluster.directory / name, name, filter=_essential)
 
 
@@ -69,7 +74,8 @@ def check(commit: str, binary: Path) -> list[str]:
         cluster.start_agent("west")
         cluster.query("session", "watch", "running")
 
-        phases = {entry["session"]: entry["phase"] for entry in cluster.query("session", "list")[0]["sessions"]}
+        sessions = cluster.query("session", "list")[0]["sessions"]
+        phases = {entry["session"]: entry["phase"] for entry in sessions if "app" not in entry}
         result = json.loads((cluster.directory / "result-running.json").read_text())
         (level,) = cluster.query("cluster", "level")
         expectations = {
@@ -81,11 +87,14 @@ def check(commit: str, binary: Path) -> list[str]:
         if commit != FIRST_RELEASE:
             expectations["the step is not repeated"] = result["charged_by"] == 1
             expectations["the outputs are kept"] = len(cluster.query("session", "output", "running")) == 3
+        if commit not in _WITHOUT_APPS:
+            expectations |= app_sessions.complete(cluster)
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]
 
 
 def _prepare(cluster: Cluster, commit: str) -> None:
     cluster.endpoint = _ENDPOINT
+    app_sessions.prepare(cluster)
     if commit == FIRST_RELEASE:
         cluster.environment["COMPAT_MINIMAL"] = "1"
 

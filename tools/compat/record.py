@@ -3,20 +3,22 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from .surfaces import behaviour, cli, files, protobuf, python_sdk
+from .surfaces import apps, behaviour, cli, files, protobuf, python_sdk, typescript_sdk
 
 DIRECTORY = Path(__file__).parent / "baseline"
 SURFACES: dict[str, Callable[[Path, set[str]], set[str]]] = {
     "cli": cli.observe,
     "protobuf": protobuf.observe,
     "python-sdk": python_sdk.observe,
+    "typescript-sdk": typescript_sdk.observe,
     "files": files.observe,
     "behaviour": behaviour.observe,
+    "apps": apps.observe,
 }
 # An optional key of a live session can depend on the moment of the query. A fact is recorded if every run shows it, and
 # holds if any run does.
-_RECORDING_RUNS = {"behaviour": 8}
-_CHECKING_RUNS = {"behaviour": 3}
+_RECORDING_RUNS = {"behaviour": 8, "apps": 4}
+_CHECKING_RUNS = {"behaviour": 3, "apps": 3}
 
 
 def load(surface: str) -> set[str]:

@@ -3,13 +3,11 @@
 import json
 import re
 import signal
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ..cluster import TIMEOUT_S, WORKLOAD, Cluster, deployment, scratch, wait_for
+from ..cluster import TIMEOUT_S, WORKLOAD, Cluster, deployment, http, scratch, wait_for
 
 _TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
 
@@ -17,7 +15,7 @@ _TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: 
 def observe(binary: Path, recorded: set[str]) -> set[str]:
     """Takes a session through its life, a crash included, and runs the commands that apply at each stage."""
     with scratch(binary) as cluster:
-        tour = _Tour(cluster)
+        tour = _DeploymentTour(cluster)
         tour.without_a_cluster()
         tour.start_cluster()
         tour.running_session()
@@ -49,7 +47,9 @@ def metric_facts(text: str) -> Iterator[str]:
             yield from (f"{series[1]}: has label {label}" for label in re.findall(r'(\w+)="', series[2]))
 
 
-class _Tour:
+class Tour:
+    """Runs commands on a cluster, and collects the facts that they show."""
+
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self.facts: set[str] = set()
@@ -65,9 +65,12 @@ class _Tour:
         return lines
 
     def wait_until(self, command: str, pattern: str) -> None:
+        """Repeats a command until its JSON matches the pattern."""
         arguments = [*command.split(), "-o", "json"]
         wait_for(f"{pattern} in `{command}`", lambda: re.search(pattern, self.cluster.run(*arguments).stdout))
 
+
+class _DeploymentTour(Tour):
     def stands_still(self) -> bool:
         """Whether A is held at a stored checkpoint and B waits for it, so that every run sees the same optional keys."""
         a, b = self.cluster.query("session", "show", "loop")[0]["roles"]
@@ -123,7 +126,7 @@ class _Tour:
         self.note("session restart loop --role B")
         for process, address in self.metrics.items():
             for route in ("/metrics", "/livez", "/readyz"):
-                status, text = _get(address, route)
+                status, text = http(address, route)
                 self.facts.add(f"http {process} {route}: {status}")
                 self.facts.update(f"metric of {process} {fact}" for fact in metric_facts(text))
 
@@ -205,12 +208,3 @@ class _Tour:
             if line["type"] != "stop":
                 self.facts.update(json_facts(f"worker line `{line['type']}` ", line))
         return self.facts
-
-
-def _get(address: str, route: str) -> tuple[int, str]:
-    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    try:
-        with direct.open(f"http://{address}{route}", timeout=TIMEOUT_S) as response:
-            return response.status, response.read().decode()
-    except urllib.error.HTTPError as error:
-        return error.code, ""

@@ -1,4 +1,4 @@
-"""Public items of the Python package `rekindle_worker`: names, base classes, members, constants and parameters."""
+"""Public items of the Python packages `rekindle` and `rekindle_worker`: names, base classes, members, constants and parameters."""
 
 import enum
 import importlib
@@ -7,7 +7,19 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import ModuleType
 
-MODULES = ["rekindle_worker", "rekindle_worker.testing", "rekindle_worker.typed"]
+MODULES = [
+    "rekindle",
+    "rekindle.testing",
+    "rekindle.typed",
+    "rekindle_worker",
+    "rekindle_worker.testing",
+    "rekindle_worker.typed",
+]
+# Only the package `rekindle` itself uses these.
+_INTERNAL = {
+    *(f"{kind}.__init__" for kind in ("AsyncHandle", "Child", "Context", "FailedMessage", "Handle", "Message")),
+    *("App.first_role", "FailedMessage.encoded", "Recovery.of", "Retry.allows", "Retry.delay"),
+}
 # Generated code calls these.
 _PROTECTED = {"__init__", "_leave", "_receive", "_send"}
 
@@ -18,8 +30,10 @@ def observe(binary: Path, recorded: set[str]) -> set[str]:
 
 
 def facts(module: ModuleType) -> Iterator[str]:
-    """The facts of the items in the module's `__all__`."""
-    for name in module.__all__:
+    """The facts of the items in the module's `__all__`, or else of the public ones that it defines."""
+    items = {name: item for name, item in vars(module).items() if callable(item)}
+    defined = [name for name, item in items.items() if item.__module__ == module.__name__]
+    for name in getattr(module, "__all__", [name for name in defined if not name.startswith("_")]):
         item, path = getattr(module, name), f"{module.__name__}.{name}"
         yield f"{path}: exists"
         if inspect.isclass(item):
@@ -31,12 +45,15 @@ def facts(module: ModuleType) -> Iterator[str]:
 
 
 def _class(path: str, kind: type) -> Iterator[str]:
-    yield from (f"{path}: is a {base.__name__}" for base in kind.__mro__[1:-1] if base.__name__ != "ReprEnum")
+    bases = [base.__name__ for base in kind.__mro__[1:-1]]
+    yield from (f"{path}: is a {base}" for base in bases if base != "ReprEnum" and not base.startswith("_"))
     if issubclass(kind, enum.Enum):
         yield from (f"{path}.{member.name}: = {member.value!r}" for member in kind)
         return
     own = [base for base in kind.__mro__ if base.__module__.partition(".")[0] == kind.__module__.partition(".")[0]]
     for name in {name for base in own for name in (*vars(base), *inspect.get_annotations(base))}:
+        if f"{path}.{name}".removeprefix("rekindle.") in _INTERNAL:
+            continue
         if not name.startswith("_") or name in _PROTECTED:
             yield f"{path}.{name}: exists"
             if inspect.isroutine(member := getattr(kind, name, None)) and callable(member):

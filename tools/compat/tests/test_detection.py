@@ -1,6 +1,7 @@
 """The check fails on a break and passes on an addition. REKINDLE names the binary under test."""
 
 import copy
+import json
 import os
 import re
 import subprocess
@@ -13,7 +14,7 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 
 from tools.compat import record
 from tools.compat.cluster import scratch
-from tools.compat.surfaces import behaviour, protobuf, python_sdk
+from tools.compat.surfaces import behaviour, openapi, protobuf, python_sdk, typescript_sdk
 
 ROOT = Path(__file__).resolve().parents[3]
 BINARY = Path(os.environ.get("REKINDLE", ROOT / "target/debug/rekindle"))
@@ -28,7 +29,7 @@ def executable(path, content):
 def test_a_renamed_flag_fails_the_check(tmp_path):
     # The same binary that compiling it with the other name would give.
     renamed = executable(tmp_path / "rekindle", BINARY.read_bytes().replace(b"kill-leader", b"stop-leader"))
-    command = [sys.executable, "-m", "compat", "check", renamed, "cli"]
+    command = [sys.executable, "-m", "tools.compat", "check", renamed, "cli"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     renamed.unlink()
     assert done.returncode == 1, done.stderr
@@ -109,6 +110,31 @@ def test_python_signatures(send, compatible):
         return set(python_sdk.facts(types.SimpleNamespace(__name__="sdk", __all__=["send"], send=function)))
 
     assert (record.breaks(facts(lambda to, payload=None: None), facts(send)) == []) == compatible
+
+
+def test_typescript_exports(tmp_path):
+    def facts(source):
+        (tmp_path / "index.ts").write_text(source)
+        return typescript_sdk.facts(tmp_path / "index.ts")
+
+    before = facts("export interface Options { key?: string }; export class Handle { send(to: string) {} }")
+    added = "export interface Options { key?: string | number }; export class Handle { send(to: string, n = 1) {} }"
+    assert record.breaks(before, facts(added)) == []
+    changed = "export interface Options { key: string }; export class Handle { send(to: string, n: number) {} }"
+    lost = [text.partition(" (now")[0] for text in record.breaks(before, facts(changed))]
+    assert lost == ["rekindle.Handle.send: accepts 1 argument(s)", "rekindle.Options.key: is optional"]
+
+
+def test_a_removed_route_or_a_new_required_key_is_a_break():
+    document = json.loads((ROOT / "crates/web/src/api/openapi.json").read_text())
+    before = set(openapi.document_facts(document))
+    del document["paths"]["/apps"]
+    document["components"]["schemas"]["Start"]["required"] = ["id"]
+    lost = before - set(openapi.document_facts(document))
+    assert {
+        "openapi `GET /apps`: may return 200",
+        "openapi `POST /apps/{app}/sessions`: requires at most 0 key(s)",
+    } <= lost
 
 
 def test_the_version_names_the_commit_if_there_is_one():
