@@ -54,6 +54,7 @@ from .errors import (
 from .hooks import Recovery
 from .message import FailedMessage, Failure, Message
 from .retry import Retry
+from .steps import step
 from .worker.steps import idempotency_key, step_attempt
 
 __version__ = "0.2.0"
@@ -143,5 +144,6 @@ __all__ = [
     "UnknownSession",
     "UsageError",
     "idempotency_key",
+    "step",
     "step_attempt",
 ]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -74,6 +75,8 @@ class Plan:
     start_ms: int
     command_line: bool
     """Hints name flags instead of keyword arguments."""
+    replacements: tuple[tuple[object, Callable[..., Any]], ...] = ()
+    """A step's name or function, and what runs in its place."""
 
     def start(self, cluster: Cluster) -> None:
         """Starts the session on a cluster that has forgotten all earlier runs."""

@@ -18,12 +18,14 @@ from ..app import App
 from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
 from ..errors import RekindleError, UsageError
+from ..steps import step_name
 from .cluster import Cluster
 from .deployment import deploy
 from .errors import Nondeterminism
 from .plan import Crash, Outcome, Payload, Plan, ScriptedSignal, Signal
 from .session import Session
 
+Replacements = Mapping[Any, Callable[..., Any]] | None
 Signals = Iterable[Signal | tuple[Any, ...]] | Mapping[str, Any]
 CrashPoints = str | tuple[str, int] | None
 Kill = tuple[str | Sequence[str], int] | None
@@ -67,6 +69,7 @@ def run(
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App] = (),
     kill: Kill = None,
+    steps: Replacements = None,
 ) -> Any:
     """Runs a session and returns its result, decoded by the first role's return annotation.
 
@@ -88,6 +91,7 @@ def run(
         apps: The apps of child sessions. Their roles are crashed too.
         kill: `(role, n)` kills the role's worker after its n-th event, which counts as a failure. With a list of roles,
             all die at the n-th event of the first. It excludes `crash`.
+        steps: Functions that run in place of steps, by the step's function or name.
 
     Raises:
         SessionError: The session failed, paused, timed out or was cancelled. The cause is the role's exception.
@@ -108,6 +112,7 @@ def run(
         sizes=sizes,
         apps=apps,
         kill=kill,
+        steps=steps,
     ).result
 
 
@@ -124,9 +129,12 @@ def simulate(
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App] = (),
     kill: Kill = None,
+    steps: Replacements = None,
 ) -> Report:
     """Like `run`, but returns a report that also has the outputs and messages."""
-    plan = prepare(app, input, signals=signals, cancel_after=cancel_after, strict=strict, id=id, sizes=sizes, apps=apps)
+    plan = prepare(
+        app, input, signals=signals, cancel_after=cancel_after, strict=strict, id=id, sizes=sizes, apps=apps, steps=steps
+    )
     return execute(plan, crash, max_crashes, kill)
 
 
@@ -140,12 +148,14 @@ def prepare(
     id: str = "test",
     sizes: Mapping[str, int] | None = None,
     apps: Iterable[App] = (),
+    steps: Replacements = None,
     command_line: bool = False,
 ) -> Plan:
     """Encodes what the session starts with."""
     return Plan(
         app=app,
         children=tuple(child for child in apps if child is not app),
+        replacements=_replacements(steps or {}),
         sizes=dict(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
         signals=_signals(signals),
@@ -299,6 +309,13 @@ def _compare(baseline: Outcome, outcome: Outcome) -> None:
 
 def _decoded(payloads: dict[str, list[Payload]]) -> dict[str, list[Any]]:
     return {role: [codecs.decode(*payload) for payload in values] for role, values in payloads.items()}
+
+
+def _replacements(steps: Mapping[Any, Callable[..., Any]]) -> tuple[tuple[object, Callable[..., Any]], ...]:
+    for step, replacement in steps.items():
+        if not callable(replacement) or not (isinstance(step, str) or callable(step)):
+            raise UsageError(f"`steps` must map steps to functions, but maps {step!r} to {replacement!r}")
+    return (*steps.items(), *((step_name(step), function) for step, function in steps.items() if step_name(step)))
 
 
 def _signals(signals: Signals) -> list[ScriptedSignal]:

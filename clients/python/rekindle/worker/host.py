@@ -36,6 +36,8 @@ class Host:
         self.idle = IdleSweeper(loop, self.context)
         self.loader = Loader(app.load_hooks, loop, self.context)
         self.on_exception: Callable[[Instance, BaseException], None] | None = None
+        self.replacements: Sequence[tuple[object, Callable[..., object]]] = ()
+        """In a test: a step's name or function, and what runs in its place."""
         self._checkpoints: dict[int, tuple[str, Body]] = {}
         self._failures: dict[int, str] = {}
         self._settling: dict[Instance, int] = {}

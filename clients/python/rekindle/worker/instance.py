@@ -55,6 +55,7 @@ class Instance:
         self.loaded: Any = None
         self.progress = Progress(start)
         self.mailbox = Mailbox()
+        self.context: Context | None = None
         self.timers: dict[int, Answer] = {}
         self.steps: dict[int, Step] = {}
         """By the request of their current attempt or backoff."""
@@ -352,7 +353,8 @@ class Instance:
             self.loaded = await self.host.loader.load(role.name)
             if self.recovery is not None and (hook := self.host.app.recovery_hooks.get(role.name)):
                 await hooks.call(hook, self.recovery)
-            value = await role.function(Context(self, role, restored), *arguments)
+            self.context = Context(self, role, restored)
+            value = await role.function(self.context, *arguments)
         finally:
             self._in_role = False
         if role is not self.host.app.first_role:

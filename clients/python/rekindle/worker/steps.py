@@ -183,6 +183,10 @@ class Step:
                 self._complete(self._request, "unknown", ("", ()), self._unknown_error())
                 return
             function = self.unknown
+        if replacements := self.instance.host.replacements:
+            names = (function, self.name) if function is self.function and self.compensates is None else (function,)
+            if fake := next((fake for step, fake in replacements if step in names), None):
+                function = partial(fake, *function.args, **function.keywords) if isinstance(function, partial) else fake
         self.has_run = True
         self.instance.running_steps.add(self)
         context = self._context.copy()

@@ -1,0 +1,87 @@
+"""`@rekindle.step`: a function that is a recorded step inside a session, and a plain call outside."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, ParamSpec, Protocol, TypeVar, overload
+
+from .durations import Duration
+from .errors import UsageError
+from .retry import Retry
+from .worker.scope import current_instance
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_NAME = "__rekindle_step__"
+
+
+class StepDecorator(Protocol):
+    """What `rekindle.step(...)` returns."""
+
+    @overload
+    def __call__(self, function: Callable[P, Awaitable[T]], /) -> Callable[P, Coroutine[Any, Any, T]]: ...
+    @overload
+    def __call__(self, function: Callable[P, T], /) -> Callable[P, Awaitable[T]]: ...
+
+
+@overload
+def step(function: Callable[P, Awaitable[T]], /) -> Callable[P, Coroutine[Any, Any, T]]: ...
+@overload
+def step(function: Callable[P, T], /) -> Callable[P, Awaitable[T]]: ...
+@overload
+def step(
+    *,
+    name: str | None = None,
+    retry: Retry | int | None = None,
+    timeout: Duration | None = None,
+    idempotent: bool = False,
+    unknown: Callable[..., Any] | None = None,
+    compensate: Callable[..., Any] | None = None,
+) -> StepDecorator: ...
+def step(function: Callable[..., Any] | None = None, /, *, name: str | None = None, **options: Any) -> Any:
+    """Makes each call of a function in a role a step. Await it there, also if it is not `async`.
+
+    Outside a session, and inside another step, the function is called as it is.
+
+    Args:
+        function: A coroutine function, or a function, which runs in a thread.
+        name: Identifies the step in the journal. Default: the function's name.
+        options: `retry`, `timeout`, `idempotent`, `unknown` and `compensate`, as for `Context.step`.
+    """
+    from .context import Context
+
+    parameters = inspect.signature(Context.step).parameters.values()
+    known = [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]
+    if unknown := [option for option in options if option not in known]:
+        raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are name, {', '.join(known)}")
+
+    def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
+        if not callable(function):
+            raise UsageError(f'`rekindle.step` takes a function, not {function!r}; give a name as `name="..."`')
+        key = name or getattr(function, "__name__", type(function).__name__)
+
+        def call(*args: Any, **kwargs: Any) -> Any:
+            instance = current_instance.get()
+            if instance is None or instance.context is None:
+                return function(*args, **kwargs)
+            # The function's own `timeout` is not that of the step.
+            bound = {keyword: kwargs.pop(keyword) for keyword in known if keyword in kwargs}
+            target = functools.partial(function, **bound) if bound else function
+            return instance.context.step(key, target, *args, **options, **kwargs)
+
+        async def call_async(*args: Any, **kwargs: Any) -> Any:
+            return await call(*args, **kwargs)
+
+        wrapper = functools.wraps(function)(call_async if inspect.iscoroutinefunction(function) else call)
+        setattr(wrapper, _NAME, key)
+        return wrapper
+
+    return decorate if function is None else decorate(function)
+
+
+def step_name(function: object) -> str | None:
+    """The name of a decorated step."""
+    return getattr(function, _NAME, None)
