@@ -143,7 +143,7 @@ jepsen: build
 	@$(TARGET)/debug/rekindle-jepsen upgrade --seed $(SEED) --duration 10s \
 	    --out $(TARGET)/jepsen-upgrade || { status=$$?; [ $$status = 77 ] || [ $$status = 75 ] || exit $$status; }
 
-# Upgrades a cluster with running sessions of both kinds from the previous release to this build, one process at a time, and back. Needs root.
+# Upgrades a cluster under load from the previous release to this build, one process at a time, and back. Needs root.
 # Builds that release from git, with its own RocksDB, unless REKINDLE_PREVIOUS names its binary.
 PREVIOUS_COMMIT := 9339f13e
 PREVIOUS := $(abspath $(TARGET))/release-$(PREVIOUS_COMMIT)
