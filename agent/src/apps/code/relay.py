@@ -3,19 +3,36 @@
 It exits, which ends the container, when the worker exits or the agent closes standard input.
 """
 
+import contextlib
 import importlib.util
 import os
+import pwd
 import queue
 import socket
 import subprocess
 import sys
+import tempfile
 import threading
 
 CHUNK_BYTES = 1 << 20
 
 
+def identity() -> dict[str, str]:
+    """A user name and a writable home. The container runs as the agent's user, whom the image may not know."""
+    try:
+        name, default_home = (entry := pwd.getpwuid(os.getuid())).pw_name, entry.pw_dir
+    except KeyError:
+        name, default_home = "rekindle", "/"
+    user, home = os.environ.get("USER") or name, os.environ.get("HOME") or default_home
+    if home == "/" or (home == default_home and not os.access(home, os.W_OK)):
+        # A read-only container may have no temporary directory.
+        with contextlib.suppress(OSError):
+            home = tempfile.mkdtemp(prefix="home-")
+    return {"USER": user, "LOGNAME": os.environ.get("LOGNAME") or user, "HOME": home}
+
+
 def main(package: str, program: str, *arguments: str) -> int:
-    environment = dict(os.environ, REKINDLE_WORKER_FD="0")
+    environment = dict(os.environ, REKINDLE_WORKER_FD="0", **identity())
     if arguments[:2] == ("-m", "rekindle"):
         program = sys.executable
         spec = importlib.util.find_spec("rekindle")
