@@ -20,6 +20,8 @@ def load(file: str) -> App:
     path = os.path.abspath(file)
     if not os.path.isfile(path):
         raise AppError(f"the app file {file} does not exist")
+    if encoding := _wide_encoding(path):
+        raise AppError(f"cannot import {file}: it is encoded as {encoding}\nhint: save it as UTF-8")
     directory, filename = os.path.split(path)
     # Recorded values name their classes by module, so the name must be the same in every process.
     name = os.path.splitext(filename)[0].replace(".", "_")
@@ -57,6 +59,20 @@ def load(file: str) -> App:
     if len(apps) > 1:
         raise AppError(f"{file} has several apps ({', '.join(apps.values())}): put each in its own file")
     return next(iter(apps))
+
+
+def _wide_encoding(path: str) -> str | None:
+    """UTF-16 or UTF-32, for which Python reports only null bytes. An unreadable file is left to the import."""
+    try:
+        with open(path, "rb") as source:
+            start = source.read(4)
+    except OSError:
+        return None
+    for encoding in ("UTF-32-LE", "UTF-32-BE", "UTF-16-LE", "UTF-16-BE"):
+        text = start.decode(encoding, "replace")
+        if text.startswith("\ufeff") or (text and text.isascii() and "\0" not in text):
+            return encoding[:6]
+    return None
 
 
 def _package_path(directory: str) -> tuple[str, list[str]]:
