@@ -1,4 +1,4 @@
-//! What must hold whatever the text: the tests here and the fuzz targets in `fuzz/` run the same functions.
+//! What must hold whatever the text: the tests here and the fuzz targets in `tools/fuzz/` run the same functions.
 //!
 //! An input of the fuzzer is a text, or choices from which [`generate`](super::generate) writes a well-formed one.
 
